@@ -11,10 +11,13 @@ use lockgate_tests::cluster::Cluster;
 use lockgate_tests::flow::{Flow, each_once};
 use lockgate_tests::operator::Operator;
 use lockgate_tests::pulse::leaders;
-use lockgate_tests::requests::produce;
+use lockgate_tests::requests::{
+    PRODUCE, add_to_transaction, end_transaction, fetch_request, fetch_with, init_transactions, produce,
+    produce_request, produced, transactional_id,
+};
 use lockgate_tests::store_proxy::{Faults, StoreOutage};
 use lockgate_tests::until;
-use lockgate_tests::wire::Connection;
+use lockgate_tests::wire::{Connection, check};
 
 const TOPIC: &str = "orders";
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -89,4 +92,81 @@ fn acknowledged_records_survive_restarts_of_all_brokers() -> Result<()> {
     thread::sleep(Duration::from_secs(3));
     let count = flow.finish()?;
     each_once(&kcat.read(TOPIC)?, count)
+}
+
+/// A transaction with one record, and a connection to its coordinator.
+struct OpenTransaction {
+    id: String,
+    producer: (i64, i16),
+    coordinator: Connection,
+}
+
+impl OpenTransaction {
+    /// Chooses a transactional id whose coordinator is the broker with this index.
+    fn begin(cluster: &Cluster, name: &str, coordinator: usize, leader: &mut Connection) -> Result<Self> {
+        const TRANSACTIONAL: i16 = 0x10;
+        let mut coordinator = Connection::plain(cluster.brokers[coordinator].plaintext_address())?;
+        let mut ids = (0..).map(|number| format!("{name}-{number}"));
+        let (id, producer) = until(PATIENCE, "the broker coordinates an id", || {
+            let id = ids.next()?;
+            let (code, producer) = init_transactions(&mut coordinator, &id).ok()?;
+            (code == 0).then_some((id, producer))
+        })?;
+        check(add_to_transaction(&mut coordinator, &id, producer, TOPIC)?, "AddPartitionsToTxn")?;
+        let (producer_id, producer_epoch) = producer;
+        let batch = Batch {
+            producer_id,
+            producer_epoch,
+            base_sequence: 0,
+            attributes: TRANSACTIONAL,
+            ..Batch::of([id.clone()])
+        };
+        let request = produce_request(TOPIC, 0, -1, batch.encode().freeze());
+        let request = request.with_transactional_id(Some(transactional_id(&id)));
+        check(produced(&leader.call(&request, PRODUCE)?)?.0, "Produce")?;
+        Ok(Self { id, producer, coordinator })
+    }
+
+    fn end(&mut self, commit: bool) -> Result<()> {
+        check(end_transaction(&mut self.coordinator, &self.id, self.producer, commit)?, "EndTxn")
+    }
+}
+
+/// Loses the markers of a committed and an aborted transaction. Returns whether the leader had to ask the coordinator.
+fn lose_markers() -> Result<bool> {
+    const UNTIL_IN_BUCKET: Duration = Duration::from_millis(2_500);
+    let mut cluster = Cluster::start_on_store(2, &options())?;
+    cluster.settled()?;
+    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
+    let owner = until(PATIENCE, "the partition has a leader", || leader(&cluster))?;
+    let mut connection = Connection::plain(cluster.brokers[owner].plaintext_address())?;
+    let mut begin = |name| OpenTransaction::begin(&cluster, name, 1 - owner, &mut connection);
+    let (mut committed, mut aborted, _running) = (begin("committed")?, begin("aborted")?, begin("running")?);
+    thread::sleep(UNTIL_IN_BUCKET);
+
+    cluster.proxies[owner].set(Faults { cut: Some(StoreOutage::Refuse), ..Faults::default() });
+    committed.end(true)?;
+    aborted.end(false)?;
+    thread::sleep(UNTIL_IN_BUCKET);
+    cluster.brokers.iter_mut().try_for_each(|broker| broker.kill())?;
+    cluster.proxies[owner].set(Faults::default());
+    cluster.brokers.iter_mut().try_for_each(|broker| broker.launch())?;
+
+    let read_committed = fetch_request(TOPIC, 0, 0, 0, 1 << 20).with_isolation_level(1);
+    let fetched = until(PATIENCE, "both transactions have ended", || {
+        let mut connection = Connection::plain(cluster.brokers[leader(&cluster)?].plaintext_address()).ok()?;
+        fetch_with(&mut connection, &read_committed).ok().filter(|fetched| fetched.last_stable >= 2)
+    })
+    .with_context(|| cluster.log_tails())?;
+    ensure!(fetched.last_stable == 2, "the running transaction was ended too");
+    ensure!(fetched.aborted == [(aborted.producer.0, 1)], "aborted: {:?}", fetched.aborted);
+    let is_logged = || cluster.brokers.iter().any(|broker| broker.log_text().contains("hanging transaction ended"));
+    Ok(until(Duration::from_secs(2), "the end is logged", || is_logged().then_some(())).is_ok())
+}
+
+#[test]
+fn transactions_whose_markers_are_lost_get_the_outcome_of_their_coordinator() -> Result<()> {
+    // On a busy machine the journal may be out of use. Then no marker is acknowledged, and the coordinator repeats them.
+    ensure!(lose_markers()? || lose_markers()? || lose_markers()?, "no marker was lost");
+    Ok(())
 }

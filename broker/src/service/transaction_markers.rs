@@ -26,7 +26,7 @@ pub struct LocalMarkerWriter {
 }
 
 impl LocalMarkerWriter {
-    pub(super) async fn try_write(&self, topic: &str, partition: i32, marker: EndMarker) -> Result<(), LogError> {
+    pub async fn try_write(&self, topic: &str, partition: i32, marker: EndMarker) -> Result<(), LogError> {
         if topic == group::OFFSETS_TOPIC {
             return self.groups.end_transaction(partition, marker).await;
         }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use lockgate_coordinator::group;
-use lockgate_coordinator::txn::{TRANSACTION_VERSION_2, TransactionPartitions, VerifyPartitionsRequest};
+use lockgate_coordinator::txn::{
+    FoundTransactions, TRANSACTION_STATE_TOPIC, TRANSACTION_VERSION_2, TransactionPartitions, VerifyPartitionsRequest,
+};
 
 use super::Services;
 use super::cluster::{CoordinatorKey, LeaderLocation};
@@ -65,6 +67,13 @@ impl Services {
         }
         let id = verification.id.clone();
         self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), self.add_or_verify(verification)).await
+    }
+
+    /// The transactions of these producers that this broker coordinates.
+    pub async fn find_transactions(&self, producer_ids: Vec<i64>) -> FoundTransactions {
+        let topic = self.cluster.catalog.image().topic(TRANSACTION_STATE_TOPIC.name).cloned();
+        let has_lease = |index| topic.as_ref().is_some_and(|topic| self.cluster.check_lease(topic, index).is_ok());
+        self.transactions.find_by_producers(&producer_ids.into_iter().collect(), has_lease).await
     }
 
     async fn add_or_verify(

@@ -10,6 +10,7 @@ mod background;
 mod complete;
 mod coordinator;
 mod handle;
+mod hanging;
 mod inter_broker;
 pub mod limits;
 mod queries;
@@ -22,9 +23,11 @@ use std::time::Duration;
 
 pub use complete::MarkerWriter;
 pub use coordinator::{ProducerIdGenerator, TransactionCoordinator};
+pub use hanging::{FoundTransactions, OpenTransactionAction};
 pub use inter_broker::{MarkerOutcome, MarkerRequest, VerifyPartitionsRequest};
 #[cfg(fuzzing)]
 pub use records::fuzz as fuzz_records;
+pub use records::{decode_value as decode_transaction, encode_value as encode_transaction};
 pub use state::{ProducerIdAndEpoch, TRANSACTION_VERSION_2, Transaction, TransactionPartitions, TransactionStatus};
 
 use crate::runtime::StateTopic;

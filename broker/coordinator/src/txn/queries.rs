@@ -10,7 +10,7 @@ use super::handle::TransactionHandle;
 use super::state::{Transaction, TransactionStatus};
 
 impl TransactionHandle {
-    async fn durable_state(&self) -> Result<Transaction, ResponseError> {
+    pub(super) async fn durable_state(&self) -> Result<Transaction, ResponseError> {
         let latest = self.latest.lock().await;
         let (transaction, durable) = (latest.transaction.clone(), latest.durable.clone());
         drop(latest);

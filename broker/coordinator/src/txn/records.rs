@@ -30,7 +30,7 @@ pub(super) fn decode_key(key: Bytes) -> Result<Arc<str>, RecordError> {
     Ok(id)
 }
 
-pub(super) fn encode_value(transaction: &Transaction) -> Bytes {
+pub fn encode_value(transaction: &Transaction) -> Bytes {
     let mut value = RecordWriter::with_version(VALUE_VERSION, true);
     value.put_i64(transaction.producer_id);
     value.put_i16(transaction.epoch);
@@ -67,7 +67,7 @@ fn tagged_fields(transaction: &Transaction) -> Vec<(u32, Bytes)> {
     fields.into_iter().flatten().collect()
 }
 
-pub(super) fn decode_value(value: Bytes) -> Result<Transaction, RecordError> {
+pub fn decode_value(value: Bytes) -> Result<Transaction, RecordError> {
     let (mut value, _) = RecordReader::with_version(value, VALUE_VERSION, VALUE_VERSION)?;
     let producer_id = value.read_i64()?;
     let epoch = value.read_i16()?;

@@ -281,7 +281,7 @@ impl Transaction {
 
     /// Whether this is the epoch of the last transaction, which has ended. InitProducerId increases the epoch as well,
     /// and leaves the state `Empty`.
-    fn is_ended(&self, (id, epoch): ProducerIdAndEpoch) -> bool {
+    pub(super) fn is_ended(&self, (id, epoch): ProducerIdAndEpoch) -> bool {
         let bumped = id == self.producer_id && epoch.checked_add(1) == Some(self.epoch);
         let is_previous_id = self.previous_producer_id == Some(id) && epoch >= LAST_EPOCH && self.epoch == 0;
         matches!(self.status, TransactionStatus::CompleteCommit | TransactionStatus::CompleteAbort)

@@ -16,7 +16,9 @@ use hyper_util::service::TowerToHyperService;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogError;
 use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
-use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest};
+use lockgate_coordinator::txn::{
+    FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
+};
 use lockgate_storage::store::{Offset, PartitionId};
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
@@ -62,6 +64,8 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
         &self,
         verification: VerifyPartitionsRequest,
     ) -> BoxFuture<'_, Result<TransactionPartitions, ResponseError>>;
+    /// The transactions of these producers that this broker coordinates.
+    fn find_transactions(&self, producer_ids: Vec<i64>) -> BoxFuture<'_, FoundTransactions>;
     /// The cluster's status (JSON); `None` if this broker is not the controller.
     fn describe_status(&self) -> BoxFuture<'_, Option<Bytes>>;
     /// Drains this broker, or lets it accept shards again. An error is the reason for a refusal.
@@ -245,6 +249,16 @@ impl Cluster for PeerService {
         let verification = VerifyPartitionsRequest::decode(request).map_err(wire::refusal)?;
         let answer = self.answer_in_time(self.handler.add_or_verify(verification)).await?;
         Ok(Response::new(answer.into()))
+    }
+
+    async fn find_transactions(
+        &self,
+        request: Request<proto::FindTransactionsRequest>,
+    ) -> Result<Response<proto::FindTransactionsResponse>, Status> {
+        let request = request.into_inner();
+        wire::check_version(request.version)?;
+        let found = self.answer_in_time(self.handler.find_transactions(request.producer_ids)).await?;
+        Ok(Response::new(found.encode()))
     }
 
     async fn describe_status(

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest};
+use lockgate_coordinator::txn::{
+    FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
+};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Response, Status};
 
@@ -15,6 +17,16 @@ use super::wire::{self, WireFormat};
 use crate::cluster::Address;
 
 impl PeerMesh {
+    /// The transactions of these producers that another broker coordinates. Without its answer, nothing was searched.
+    pub async fn find_transactions(&self, to: &Address, producer_ids: Vec<i64>) -> FoundTransactions {
+        let request = wire::proto::FindTransactionsRequest { version: wire::PROTOCOL.min, producer_ids };
+        let ask = |mut client: ClusterClient<PeerConnection>| {
+            let request = request.clone();
+            async move { client.find_transactions(request).await }
+        };
+        self.ask(to, ask).await.ok().and_then(|response| FoundTransactions::decode(response).ok()).unwrap_or_default()
+    }
+
     /// Writes a marker to a partition that another broker leads.
     pub async fn write_marker(&self, to: &Address, marker_request: &MarkerRequest) -> MarkerOutcome {
         let request = marker_request.encode();

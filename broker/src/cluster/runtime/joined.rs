@@ -16,6 +16,7 @@ use super::admin::ClusterAdmin;
 use super::catalog_follower::CatalogFollower;
 use super::catalog_leader::{CatalogLeader, ReplicationWaiter};
 use super::driver::{DriverHandle, DriverNotice};
+use super::hanging_transactions::HangingTransactionCheck;
 use super::journal_reader::PeerJournalReader;
 use super::peers::{BrokerRequestHandler, PeerClient};
 use super::quotas::SharedQuotas;
@@ -98,7 +99,9 @@ impl JoinedCluster {
             replicated,
             refused,
         };
+        let hanging_transactions = HangingTransactionCheck { services: services.clone(), mesh: self.mesh.clone() };
         let tasks = vec![
+            tokio::spawn(hanging_transactions.run(stop.clone())),
             tokio::spawn(observer.watermarks.clone().follow(services.clone(), self.mesh.clone(), stop.clone())),
             tokio::spawn(quotas.run(stop.clone())),
             tokio::spawn(shards.run(self.notices, stop.clone())),

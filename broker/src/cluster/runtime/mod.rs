@@ -8,6 +8,7 @@ mod bootstrap;
 mod catalog_follower;
 mod catalog_leader;
 pub mod driver;
+mod hanging_transactions;
 mod joined;
 mod journal_reader;
 mod observer;

@@ -9,7 +9,9 @@ use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use kafka_protocol::ResponseError;
 use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
-use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest};
+use lockgate_coordinator::txn::{
+    FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
+};
 use lockgate_storage::store::{Offset, PartitionId};
 
 use super::admin::ClusterAdmin;
@@ -80,6 +82,10 @@ impl PeerRequestHandler for BrokerRequestHandler {
         verification: VerifyPartitionsRequest,
     ) -> BoxFuture<'_, Result<TransactionPartitions, ResponseError>> {
         self.services.verify_transaction_for_peer(verification).boxed()
+    }
+
+    fn find_transactions(&self, producer_ids: Vec<i64>) -> BoxFuture<'_, FoundTransactions> {
+        self.services.find_transactions(producer_ids).boxed()
     }
 
     fn describe_status(&self) -> BoxFuture<'_, Option<Bytes>> {

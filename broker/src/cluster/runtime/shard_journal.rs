@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::driver::DriverHandle;
 use crate::cluster::journal::{JournalMember, JournalOwner, JournalRow, Sequence};
 use crate::cluster::rpc::{JOURNAL_PROTOCOL, JournalMembership, JournalPart, PeerMesh};
-use crate::cluster::{Epoch, Incarnation, ShardId};
+use crate::cluster::{Address, Epoch, Incarnation, ShardId};
 
 /// If the members have not acknowledged a write after this time, the bucket gets it at once.
 const MEMBER_PATIENCE: Duration = Duration::from_millis(10);
@@ -66,6 +66,7 @@ struct JournalState {
 /// A member that gets the writes.
 struct Follower {
     member: Incarnation,
+    address: Address,
     joined: Sequence,
     parts: mpsc::UnboundedSender<JournalPart>,
 }
@@ -141,11 +142,25 @@ impl OwnedJournal {
             if let Some(shard) = self.shard.upgrade() {
                 shard.request_flush();
             }
-            if since.elapsed() >= MEMBER_TIMEOUT && self.state.lock().fail_lagging(sequence) {
+            if since.elapsed() >= MEMBER_TIMEOUT && self.fail_lagging(sequence) {
                 return;
             }
             tokio::time::sleep(MEMBER_PATIENCE).await;
         }
+    }
+
+    /// Gives up the members that lack a write. Returns whether there are any.
+    fn fail_lagging(&self, sequence: Sequence) -> bool {
+        let mut state = self.state.lock();
+        let lagging = state.owner.lagging(sequence);
+        for (member, joined) in &lagging {
+            if let Some(follower) = state.followers.iter().find(|follower| follower.member == *member) {
+                let (shard, epoch, reason) = (self.number, self.epoch, "it is too slow");
+                tracing::info!(shard, epoch, member = &*follower.address, reason, "journal member failed");
+            }
+            state.fail(*member, *joined);
+        }
+        !lagging.is_empty()
     }
 
     /// Streams writes to a member until it fails or is not needed any more.
@@ -235,13 +250,6 @@ impl JournalState {
         self.resting.push((member, Instant::now()));
         self.followers.retain(|follower| (follower.member, follower.joined) != (member, joined));
     }
-
-    /// Gives up the members that lack a write. Returns whether there are any.
-    fn fail_lagging(&mut self, sequence: Sequence) -> bool {
-        let lagging = self.owner.lagging(sequence);
-        lagging.iter().for_each(|(member, joined)| self.fail(*member, *joined));
-        !lagging.is_empty()
-    }
 }
 
 impl ShardJournal for OwnedJournal {
@@ -272,7 +280,12 @@ impl ShardJournal for OwnedJournal {
         if let Some((members, journal)) = state.proposed.take_if(|_| names_members).zip(self.itself.upgrade()) {
             for member in state.owner.named(sequence, &members) {
                 let (parts, receiver) = mpsc::unbounded_channel();
-                state.followers.push(Follower { member: member.incarnation, joined: sequence, parts });
+                state.followers.push(Follower {
+                    member: member.incarnation,
+                    address: member.address.clone(),
+                    joined: sequence,
+                    parts,
+                });
                 tokio::spawn(journal.clone().follow(member, sequence, receiver));
             }
         }

@@ -16,7 +16,9 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
 use kafka_protocol::ResponseError;
 use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
-use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest};
+use lockgate_coordinator::txn::{
+    FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
+};
 use lockgate_storage::clock::{Clock, SystemClock};
 use lockgate_storage::store::{Offset, PartitionId};
 use parking_lot::Mutex;
@@ -144,6 +146,10 @@ impl PeerRequestHandler for TestHandler {
 
     fn share_quotas(&self, _: Incarnation, usages: &[QuotaUsage]) -> Vec<QuotaShare> {
         usages.iter().map(|usage| QuotaShare { quota: usage.quota, fraction: usage.used / 2.0 }).collect()
+    }
+
+    fn find_transactions(&self, _: Vec<i64>) -> BoxFuture<'_, FoundTransactions> {
+        ready(FoundTransactions::default()).boxed()
     }
 
     fn answer_client(&self, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {

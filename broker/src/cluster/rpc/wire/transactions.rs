@@ -2,7 +2,9 @@
 
 use kafka_protocol::ResponseError;
 use lockgate_coordinator::txn::limits::MAX_PARTITIONS;
-use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest};
+use lockgate_coordinator::txn::{
+    self, FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
+};
 use lockgate_storage::log::EndMarker;
 
 use super::{MalformedMessage, PROTOCOL, WireFormat, name_of, present, proto};
@@ -85,6 +87,21 @@ impl WireFormat for VerifyPartitionsRequest {
             partitions: TransactionPartitions::decode(request.partitions)?,
             add: request.add,
         })
+    }
+}
+
+impl WireFormat for FoundTransactions {
+    type Proto = proto::FindTransactionsResponse;
+
+    fn encode(&self) -> proto::FindTransactionsResponse {
+        let transactions = self.transactions.iter().map(txn::encode_transaction).collect();
+        proto::FindTransactionsResponse { searched: self.searched.clone(), transactions }
+    }
+
+    fn decode(response: proto::FindTransactionsResponse) -> Result<Self, MalformedMessage> {
+        let transactions = response.transactions.into_iter().map(txn::decode_transaction).collect::<Result<_, _>>();
+        let transactions = transactions.map_err(|_| MalformedMessage::new("transactions", "cannot be read"))?;
+        Ok(Self { searched: response.searched, transactions })
     }
 }
 

@@ -1,0 +1,125 @@
+//! Hanging transactions: open in a partition, although their coordinator will write no marker. They remain when a cluster loses
+//! acknowledged writes, of the partition (the marker) or of the coordinator (that the partition belongs to the transaction).
+
+use std::collections::BTreeSet;
+
+use lockgate_storage::log::ActiveProducer;
+
+use super::coordinator::TransactionCoordinator;
+use super::state::{TRANSACTION_VERSION_2, Transaction, TransactionStatus};
+
+/// The transactions of some producers, as far as one broker coordinates them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FoundTransactions {
+    /// The partitions of `__transaction_state` that were searched. A producer is unknown only if all were.
+    pub searched: Vec<i32>,
+    pub transactions: Vec<Transaction>,
+}
+
+/// What a partition's leader does with an open transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OpenTransactionAction {
+    /// The coordinator will end it.
+    Wait,
+    Commit,
+    Abort,
+}
+
+impl TransactionCoordinator {
+    /// Searches the loaded partitions. `has_lease` tells whether this broker still leads one of them.
+    pub async fn find_by_producers(&self, ids: &BTreeSet<i64>, has_lease: impl Fn(i32) -> bool) -> FoundTransactions {
+        let mut found = FoundTransactions::default();
+        'partitions: for partition in self.runtime.partitions.iter().filter(|partition| partition.error().is_none()) {
+            let entries = partition.entries();
+            if partition.error().is_some() {
+                continue;
+            }
+            let mut transactions = Vec::new();
+            for entry in entries {
+                let is_wanted = entry.latest.lock().await.transaction.producer_ids().any(|id| ids.contains(&id));
+                if is_wanted {
+                    let Ok(transaction) = entry.durable_state().await else { continue 'partitions };
+                    transactions.push(transaction);
+                }
+            }
+            if has_lease(partition.index) {
+                found.searched.push(partition.index);
+                found.transactions.append(&mut transactions);
+            }
+        }
+        found
+    }
+}
+
+impl Transaction {
+    /// The current producer id, and the one before it.
+    pub fn producer_ids(&self) -> impl Iterator<Item = i64> + use<> {
+        std::iter::once(self.producer_id).chain(self.previous_producer_id)
+    }
+
+    /// Decides on a transaction that was open in a partition before and after this state was read. Only the outcome of the
+    /// producer's last transaction is known, so an earlier one is aborted.
+    pub fn action_for(&self, topic: &str, index: i32, open: &ActiveProducer) -> OpenTransactionAction {
+        let is_running = self.status == TransactionStatus::Ongoing || self.status.is_prepared();
+        let has_partition = self.partitions.get(topic).is_some_and(|indexes| indexes.contains(&index));
+        if is_running && has_partition && self.producer_id == open.producer_id {
+            return OpenTransactionAction::Wait;
+        }
+        let producer = (open.producer_id, open.producer_epoch);
+        let is_last = match self.client_version >= TRANSACTION_VERSION_2 {
+            true => self.is_ended(producer),
+            // Transactions of older clients share an epoch, so only the time tells them apart.
+            false => self.producer() == producer && (self.started_ms..=self.updated_ms).contains(&open.last_seen),
+        };
+        match is_last && self.status == TransactionStatus::CompleteCommit {
+            true => OpenTransactionAction::Commit,
+            false => OpenTransactionAction::Abort,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use OpenTransactionAction::{Abort, Commit, Wait};
+
+    use super::*;
+
+    fn ongoing(client_version: i16) -> Transaction {
+        let partitions = [("t".into(), [0].into())].into();
+        let initialized = Transaction { epoch: 3, ..Transaction::new(7, 60_000, 0) };
+        initialized.add((7, 3), &partitions, client_version, 100).expect("accepted").expect("changed")
+    }
+
+    fn open(producer_epoch: i16, last_seen: i64) -> ActiveProducer {
+        ActiveProducer {
+            producer_id: 7,
+            producer_epoch,
+            last_sequence: 0,
+            last_seen,
+            coordinator_epoch: -1,
+            transaction_start: 0,
+        }
+    }
+
+    #[test]
+    fn running_transaction_is_left_to_the_coordinator_if_it_knows_the_partition() {
+        for running in [ongoing(0), ongoing(0).prepared(true, 200), ongoing(2).prepared_with_bump(false, 2, None, 200)]
+        {
+            assert_eq!(running.action_for("t", 0, &open(3, 150)), Wait);
+            assert_eq!(running.action_for("t", 1, &open(3, 150)), Abort);
+        }
+    }
+
+    #[test]
+    fn only_the_last_transaction_is_committed() {
+        let by_time = |commit| ongoing(0).prepared(commit, 200).completed(210);
+        let actions = [50, 150, 250].map(|last_seen| by_time(true).action_for("t", 0, &open(3, last_seen)));
+        assert_eq!(actions, [Abort, Commit, Abort]);
+        assert_eq!(by_time(false).action_for("t", 0, &open(3, 150)), Abort);
+
+        let by_epoch = |commit| ongoing(2).prepared_with_bump(commit, 2, None, 200).completed(210);
+        let actions = [2, 3, 4].map(|epoch| by_epoch(true).action_for("t", 0, &open(epoch, 999)));
+        assert_eq!(actions, [Abort, Commit, Abort]);
+        assert_eq!(by_epoch(false).action_for("t", 0, &open(3, 150)), Abort);
+    }
+}
