@@ -20,6 +20,8 @@ mod input;
 mod output;
 mod password;
 mod produce;
+#[cfg(target_os = "linux")]
+mod program_pages;
 mod progress;
 mod quota;
 mod record_format;

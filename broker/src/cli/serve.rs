@@ -152,6 +152,8 @@ async fn serve(mut config: Config, settings: ReloadableSettings) -> anyhow::Resu
         server.started().await;
         log_start(&server);
         systemd::notify_ready();
+        #[cfg(target_os = "linux")]
+        super::program_pages::release();
         std::future::pending::<Infallible>().await
     });
     let mut lifecycle = Box::pin(async {
