@@ -8,7 +8,7 @@ WORKSPACE := --workspace
 # Arguments of `cargo test` for the programs in the folders `tests`, and for unit tests. Unit tests are compiled without
 # optimization, which takes a quarter of the time; their dependencies stay optimized.
 TESTS := $(PROFILE) $(WORKSPACE) --test '*'
-MEMBERS := lockgate lockgate-catalog lockgate-client lockgate-coordinator lockgate-fleet lockgate-ssh lockgate-storage lockgate-tests terraform-provider-lockgate
+MEMBERS := lockgate lockgate-catalog lockgate-client lockgate-coordinator lockgate-fleet lockgate-registry lockgate-schema lockgate-ssh lockgate-storage lockgate-tests terraform-provider-lockgate
 UNIT_TESTS := $(PROFILE) $(WORKSPACE) --lib $(MEMBERS:%=--config profile.release.package.%.opt-level=0)
 
 # Where scripts/requirements installs Terraform and Rust if they are missing.
@@ -42,7 +42,7 @@ test: ## Run everything that CI checks
 	$(CARGO) fmt --all --check
 	@$(MAKE) --no-print-directory -j2 build foreign
 	scripts/test-programs "$(TESTS)" "$(UNIT_TESTS)"
-	@$(MAKE) --no-print-directory lint-shell lint-ansible lint-packer test-up test-azure test-s3 test-aws
+	@$(MAKE) --no-print-directory lint-shell lint-python lint-ansible lint-packer test-up test-azure test-s3 test-aws
 
 # One after the other, in parallel to the build, because the caches of Maven and npm do not support concurrent use. Code of other
 # projects is not linted.

@@ -13,7 +13,7 @@ requirements-%:
 	@scripts/requirements $*
 
 .PHONY: test-deps
-test-deps: requirements $(TEST_CACHE)/venv.done $(TEST_CACHE)/node.done $(TEST_CACHE)/sarama_client java-deps streams-deps conformance-deps kafka-deps tools-deps mirror-deps
+test-deps: requirements $(TEST_CACHE)/venv.done $(TEST_CACHE)/node.done $(TEST_CACHE)/sarama_client java-deps streams-deps conformance-deps kafka-deps tools-deps mirror-deps serializer-deps
 
 $(TEST_CACHE)/venv.done: $(CLIENTS)/python/requirements.txt | requirements-python
 	@mkdir -p $(TEST_CACHE)
@@ -34,6 +34,31 @@ $(TEST_CACHE)/sarama_client: $(wildcard $(CLIENTS)/go/sarama_client/*.go) | requ
 	cd $(CLIENTS)/go/sarama_client && GOFLAGS= GO111MODULE=off GOPATH=/usr/share/gocode CGO_CFLAGS=-Wno-deprecated-declarations \
 		go build -o $(CURDIR)/$@ .
 
+# Confluent's serializers.
+SERIALIZERS := $(TEST_CACHE)/serializers
+
+.PHONY: serializer-deps
+serializer-deps: $(SERIALIZERS)/python.done $(SERIALIZERS)/node.done $(SERIALIZERS)/go
+
+$(SERIALIZERS)/python.done: $(CLIENTS)/serializers/python/requirements.txt | requirements-python
+	$(PYTHON) -m venv $(SERIALIZERS)/python
+	$(SERIALIZERS)/python/bin/pip install --quiet --disable-pip-version-check --no-compile -r $<
+	@touch $@
+
+$(SERIALIZERS)/node.done: $(wildcard $(CLIENTS)/serializers/node/*) | requirements-node
+	@mkdir -p $(SERIALIZERS)/node
+	cp $^ $(SERIALIZERS)/node/
+	cd $(SERIALIZERS)/node && npm ci --silent --no-audit --no-fund
+	@touch $@
+
+$(SERIALIZERS)/go: $(wildcard $(CLIENTS)/serializers/go/*) | requirements-go
+	@mkdir -p $(@D)
+	cd $(CLIENTS)/serializers/go && go build -o $(CURDIR)/$@ .
+
+.PHONY: lint-python
+lint-python: $(SERIALIZERS)/python.done ## Lint the Python programs of the tests
+	$(SERIALIZERS)/python/bin/ruff check --no-cache --select E9,F tests
+
 .PHONY: interfaces
 interfaces: requirements-dist ## Add new interfaces to the lists of released ones, see CONTRIBUTING.md
 	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins --examples
@@ -43,9 +68,9 @@ interfaces: requirements-dist ## Add new interfaces to the lists of released one
 LONGER ?= 10
 
 .PHONY: test-long
-test-long: test-deps ## Test exactly-once and compaction while brokers are killed, and a long outage of the bucket; takes many minutes
+test-long: test-deps ## Test exactly-once, compaction and schema ids while brokers are killed, and a long outage of the bucket; takes many minutes
 	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins --examples
-	LOCKGATE_LONGER=$(LONGER) $(CARGO) test $(PROFILE) $(WORKSPACE) --test transactions --test compaction -- --nocapture
+	LOCKGATE_LONGER=$(LONGER) $(CARGO) test $(PROFILE) $(WORKSPACE) --test transactions --test compaction --test schema_registry -- --nocapture
 	$(CARGO) test $(PROFILE) $(WORKSPACE) --test bucket -- --nocapture --ignored
 
 .PHONY: test-cluster
@@ -149,7 +174,7 @@ provider-size: requirements-terraform ## Measure the Terraform provider with 10,
 
 # Seconds for each fuzz target.
 FUZZ_SECONDS ?= 60
-FUZZ_TARGETS := request record_batch records group_records txn_records catalog_record sasl oauthbearer store_files client_files known_hosts journal
+FUZZ_TARGETS := request record_batch records group_records txn_records catalog_record sasl oauthbearer store_files client_files known_hosts journal schemas
 
 .PHONY: fuzz
 fuzz: ## Feed random input to all parsers; FUZZ_SECONDS=60 for each, needs the nightly compiler

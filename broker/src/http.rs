@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, VARY, WWW_AUTHENTICATE};
@@ -183,13 +184,24 @@ async fn serve_http<S: AsyncRead + AsyncWrite + Unpin>(
     operations: Arc<OperationsSources>,
     stop: CancellationToken,
 ) {
-    let service = service_fn(move |request| {
+    let respond = move |request| {
         let operations = Arc::clone(&operations);
-        async move { Ok::<_, Infallible>(respond(&operations, request).await) }
-    });
+        async move { respond(&operations, request).await }
+    };
+    serve_requests(stream, respond, Duration::from_secs(limits::HTTP_HEADER_SECONDS), stop).await;
+}
+
+/// Serves HTTP/1 until `stop`, or until the headers of the next request take longer than `idle_timeout`.
+pub(crate) async fn serve_requests<F: Future<Output = Response<Full<Bytes>>>>(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    respond: impl Fn(Request<Incoming>) -> F,
+    idle_timeout: Duration,
+    stop: CancellationToken,
+) {
+    let service = service_fn(move |request| respond(request).map(Ok::<_, Infallible>));
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(Duration::from_secs(limits::HTTP_HEADER_SECONDS))
+        .header_read_timeout(idle_timeout)
         .max_buf_size(limits::HTTP_HEADER_BYTES)
         .max_headers(limits::HTTP_HEADERS)
         .serve_connection(TokioIo::new(stream), service);
@@ -202,7 +214,7 @@ async fn serve_http<S: AsyncRead + AsyncWrite + Unpin>(
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "operations connection failed");
+        tracing::debug!(%error, "HTTP connection failed");
     }
 }
 

@@ -11,6 +11,7 @@ pub mod limits;
 pub mod logging;
 pub mod metrics;
 pub mod protocol;
+pub mod schema_registry;
 pub mod server;
 pub mod service;
 pub mod tls;

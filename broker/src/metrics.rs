@@ -82,6 +82,11 @@ struct TopicLabels {
     topic: String,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct StatusLabels {
+    status: u16,
+}
+
 /// Counters of one listener. Connections keep them, so that counting is a single addition.
 #[derive(Clone)]
 pub struct ListenerTraffic {
@@ -118,6 +123,7 @@ pub struct Metrics {
     sent: Family<ListenerLabels, Counter>,
     produced: Family<TopicLabels, Counter>,
     fetched: Family<TopicLabels, Counter>,
+    registry_requests: Family<StatusLabels, Counter>,
     /// Topics with counters, which are removed when a topic is deleted.
     topics: Mutex<HashSet<String>>,
     /// Time to make records durable.
@@ -150,6 +156,7 @@ impl Metrics {
             sent: Family::default(),
             produced: Family::default(),
             fetched: Family::default(),
+            registry_requests: Family::default(),
             topics: Mutex::default(),
             flush_seconds: duration_histogram(),
             expired_sessions: Counter::default(),
@@ -185,6 +192,8 @@ impl Metrics {
         registry.register_with_unit("lockgate_topic_produced", help, bytes.clone(), self.produced.clone());
         let help = "Bytes of record batches read by clients, by topic";
         registry.register_with_unit("lockgate_topic_fetched", help, bytes, self.fetched.clone());
+        let help = "Requests to the schema registry, by HTTP status";
+        registry.register("lockgate_schema_registry_requests", help, self.registry_requests.clone());
         let help = "Time to make records durable";
         registry.register_with_unit("lockgate_flush_duration", help, Unit::Seconds, self.flush_seconds.clone());
         let help = "Connections closed because their client did not authenticate again in time";
@@ -220,6 +229,10 @@ impl Metrics {
             sent: self.sent.get_or_create(&labels).clone(),
             connections: self.connections.get_or_create(&labels).clone(),
         }
+    }
+
+    pub fn count_registry_request(&self, status: u16) {
+        self.registry_requests.get_or_create(&StatusLabels { status }).inc();
     }
 
     pub fn count_refused_connection(&self, listener: &str) {

@@ -67,6 +67,9 @@ pub enum Error {
     /// The broker answered with an error.
     #[error("{0}")]
     Broker(#[from] BrokerError),
+
+    #[error("{0}")]
+    Registry(#[from] crate::registry::RegistryError),
 }
 
 impl Error {

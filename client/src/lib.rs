@@ -17,6 +17,7 @@ pub mod pem;
 mod profile;
 pub mod properties;
 mod records;
+pub mod registry;
 mod scram;
 mod settings;
 pub mod text;

@@ -12,6 +12,7 @@ use lockgate_client::admin::{
     ConfigEntry, ConfigResource, Group, Lag, NewPartitions, NewTopic, Quota, QuotaAlteration, QuotaEntity,
     ScramCredential, ScramMechanism, ScramUpsert, Topic,
 };
+use lockgate_client::registry::Registry;
 use lockgate_client::{Admin, BrokerError, Error, ErrorCode, Result, SaslSettings, Secret};
 use tonic::async_trait;
 
@@ -96,6 +97,8 @@ pub struct NewCredential {
 /// the provider made; all others ask the cluster.
 #[async_trait]
 pub trait ClusterAdmin: Send + Sync {
+    fn schema_registry(&self) -> Result<Registry>;
+
     async fn describe_cluster(&self) -> Result<Cluster>;
 
     async fn describe_topic(&self, name: &str) -> Result<Option<TopicInfo>>;
@@ -240,6 +243,10 @@ fn collision_error(name: &str, other: &str) -> Error {
 
 #[async_trait]
 impl ClusterAdmin for BrokerAdmin {
+    fn schema_registry(&self) -> Result<Registry> {
+        Ok(self.client.schema_registry())
+    }
+
     async fn describe_cluster(&self) -> Result<Cluster> {
         self.client.describe_cluster().await
     }

@@ -7,6 +7,7 @@ use lockgate_client::admin::{
     Acl, AclFilter, AclOperation, Broker, Cluster, ConfigChange, ConfigEntry, ConfigSource, Group, Lag, NewTopic,
     Quota, QuotaEntity, ScramCredential, ScramMechanism,
 };
+use lockgate_client::registry::Registry;
 use lockgate_client::{BrokerError, Error, ErrorCode, Result, Secret};
 use tonic::async_trait;
 
@@ -113,6 +114,10 @@ impl ClusterConnector for FakeCluster {
 
 #[async_trait]
 impl ClusterAdmin for FakeCluster {
+    fn schema_registry(&self) -> Result<Registry> {
+        Err(lockgate_client::Error::Settings("The cluster in memory has no schema registry.".to_owned()))
+    }
+
     async fn describe_cluster(&self) -> Result<Cluster> {
         Ok(self.connection().cluster)
     }

@@ -6,11 +6,11 @@ use tonic::async_trait;
 
 use crate::config::{self, ProviderConfig, ProviderSettings, SettingsConnector};
 use crate::data_sources::{
-    AclsQuery, ClusterQuery, ConsumerGroupQuery, Query, QueryDataSource, QuotasQuery, TopicQuery, TopicsQuery,
-    UsersQuery,
+    AclsQuery, ClusterQuery, ConsumerGroupQuery, Query, QueryDataSource, QuotasQuery, SchemaQuery, SubjectsQuery,
+    TopicQuery, TopicsQuery, UsersQuery,
 };
 use crate::functions::{AclId, ConsumerAcls, ProducerAcls};
-use crate::resources::{AclResource, FleetResource, QuotaResource, TopicResource, UserResource};
+use crate::resources::{AclResource, FleetResource, QuotaResource, SchemaResource, TopicResource, UserResource};
 use crate::session::Session;
 use crate::tfplugin::{Diagnostics, DynDataSource, DynResource, Function, Provider, Schema};
 
@@ -51,6 +51,7 @@ impl Provider for LockgateProvider {
             Arc::new(AclResource::new(self.session.clone())),
             Arc::new(UserResource::new(self.session.clone())),
             Arc::new(QuotaResource::new(self.session.clone())),
+            Arc::new(SchemaResource::new(self.session.clone())),
             Arc::new(FleetResource::new(self.session.clone())),
         ]
     }
@@ -67,6 +68,8 @@ impl Provider for LockgateProvider {
             data_source::<UsersQuery>,
             data_source::<QuotasQuery>,
             data_source::<ConsumerGroupQuery>,
+            data_source::<SchemaQuery>,
+            data_source::<SubjectsQuery>,
         ]
         .map(|data_source| data_source(&self.session))
         .into()

@@ -5,7 +5,8 @@ use terraform_provider_lockgate::provider::LockgateProvider;
 use terraform_provider_lockgate::tfplugin::{Attribute, AttributeShape, Number, Provider, Schema, Value};
 
 /// Import ids of every supported form.
-const IMPORT_IDS: [(&str, &[&str]); 5] = [
+const IMPORT_IDS: [(&str, &[&str]); 6] = [
+    ("lockgate_schema", &["orders-value", ":.team:a/b.proto"]),
     ("lockgate_topic", &["orders", "a.b_c-d"]),
     ("lockgate_user", &["billing", "billing|SCRAM-SHA-256", "a|b"]),
     (

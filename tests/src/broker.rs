@@ -71,6 +71,8 @@ pub struct Broker {
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
     pub resident_bytes: u64,
+    /// The part of it that is not the program's file. It depends little on the build.
+    pub anonymous_bytes: u64,
     pub cpu_seconds: f64,
 }
 
@@ -325,9 +327,11 @@ impl Broker {
 /// The current and total resource use of the process.
 pub fn usage_of(pid: u32) -> Result<Usage> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
-    let kib: u64 = resident.trim().trim_end_matches(" kB").parse()?;
-    Ok(Usage { resident_bytes: kib << 10, cpu_seconds: cpu_seconds(pid)? })
+    let bytes = |name: &str| -> Result<u64> {
+        let value = status.lines().find_map(|line| line.strip_prefix(name)).with_context(|| format!("no {name}"))?;
+        Ok(value.trim().trim_end_matches(" kB").parse::<u64>()? << 10)
+    };
+    Ok(Usage { resident_bytes: bytes("VmRSS:")?, anonymous_bytes: bytes("RssAnon:")?, cpu_seconds: cpu_seconds(pid)? })
 }
 
 /// Processor time of all threads that a process has had. `/proc` counts in ticks of 10 ms, which is too coarse for a

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclFilter, AclOperation, AclResourceType, QuotaAlteration, QuotaEntity};
+use lockgate_client::registry::SchemaDefinition;
 use lockgate_tests::batch::Batch;
 use lockgate_tests::broker::{Broker, Options, free_ports};
 use lockgate_tests::operator::{Operator, login_of};
@@ -43,6 +44,7 @@ impl Fixture {
                 "client_certificates = \"required\"".to_owned(),
                 format!("client_ca_file = {:?}", certificates.path().join("ca.pem")),
             ],
+            tables: vec!["[schema_registry]\nenabled = true\nbind = \"127.0.0.1:0\"".to_owned()],
             ..Options::default()
         };
         let broker = Broker::start(&options)?;
@@ -102,10 +104,16 @@ impl Fixture {
         Ok(terraform)
     }
 
-    /// Creates what the examples of data sources read: a topic, a user with an ACL, and a group that has read a part of
+    /// Creates what the examples of data sources read: a topic, its schema, a user with an ACL, and a group that has read a part of
     /// the topic.
     fn populate(&self) -> Result<()> {
         self.operator.topic("orders", 1, &[])?;
+        let schema = SchemaDefinition {
+            schema_type: Default::default(),
+            schema: r#""long""#.to_owned(),
+            references: Vec::new(),
+        };
+        self.operator.wait(self.operator.admin().schema_registry().register("orders-value", &schema))?;
         self.operator.user("billing", SECRET)?;
         self.operator.allow("billing", AclResourceType::Topic, "orders", &[AclOperation::Read])?;
         let (address, tls) = (self.broker.address(), tls_config(&self.broker.ca_path())?);

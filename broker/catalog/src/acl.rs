@@ -12,6 +12,8 @@ pub enum ResourceType {
     TransactionalId = 5,
     DelegationToken = 6,
     User = 7,
+    /// A subject of the schema registry. Kafka has no such type.
+    Subject = 100,
 }
 
 /// How an ACL matches resource names. The numbers are Kafka's wire codes.
@@ -65,6 +67,9 @@ pub struct AclBinding {
     pub permission: Permission,
 }
 
+/// The catalog version of a cluster from which on ACLs may have [`ResourceType::Subject`].
+pub const SUBJECT_ACLS_VERSION: u32 = 2;
+
 /// The name of the only resource of type [`ResourceType::Cluster`].
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
@@ -86,7 +91,7 @@ macro_rules! wire_code {
     };
 }
 
-wire_code!(ResourceType, Topic, Group, Cluster, TransactionalId, DelegationToken, User);
+wire_code!(ResourceType, Topic, Group, Cluster, TransactionalId, DelegationToken, User, Subject);
 wire_code!(PatternType, Literal, Prefixed);
 wire_code!(
     Operation,
@@ -106,3 +111,17 @@ wire_code!(
     TwoPhaseCommit,
 );
 wire_code!(Permission, Deny, Allow);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::CatalogRecord;
+
+    #[test]
+    fn subject_acl_format_never_changes() {
+        let stored = r#"{"type":"acl","resource_type":"subject","pattern_type":"prefixed","resource_name":"a","principal":"User:b","host":"*","operation":"write","permission":"allow"}"#;
+        let record: CatalogRecord = serde_json::from_str(stored).expect("a record");
+        assert!(matches!(&record, CatalogRecord::Acl(acl) if acl.resource_type == ResourceType::Subject));
+        assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
+    }
+}

@@ -78,6 +78,15 @@ const OWN_FLUSH: &str = "No effect; records are flushed when producers wait for 
 const GZIP_LEVEL: &str = "Level for compressing batches when `compression.type` is `gzip`; -1 is the codec's default.";
 const LZ4_LEVEL: &str = "No effect; batches are compressed with lz4's fast mode, as with Kafka's default level.";
 const ZSTD_LEVEL: &str = "Level for compressing batches when `compression.type` is `zstd`.";
+const KEY_VALIDATION: &str = "Refuses records whose key lacks the id of a schema that is registered for the topic.";
+const VALUE_VALIDATION: &str = "Refuses records whose value lacks the id of a schema that is registered for the topic.";
+const STRATEGY: &str = "Which subjects count for the validation, by the serializers' strategy for their names.";
+/// In the order of [`SubjectNameStrategy`].
+const STRATEGIES: &[&str] = &[
+    "io.confluent.kafka.serializers.subject.TopicNameStrategy",
+    "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
+    "io.confluent.kafka.serializers.subject.RecordNameStrategy",
+];
 
 /// Every topic config, by name.
 pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
@@ -104,6 +113,10 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "Codec of stored batches; `producer` keeps the producer's codec.",
         ),
         config("compression.zstd.level", "compression.zstd.level", Int, "3", Number(-131_072, 22), ZSTD_LEVEL),
+        config("confluent.key.schema.validation", "", Boolean, "false", ValidValues::Boolean, KEY_VALIDATION),
+        config("confluent.key.subject.name.strategy", "", String, STRATEGIES[0], OneOf(STRATEGIES), STRATEGY),
+        config("confluent.value.schema.validation", "", Boolean, "false", ValidValues::Boolean, VALUE_VALIDATION),
+        config("confluent.value.subject.name.strategy", "", String, STRATEGIES[0], OneOf(STRATEGIES), STRATEGY),
         config(
             "delete.retention.ms",
             "log.cleaner.delete.retention.ms",
@@ -424,7 +437,41 @@ pub fn effective_configs<'a>(
     configs: &'a BTreeMap<String, String>,
     defaults: &TopicDefaults<'a>,
 ) -> impl Iterator<Item = EffectiveConfig<'a>> {
-    TOPIC_CONFIGS.iter().map(move |config| EffectiveConfig::of(config, configs, defaults))
+    let all = TOPIC_CONFIGS.iter().map(move |config| EffectiveConfig::of(config, configs, defaults));
+    // Tools copy configs to Apache Kafka, which refuses these.
+    all.filter(|effective| {
+        effective.source != ConfigSource::Default || !effective.config.name.starts_with("confluent.")
+    })
+}
+
+/// How serializers name subjects: `TOPIC-key` and `TOPIC-value`, `TOPIC-RECORD`, or `RECORD`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SubjectNameStrategy {
+    TopicName,
+    TopicRecordName,
+    RecordName,
+}
+
+/// For keys and for values, the strategy if their schema ids are validated.
+pub fn schema_validation(
+    configs: &BTreeMap<String, String>,
+    defaults: &TopicDefaults,
+) -> [Option<SubjectNameStrategy>; 2] {
+    // Runs for each produce request, so it does not search the table.
+    let value = |name: &str| configs.get(name).or_else(|| defaults.file.get(name)).map(|value| value.trim());
+    let names = [
+        ("confluent.key.schema.validation", "confluent.key.subject.name.strategy"),
+        ("confluent.value.schema.validation", "confluent.value.subject.name.strategy"),
+    ];
+    names.map(|(enabled, strategy)| {
+        value(enabled)?.eq_ignore_ascii_case("true").then(|| {
+            match STRATEGIES.iter().position(|name| value(strategy) == Some(name)) {
+                Some(1) => SubjectNameStrategy::TopicRecordName,
+                Some(2) => SubjectNameStrategy::RecordName,
+                _ => SubjectNameStrategy::TopicName,
+            }
+        })
+    })
 }
 
 fn text_value<'a>(configs: &'a BTreeMap<String, String>, defaults: &TopicDefaults<'a>, name: &str) -> &'a str {

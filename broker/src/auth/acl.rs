@@ -147,7 +147,7 @@ pub struct AclIndex {
 }
 
 fn type_index(resource: ResourceType) -> usize {
-    resource as usize - ResourceType::VARIANTS[0] as usize
+    ResourceType::VARIANTS.iter().take_while(|other| **other != resource).count()
 }
 
 impl AclIndex {
@@ -188,6 +188,21 @@ impl AclIndex {
         name: &str,
     ) -> bool {
         self.types[type_index(resource)].masks_for(principal, host.to_canonical(), name).allows(operation)
+    }
+
+    /// Like [`Self::allows`], by the ACLs of several resources: one allows the operation, and none denies it.
+    pub fn allows_together(
+        &self,
+        principal: &str,
+        host: IpAddr,
+        operation: Operation,
+        resources: &[(ResourceType, &str)],
+    ) -> bool {
+        let mut masks = OperationMasks::default();
+        for (resource, name) in resources {
+            masks.merge(self.types[type_index(*resource)].masks_for(principal, host.to_canonical(), name));
+        }
+        masks.allows(operation)
     }
 
     /// Whether the operation may be allowed on any resource of the type (Kafka's authorizeByResourceType): there is an

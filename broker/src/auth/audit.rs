@@ -1,4 +1,5 @@
-//! The audit log: denied operations and failed authentications, under the log target `lockgate::audit`.
+//! The audit log: denied operations, failed authentications and changes over HTTP, under the log target
+//! `lockgate::audit`.
 //!
 //! A client can cause millions of entries, so they are limited per principal and host, and in total. The next entry
 //! says how many were suppressed.
@@ -95,6 +96,19 @@ impl AuditLog {
             reason = %printable(reason, REASON_CHARACTERS),
             suppressed,
             "authentication failed"
+        );
+    }
+
+    /// Logs a change that was made. These entries are never suppressed.
+    pub fn log_change(&self, session: &Session, operation: &str, resource: &str) {
+        tracing::info!(
+            target: "lockgate::audit",
+            principal = %printable(session.principal.as_str(), NAME_CHARACTERS),
+            host = %session.host,
+            listener = %session.listener,
+            operation,
+            resource = %printable(resource, REASON_CHARACTERS),
+            "changed"
         );
     }
 

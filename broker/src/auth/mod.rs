@@ -6,6 +6,7 @@
 pub mod acl;
 pub mod audit;
 mod authorizer;
+pub mod credentials;
 mod guard;
 pub mod mapping;
 mod operations;
@@ -71,7 +72,7 @@ impl Access {
     pub fn allows(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
         let allowed = self.allows_unaudited(operation, resource, name);
         if !allowed {
-            self.audit.log_denied(&self.session, operation, resource, name);
+            self.log_denied(operation, resource, name);
         }
         allowed
     }
@@ -81,6 +82,17 @@ impl Access {
         let principal = &self.session.principal;
         self.is_super_user()
             || self.acls.index().allows(principal.as_str(), self.session.host, operation, resource, name)
+    }
+
+    /// Like [`Self::allows_unaudited`], by the ACLs of several resources.
+    pub fn allows_together(&self, operation: Operation, resources: &[(ResourceType, &str)]) -> bool {
+        let principal = &self.session.principal;
+        self.is_super_user()
+            || self.acls.index().allows_together(principal.as_str(), self.session.host, operation, resources)
+    }
+
+    pub fn log_denied(&self, operation: Operation, resource: ResourceType, name: &str) {
+        self.audit.log_denied(&self.session, operation, resource, name);
     }
 
     /// Whether the session may do the operation on any resource of the type (Kafka's authorizeByResourceType).

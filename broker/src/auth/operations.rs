@@ -34,5 +34,6 @@ fn supported_operations(resource: ResourceType) -> &'static [Operation] {
         ResourceType::TransactionalId => &[Describe, Write, TwoPhaseCommit],
         ResourceType::DelegationToken => &[Describe],
         ResourceType::User => &[CreateTokens, DescribeTokens],
+        ResourceType::Subject => &[Read, Write, Describe, Delete, AlterConfigs],
     }
 }

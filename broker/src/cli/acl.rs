@@ -65,6 +65,9 @@ pub(super) struct ResourceArgs {
     /// Transactional id, * for all
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
+    /// Subject of the schema registry, * for all
+    #[arg(long)]
+    subject: Option<String>,
     /// The cluster itself
     #[arg(long)]
     cluster_resource: bool,
@@ -98,6 +101,7 @@ impl ResourceArgs {
         named(AclResourceType::Topic, &self.topic)
             .or_else(|| named(AclResourceType::Group, &self.group))
             .or_else(|| named(AclResourceType::TransactionalId, &self.transactional_id))
+            .or_else(|| named(AclResourceType::Subject, &self.subject))
             .or_else(|| self.cluster_resource.then(|| (AclResourceType::Cluster, Self::CLUSTER.to_owned())))
     }
 }
@@ -133,7 +137,8 @@ pub(super) async fn run(command: AclCommand, connection: &ConnectionArgs, output
         }
         AclCommand::Create { principal, resource, prefixed, operations, host, deny } => {
             let Some((resource_type, resource_name)) = resource.named() else {
-                let sentence = "name the resource with --topic, --group, --transactional-id or --cluster-resource";
+                let sentence =
+                    "name the resource with --topic, --group, --transactional-id, --subject or --cluster-resource";
                 return Err(CliError::Usage(sentence.to_owned()));
             };
             let acls: Vec<Acl> = operations
@@ -175,6 +180,7 @@ fn literal_star_hint(acl: &Acl) -> Option<String> {
         AclResourceType::Topic => "--topic",
         AclResourceType::Group => "--group",
         AclResourceType::TransactionalId => "--transactional-id",
+        AclResourceType::Subject => "--subject",
         _ => return None,
     };
     let prefixed = acl.pattern_type == AclPatternType::Prefixed;

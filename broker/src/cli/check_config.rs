@@ -115,18 +115,7 @@ fn clock_problem(now_ms: i64, store_ms: i64) -> Option<String> {
 /// Missing files that the config names. Files that this user cannot check are accepted, since the broker may have more
 /// permissions.
 fn missing_files(config: &Config) -> Vec<String> {
-    let of_listeners = config.listeners.iter().enumerate().flat_map(|(index, listener)| {
-        let files = [
-            ("certificate_file", &listener.certificate_file),
-            ("key_file", &listener.key_file),
-            ("client_ca_file", &listener.client_ca_file),
-        ];
-        files.map(|(name, file)| (format!("listeners.{index}.{name}"), file))
-    });
-    let others = [("oauthbearer.ca_file", &config.oauthbearer.ca_file), ("http.token_file", &config.http.token_file)];
-    let others = others.map(|(name, file)| (name.to_owned(), file));
-    let named = of_listeners.chain(others).filter_map(|(name, file)| Some((name, file.as_ref()?)));
-    let missing = named.filter(|(_, file)| matches!(file.try_exists(), Ok(false)));
+    let missing = config.files().filter(|(_, file)| matches!(file.try_exists(), Ok(false)));
     missing.map(|(name, file)| format!("{name} names {}, which is not there", file.display())).collect()
 }
 

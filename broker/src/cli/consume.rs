@@ -16,6 +16,7 @@ use super::escapes::unescape;
 use super::failure::{CliError, CliResult, ItemErrors};
 use super::output::Output;
 use super::record_format::{RecordFormat, write_json};
+use super::record_schema::RecordDecoder;
 use super::unreadable::ReadCheck;
 
 /// Time that one poll waits for records.
@@ -54,6 +55,9 @@ pub(super) struct ConsumeArgs {
     /// in the properties file counts, and read_uncommitted without one
     #[arg(long, value_enum, value_name = "LEVEL")]
     isolation_level: Option<Isolation>,
+    /// Print keys and values that have a schema of the registry as JSON
+    #[arg(long)]
+    decode: bool,
 }
 
 /// Isolation levels with Kafka's names.
@@ -209,6 +213,7 @@ struct ConsumeSession {
 impl ConsumeSession {
     async fn read(&self, args: &ConsumeArgs, mut read_check: ReadCheck) -> CliResult {
         let mut left = args.max_messages.unwrap_or(u64::MAX);
+        let mut decoder = args.decode.then(|| RecordDecoder::new(self.admin.schema_registry()));
         let interrupt = tokio::signal::ctrl_c();
         tokio::pin!(interrupt);
         while left > 0 {
@@ -223,11 +228,16 @@ impl ConsumeSession {
                 _ = &mut interrupt => return Ok(()),
             };
             let keep = usize::try_from(left).unwrap_or(usize::MAX).min(records.len());
-            let unwanted = records.split_off(keep);
+            let decoded = match &mut decoder {
+                Some(decoder) => decoder.decode(&mut records[..keep]).await,
+                None => Ok(()),
+            };
+            let unwanted = records.split_off(if decoded.is_ok() { keep } else { 0 });
             left -= keep as u64;
             print(args, &records, self.output)?;
             let rewound = rewind(&self.consumer, &unwanted).await;
             rewound.map_err(|error| self.admin.krafka_error("going back to the last record", &error))?;
+            decoded?;
         }
         Ok(())
     }

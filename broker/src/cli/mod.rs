@@ -26,8 +26,10 @@ mod progress;
 mod quota;
 mod record_format;
 mod record_line;
+mod record_schema;
 mod refused;
 mod rotate;
+mod schema;
 mod serve;
 mod systemd;
 mod topic;
@@ -99,6 +101,9 @@ enum Command {
     /// Configs of topics and brokers: describe, set, delete
     #[command(subcommand)]
     Config(config::ConfigCommand),
+    /// Schemas in the registry: list, get, register, check, delete, take-over
+    #[command(subcommand)]
+    Schema(schema::SchemaCommand),
     /// Export a cluster's objects as configuration: terraform
     #[command(subcommand)]
     Export(export::ExportCommand),
@@ -188,6 +193,7 @@ async fn run_client_command(global: GlobalArgs, command: Command) -> CliResult {
             Command::Group(command) => group::run(command, connection, output).await,
             Command::Transaction(command) => transaction::run(command, connection, output).await,
             Command::Config(command) => config::run(command, connection, output).await,
+            Command::Schema(command) => schema::run(command, connection, output).await,
             Command::Export(command) => export::run(command, connection, output).await,
             _ => Ok(()),
         }

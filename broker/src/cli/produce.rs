@@ -18,6 +18,7 @@ use super::input::{Lines, read_lines};
 use super::output::Output;
 use super::progress::Progress;
 use super::record_line::{LineFormat, RecordContent};
+use super::record_schema::{EncodingArgs, RecordEncoder};
 use super::refused::explain_refusal;
 
 /// Maximum number of unacknowledged records. krafka limits their bytes.
@@ -56,6 +57,8 @@ pub(super) struct ProduceArgs {
     /// Write to this partition instead of the one for the key
     #[arg(long, short, value_name = "INDEX", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
+    #[command(flatten)]
+    encoding: EncodingArgs,
     #[command(flatten)]
     producer: ProducerArgs,
 }
@@ -160,11 +163,12 @@ pub(super) async fn run(args: ProduceArgs, connection: &ConnectionArgs, output: 
     let (lines, size) = read_lines(args.file.as_deref())?;
     let admin = connection.admin().await?;
     require_topic(&admin, &args.topic).await?;
+    let encoder = args.encoding.encoder(&admin.schema_registry()).await?;
     let producer = args.producer.build(&admin, &args.topic).await?;
     // No progress bar between lines that the user types.
     let is_interactive = args.file.is_none() && std::io::IsTerminal::is_terminal(&std::io::stdin());
     let progress = Progress::bytes(size, is_interactive);
-    let outcome = send_all(&args, lines, &producer, &admin, &progress).await;
+    let outcome = send_all(&args, lines, &encoder, &producer, &admin, &progress).await;
     progress.finish();
     // All records are acknowledged or failed by now.
     let closed = producer.close_with(CloseOptions::new().timeout(CLOSE_TIMEOUT)).await;
@@ -203,6 +207,7 @@ pub(super) async fn require_topic(admin: &Admin, topic: &str) -> CliResult {
 async fn send_all(
     args: &ProduceArgs,
     mut lines: Lines,
+    encoder: &RecordEncoder<'_>,
     producer: &Producer,
     admin: &Admin,
     progress: &Progress,
@@ -217,7 +222,8 @@ async fn send_all(
             };
             let Some(line) = line else { return Ok(()) };
             let line = line?;
-            let content = format.parse(&line).map_err(|reason| CliError::Text(format!("Line {number}: {reason}.")))?;
+            let content = format.parse(&line).and_then(|content| encoder.encode(content));
+            let content = content.map_err(|reason| CliError::Text(format!("Line {number}: {reason}.")))?;
             if args.require_key && content.key.is_none() {
                 return Err(CliError::Text(format!("Line {number} has no key, and --require-key wants one.")));
             }

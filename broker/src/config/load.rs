@@ -109,8 +109,21 @@ pub(super) fn all_settings() -> Table {
         auto_scaling_group: Some("group".to_owned()),
         ..ClusterSettings::default()
     };
-    Table::try_from(Config { listeners: vec![listener], oauthbearer, http, cluster, ..Config::default() })
-        .expect("settings are plain data that TOML can hold")
+    let schema_registry = super::SchemaRegistrySettings {
+        client_ca_file: file(),
+        certificate_file: file(),
+        key_file: file(),
+        ..Default::default()
+    };
+    Table::try_from(Config {
+        listeners: vec![listener],
+        oauthbearer,
+        http,
+        schema_registry,
+        cluster,
+        ..Config::default()
+    })
+    .expect("settings are plain data that TOML can hold")
 }
 
 fn join(prefix: &str, key: &str) -> String {

@@ -4,6 +4,7 @@ mod difference;
 pub mod kafka_configs;
 mod load;
 pub mod reference;
+mod schema_registry;
 mod validate;
 
 use std::net::SocketAddr;
@@ -18,6 +19,7 @@ pub use crate::auth::sasl::SaslMechanism;
 pub use crate::auth::token::OauthBearerSettings;
 pub use difference::changed_settings;
 pub use load::{ConfigError, load};
+pub use schema_registry::SchemaRegistrySettings;
 pub use validate::host_and_port;
 
 /// Value of an address or a zone that the broker determines itself.
@@ -52,6 +54,7 @@ pub struct Config {
     pub listeners: Vec<ListenerSettings>,
     pub oauthbearer: OauthBearerSettings,
     pub http: HttpSettings,
+    pub schema_registry: SchemaRegistrySettings,
     pub log: LogSettings,
     pub limits: LimitSettings,
     pub groups: GroupSettings,
@@ -302,6 +305,31 @@ impl Default for GroupSettings {
     }
 }
 
+impl Config {
+    /// The listeners for clients and that of the schema registry, each with the key of its section.
+    pub fn listener_sections(&self) -> impl Iterator<Item = (String, ListenerSettings)> {
+        let listeners =
+            self.listeners.iter().enumerate().map(|(index, listener)| (format!("listeners.{index}"), listener.clone()));
+        listeners.chain(self.schema_registry.listener().map(|listener| ("schema_registry".to_owned(), listener)))
+    }
+
+    /// The certificate, key and token files that are set, with their keys.
+    pub fn files(&self) -> impl Iterator<Item = (String, PathBuf)> {
+        let of_listeners = self.listener_sections().flat_map(|(section, listener)| {
+            let files = [
+                ("certificate_file", listener.certificate_file),
+                ("key_file", listener.key_file),
+                ("client_ca_file", listener.client_ca_file),
+            ];
+            files.map(|(name, file)| (format!("{section}.{name}"), file))
+        });
+        let others = [("oauthbearer.ca_file", &self.oauthbearer.ca_file), ("http.token_file", &self.http.token_file)];
+        of_listeners
+            .chain(others.map(|(key, file)| (key.to_owned(), file.clone())))
+            .filter_map(|(key, file)| Some((key, file?)))
+    }
+}
+
 impl Default for Config {
     fn default() -> Self {
         Self {
@@ -319,6 +347,7 @@ impl Default for Config {
             listeners: vec![ListenerSettings::default()],
             oauthbearer: OauthBearerSettings::default(),
             http: HttpSettings::default(),
+            schema_registry: SchemaRegistrySettings::default(),
             log: LogSettings::default(),
             limits: LimitSettings::default(),
             groups: GroupSettings::default(),

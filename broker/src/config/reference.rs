@@ -200,6 +200,21 @@ const HTTP: &[Setting] = &[
     ),
 ];
 
+const SCHEMA_REGISTRY: &[Setting] = &[
+    setting("enabled", "Whether the broker serves the [schema registry](schema-registry.md). Set it on all brokers."),
+    setting("bind", "Address of the REST API."),
+    setting(
+        "protocol",
+        "As for a listener: SSL means HTTPS, and SASL means that each request needs the header `Authorization`.",
+    ),
+    setting("mechanisms", "`PLAIN` for passwords (HTTP Basic), `OAUTHBEARER` for bearer tokens."),
+    setting("client_certificates", "As for a listener."),
+    setting("client_ca_file", "As for a listener."),
+    setting("principal_mapping_rules", "As for a listener."),
+    setting("certificate_file", "As for a listener. The broker's own certificate has the hosts of all listeners."),
+    setting("key_file", "As for a listener."),
+];
+
 const LOG: &[Setting] = &[
     setting("format", "`text` or `json`, to standard error."),
     setting("level", "`error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,lockgate::group=debug`."),
@@ -288,6 +303,7 @@ const SECTIONS: &[(&str, &str, &[Setting])] = &[
     ("listeners", "Listeners: one `[[listeners]]` section for each", LISTENER),
     ("oauthbearer", "Tokens: `[oauthbearer]`, for listeners whose `mechanisms` name OAUTHBEARER", OAUTHBEARER),
     ("http", "Operations over HTTP: `[http]`", HTTP),
+    ("schema_registry", "Schema registry: `[schema_registry]`", SCHEMA_REGISTRY),
     ("log", "The broker's own log: `[log]`", LOG),
     ("limits", "Limits: `[limits]`", LIMITS),
     ("groups", "Consumer groups: `[groups]`", GROUPS),

@@ -22,12 +22,13 @@ pub(super) fn find_problems(config: &Config, origin: &SettingOrigins) -> Vec<Str
     }
     check_general(config, &mut found);
     for (index, listener) in config.listeners.iter().enumerate() {
-        check_security(index, listener, &mut found);
+        check_security(&format!("listeners.{index}"), listener, &mut found);
         check_addresses(index, listener, &config.listeners[..index], &mut found);
     }
     check_cluster(config, &mut found);
     check_oauthbearer(config, &mut found);
     check_http(config, &mut found);
+    check_schema_registry(config, &mut found);
     check_limits(config, &mut found);
     check_topic_defaults(config, &mut found);
     found.sentences
@@ -48,20 +49,8 @@ impl ConfigProblems<'_> {
 
 /// Refuses PEM text in place of a file's path, before other checks print the path and thereby a private key.
 fn check_paths(config: &Config, found: &mut ConfigProblems) {
-    let mut paths = vec![
-        ("http.token_file".to_owned(), &config.http.token_file),
-        ("oauthbearer.ca_file".to_owned(), &config.oauthbearer.ca_file),
-    ];
-    for (index, listener) in config.listeners.iter().enumerate() {
-        let named = [
-            ("certificate_file", &listener.certificate_file),
-            ("key_file", &listener.key_file),
-            ("client_ca_file", &listener.client_ca_file),
-        ];
-        paths.extend(named.map(|(name, path)| (format!("listeners.{index}.{name}"), path)));
-    }
-    for (key, path) in paths {
-        let is_pem = path.as_ref().is_some_and(|path| path.to_string_lossy().contains("-----BEGIN"));
+    for (key, path) in config.files() {
+        let is_pem = path.to_string_lossy().contains("-----BEGIN");
         found.require(!is_pem, &key, "holds PEM text; write that to a file, and put the file's path here");
     }
 }
@@ -87,8 +76,8 @@ fn check_general(config: &Config, found: &mut ConfigProblems) {
     }
 }
 
-fn check_security(index: usize, listener: &ListenerSettings, found: &mut ConfigProblems) {
-    let key = |name: &str| format!("listeners.{index}.{name}");
+fn check_security(section: &str, listener: &ListenerSettings, found: &mut ConfigProblems) {
+    let key = |name: &str| format!("{section}.{name}");
     let name_valid = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     let named = !listener.name.is_empty() && listener.name.bytes().all(name_valid);
     found.require(named, &key("name"), "consists of ASCII letters, digits, '-' and '_'");
@@ -186,7 +175,7 @@ fn check_oauthbearer(config: &Config, found: &mut ConfigProblems) {
     let offers = |listener: &ListenerSettings| {
         listener.protocol.sasl() && listener.mechanisms.contains(&SaslMechanism::OauthBearer)
     };
-    if !config.listeners.iter().any(offers) {
+    if !config.listener_sections().any(|(_, listener)| offers(&listener)) {
         let unused = "has no effect unless a listener's mechanisms name OAUTHBEARER";
         return found.require(settings.jwks.is_none(), "oauthbearer.jwks", unused);
     }
@@ -294,6 +283,27 @@ fn check_http(config: &Config, found: &mut ConfigProblems) {
     for listener in &config.listeners {
         let bound = format!("{} collides with listener `{}` on {}", http.bind, listener.name, listener.bind);
         found.require(!collide(http.bind, listener.bind), "http.bind", bound);
+    }
+}
+
+fn check_schema_registry(config: &Config, found: &mut ConfigProblems) {
+    let Some(own) = config.schema_registry.listener() else { return };
+    check_security("schema_registry", &own, found);
+    let fits_http =
+        own.mechanisms.iter().all(|mechanism| matches!(mechanism, SaslMechanism::Plain | SaslMechanism::OauthBearer));
+    found.require(
+        fits_http,
+        "schema_registry.mechanisms",
+        "takes PLAIN and OAUTHBEARER; PLAIN checks the passwords of SCRAM users",
+    );
+    let others =
+        [config.http.enabled.then_some(config.http.bind), config.cluster.url.as_ref().map(|_| config.cluster.bind)];
+    for other in config.listeners.iter().map(|listener| listener.bind).chain(others.into_iter().flatten()) {
+        found.require(
+            !collide(own.bind, other),
+            "schema_registry.bind",
+            format!("{} collides with the listener on {other}", own.bind),
+        );
     }
 }
 

@@ -88,6 +88,8 @@ pub struct ObservedState {
     pub authentication_failures: u64,
     pub denied_operations: u64,
     pub catalog_version: u64,
+    /// Subjects and versions in the schema registry.
+    pub schemas: (usize, usize),
     pub cluster: ObservedCluster,
     /// Empty for a single broker.
     pub bucket_requests: Vec<ObservedRequests>,
@@ -125,6 +127,8 @@ pub(super) struct ObservedGauges {
     authentication_failures: Counter<u64, AtomicU64>,
     denied_operations: Counter<u64, AtomicU64>,
     catalog_version: Gauge,
+    subjects: Gauge,
+    schema_versions: Gauge,
     cluster: ClusterGauges,
     bucket_requests: RequestTotals,
     authority_start: Gauge,
@@ -140,6 +144,10 @@ impl ObservedGauges {
         let bytes = Unit::Bytes;
         let help = "Stored bytes, by topic";
         registry.register_with_unit("lockgate_topic_size", help, bytes.clone(), self.topic_bytes.clone());
+        let help = "Subjects in the schema registry, with soft-deleted ones";
+        registry.register("lockgate_schema_registry_subjects", help, self.subjects.clone());
+        let help = "Versions of all subjects in the schema registry, with soft-deleted ones";
+        registry.register("lockgate_schema_registry_versions", help, self.schema_versions.clone());
         registry.register("lockgate_partitions", "Open partitions", self.partitions.clone());
         let help = "Partitions that cannot be used, because their data is damaged or cannot be read";
         registry.register("lockgate_partitions_offline", help, self.partitions_offline.clone());
@@ -224,6 +232,8 @@ impl ObservedGauges {
     }
 
     pub(super) fn set(&self, observed: &ObservedState) {
+        self.subjects.set(gauge(observed.schemas.0 as u64));
+        self.schema_versions.set(gauge(observed.schemas.1 as u64));
         self.topic_bytes.clear();
         for (topic, bytes) in &observed.topic_bytes {
             self.topic_bytes.get_or_create(&TopicLabels { topic: topic.clone() }).set(gauge(*bytes));

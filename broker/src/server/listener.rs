@@ -18,12 +18,14 @@ use tokio_util::task::TaskTracker;
 
 use super::connection_limiter::ConnectionLimiter;
 use crate::auth::Principal;
+use crate::auth::Session;
 use crate::auth::quota::ConnectionRateLimiter;
 use crate::auth::sasl;
 use crate::cluster::ListenerAddress;
 use crate::config::{ListenerSettings, SaslMechanism, SecurityProtocol};
-use crate::connection::{self, ConnectionInfo, MemoryBudget, TcpSocket, TlsSocket};
+use crate::connection::{self, ConnectionInfo, MemoryBudget, TcpSocket, TlsSocket, Transport};
 use crate::limits;
+use crate::schema_registry;
 use crate::service::Services;
 use crate::tls::{ListenerTls, ListenerTlsSettings, with_refusal_reason};
 use crate::trust::ClusterTrust;
@@ -146,8 +148,35 @@ impl BoundListener {
     }
 }
 
+/// What clients speak on a listener.
+#[derive(Clone, Copy)]
+pub(super) enum ListenerApi {
+    Kafka,
+    SchemaRegistry,
+}
+
+impl ListenerApi {
+    async fn serve(
+        self,
+        stream: impl Transport,
+        peer: ConnectionInfo,
+        services: Arc<Services>,
+        budget: Arc<MemoryBudget>,
+        stop: CancellationToken,
+    ) {
+        match self {
+            Self::Kafka => connection::serve(stream, peer, services, budget, stop).await,
+            Self::SchemaRegistry => {
+                let ConnectionInfo { principal, host, listener, .. } = peer;
+                Box::pin(schema_registry::http::serve(stream, Session { principal, host, listener }, services)).await;
+            }
+        }
+    }
+}
+
 /// Accepts connections of one listener.
 pub(super) struct ListenerTask {
+    pub(super) api: ListenerApi,
     pub(super) bound: BoundListener,
     /// Limits for new connections per second, of the broker and of the listener.
     pub(super) paces: [Option<Arc<ConnectionRateLimiter>>; 2],
@@ -202,7 +231,8 @@ impl ListenerTask {
             });
             return;
         }
-        if !self.services.cluster.membership.has_current_catalog() {
+        // The registry lets requests wait for the catalog instead.
+        if matches!(self.api, ListenerApi::Kafka) && !self.services.cluster.membership.has_current_catalog() {
             // A user may have been deleted on another broker. Clients try the other brokers, which have the current
             // catalog.
             self.services.metrics.count_refused_connection(&self.bound.name);
@@ -222,12 +252,12 @@ impl ListenerTask {
         };
         let (tls, services, budget, stop) =
             (self.tls.clone(), self.services.clone(), self.budget.clone(), self.stop.clone());
-        let stream = TcpSocket::new(stream);
+        let (api, stream) = (self.api, TcpSocket::new(stream));
         self.connections.spawn(async move {
             let _permit = permit;
             match tls {
-                None => connection::serve(stream, peer, services, budget, stop).await,
-                Some(tls) => serve_tls(stream, &tls, peer, services, budget, stop).await,
+                None => api.serve(stream, peer, services, budget, stop).await,
+                Some(tls) => serve_tls(api, stream, &tls, peer, services, budget, stop).await,
             }
         });
     }
@@ -241,6 +271,7 @@ fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
 
 /// Does the TLS handshake, authenticates the client by its certificate, and serves it.
 async fn serve_tls(
+    api: ListenerApi,
     stream: TcpSocket,
     tls: &ListenerTls,
     mut peer: ConnectionInfo,
@@ -273,7 +304,7 @@ async fn serve_tls(
             None => return refuse("no mapping rule fits the client certificate's subject"),
         }
     }
-    connection::serve(stream, peer, services, budget, stop).await;
+    api.serve(stream, peer, services, budget, stop).await;
 }
 
 /// Closes the connection so that the client can read the TLS alert. With unread data, the kernel would reset the

@@ -38,7 +38,7 @@ use crate::service::Services;
 use crate::tls::{ListenerTls, ListenerTlsSettings};
 use crate::trust::ClusterTrust;
 use connection_limiter::ConnectionLimiter;
-use listener::{BoundListener, ListenerTask};
+use listener::{BoundListener, ListenerApi, ListenerTask};
 use observer::{ServerObserver, StartStage};
 use storage::BrokerStorage;
 
@@ -80,6 +80,7 @@ impl Server {
         let config = Arc::new(config);
         let clock = components.clock.clone();
         let bound = listener::bind_all(&config.listeners)?;
+        let registry = listener::bind_all(config.schema_registry.listener().as_slice())?;
         let http = operations::bind(&config.http).await?;
         let metrics = Arc::new(Metrics::new(clock.now_ms()));
         let leave = CancellationToken::new();
@@ -91,7 +92,7 @@ impl Server {
             }
             _ => opening.await?,
         };
-        let listeners = secure_listeners(bound, &storage.trust, &clock)?;
+        let listeners = secure_listeners(bound.into_iter().chain(registry).collect(), &storage.trust, &clock)?;
         let http_tls = match http.is_some() && config.http.tls {
             true => Some(ListenerTls::new(ListenerTlsSettings::default(), storage.trust.clone(), clock.clone())?),
             false => None,
@@ -167,6 +168,7 @@ impl Server {
         for (_, tls) in &self.observer.tls {
             self.tasks.spawn(tls.clone().watch(self.upkeep.clone()));
         }
+        self.spawn_until_upkeep_ends(services.schemas.replica.clone().follow(services.clone()));
         let observer = self.observer.clone();
         self.spawn_until_upkeep_ends(async move { observer.watch_certificates().await });
     }
@@ -181,10 +183,13 @@ impl Server {
         let limiter = ConnectionLimiter::new(limits.connections, limits.connections_per_address);
         let budget = MemoryBudget::new(limits.in_flight_bytes, limits.request_bytes);
         let pace = ConnectionRateLimiter::new(limits.connection_creation_rate, clock.clone());
-        let bootstrap = listener::bootstrap_listeners(listeners.iter().map(|(bound, _)| bound));
+        // The registry's listener follows those in `[[listeners]]`.
+        let kafka_listeners = self.services.config.listeners.len();
+        let bootstrap = listener::bootstrap_listeners(listeners[..kafka_listeners].iter().map(|(bound, _)| bound));
         let bootstrap_addresses: Vec<_> = bootstrap.into_iter().map(BoundListener::advertised_text).collect();
-        for (bound, tls) in listeners {
+        for (index, (bound, tls)) in listeners.into_iter().enumerate() {
             let task = ListenerTask {
+                api: if index < kafka_listeners { ListenerApi::Kafka } else { ListenerApi::SchemaRegistry },
                 paces: [pace.clone(), bound.pace(clock.clone())],
                 bound,
                 tls,

@@ -168,6 +168,7 @@ impl ServerObserver {
             authentication_failures,
             denied_operations,
             catalog_version: image.version,
+            schemas: self.services.schemas.replica.read(|state, _| state.counts()),
             cluster: self.cluster.as_ref().map(ClusterObserver::observe).unwrap_or_default(),
             authority_validity: self.trust.authority_validity(),
             clock_ms: self.services.clock.now_ms(),

@@ -65,6 +65,7 @@ pub(super) fn build(
         groups,
         transactions,
         producer_ids,
+        schemas: Default::default(),
         clients: ClientServices {
             authenticator: SaslAuthenticator::new(catalog.clone(), tokens),
             authorizer: Authorizer::new(&config.super_users, Arc::new(AuditLog::new(clock.clone()))),

@@ -27,6 +27,7 @@ pub(super) struct AclFilter {
     host: Option<StrBytes>,
     operation: Option<Operation>,
     permission: Option<Permission>,
+    knows_subjects: bool,
 }
 
 /// A filter with the codes of the request.
@@ -38,6 +39,8 @@ pub(super) struct WireFilter<'a> {
     pub(super) host: &'a Option<StrBytes>,
     pub(super) operation: i8,
     pub(super) permission: i8,
+    /// Kafka's tools fail on resource types that they do not know.
+    pub(super) knows_subjects: bool,
 }
 
 fn parse_code<T>(code: i8, from_code: fn(i8) -> Option<T>, what: &str) -> Result<Option<T>, String> {
@@ -62,6 +65,7 @@ impl AclFilter {
             host: wire.host.clone(),
             operation: parse_code(wire.operation, Operation::from_code, "operation")?,
             permission: parse_code(wire.permission, Permission::from_code, "permission type")?,
+            knows_subjects: wire.knows_subjects,
         })
     }
 
@@ -81,7 +85,8 @@ impl AclFilter {
 
     pub(super) fn matches(&self, binding: &AclBinding) -> bool {
         let is = |wanted: &Option<StrBytes>, found: &str| wanted.as_ref().is_none_or(|wanted| &**wanted == found);
-        self.resource_type.is_none_or(|wanted| wanted == binding.resource_type)
+        let is_known = self.knows_subjects || binding.resource_type != ResourceType::Subject;
+        self.resource_type.map_or(is_known, |wanted| wanted == binding.resource_type)
             && self.matches_pattern(binding)
             && is(&self.principal, &binding.principal)
             && is(&self.host, &binding.host)
@@ -118,6 +123,7 @@ mod tests {
     }
 
     const ANY_BINDING: WireFilter<'_> = WireFilter {
+        knows_subjects: false,
         resource_type: ANY,
         pattern_type: ANY,
         name: &None,

@@ -47,7 +47,7 @@ impl CoordinatorKey<'_> {
 
 /// Where brokers reach the leader of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum LeaderLocation {
+pub(crate) enum LeaderLocation {
     ThisBroker,
     Peer(Address),
     /// There is no leader now, or its address is not known.
@@ -82,7 +82,7 @@ impl ClusterServices {
         self.membership.leader_of(topic.shard(index), epoch)
     }
 
-    pub(super) fn leader_location(&self, topic: &Topic, index: i32) -> LeaderLocation {
+    pub(crate) fn leader_location(&self, topic: &Topic, index: i32) -> LeaderLocation {
         match self.leader_of(topic, index) {
             Some(leader) if leader.id == self.membership.id() => LeaderLocation::ThisBroker,
             Some(leader) => {

@@ -1,12 +1,15 @@
 //! CreateAcls: creates all valid bindings of a request in one catalog change.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
-use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+use lockgate_catalog::acl::{
+    AclBinding, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, SUBJECT_ACLS_VERSION,
+};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError};
 
 use super::{RequestContext, RequestHandler, Services};
@@ -17,6 +20,9 @@ use crate::auth::{AuthorizationError, AuthorizedRequest};
 const MAX_NAME: usize = 1024;
 /// Maximum number of bindings in the cluster: all are in memory, with an index.
 const MAX_BINDINGS: usize = 200_000;
+/// Twice the time of a failover.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(12);
+const VERSION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 type AclError = (ResponseError, String);
 
@@ -27,7 +33,11 @@ impl RequestHandler for CreateAclsRequest {
         request: AuthorizedRequest<Self>,
     ) -> CreateAclsResponse {
         let (request, (), _access) = request.into_parts();
-        let bindings: Vec<_> = request.creations.iter().map(binding).collect();
+        if request.creations.iter().any(|creation| creation.resource_type == ResourceType::Subject.code()) {
+            wait_for_subject_acls(services).await;
+        }
+        let bindings: Vec<_> =
+            request.creations.iter().map(|creation| storable(services, binding(creation)?)).collect();
         let valid: Vec<_> = bindings.iter().filter_map(|binding| binding.as_ref().ok()).cloned().collect();
         let created = services.cluster.catalog.change(|image| new_acl_records(image, &valid)).await;
         let failure = created.err().map(|error| match error {
@@ -46,6 +56,31 @@ impl RequestHandler for CreateAclsRequest {
             .with_error_code(refusal.0.code())
             .with_error_message(Some(refusal.0.to_string().into()));
         CreateAclsResponse::default().with_results(vec![refused; request.creations.len()])
+    }
+}
+
+/// Brokers of earlier releases cannot read ACLs of subjects.
+fn supports_subject_acls(services: &Services) -> bool {
+    services.cluster.membership.view().is_none_or(|view| view.versions.catalog >= SUBJECT_ACLS_VERSION)
+}
+
+/// A new controller raises versions only when all brokers have had the time to register.
+async fn wait_for_subject_acls(services: &Services) {
+    let raised = async {
+        while services.config.schema_registry.enabled && !supports_subject_acls(services) {
+            tokio::time::sleep(VERSION_CHECK_INTERVAL).await;
+        }
+    };
+    let _ = tokio::time::timeout(VERSION_TIMEOUT, raised).await;
+}
+
+fn storable(services: &Services, binding: AclBinding) -> Result<AclBinding, AclError> {
+    match binding.resource_type == ResourceType::Subject && !supports_subject_acls(services) {
+        true => Err((
+            ResponseError::InvalidRequest,
+            "ACLs of subjects need `schema_registry.enabled` on all brokers.".to_owned(),
+        )),
+        false => Ok(binding),
     }
 }
 
@@ -134,6 +169,7 @@ fn supported_operations(resource: ResourceType) -> &'static [Operation] {
         ResourceType::TransactionalId => &[All, Describe, Write, TwoPhaseCommit],
         ResourceType::DelegationToken => &[All, Describe],
         ResourceType::User => &[All, CreateTokens, DescribeTokens],
+        ResourceType::Subject => &[All, Read, Write, Describe, Delete, AlterConfigs],
     }
 }
 

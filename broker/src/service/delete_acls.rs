@@ -8,6 +8,7 @@ use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, Del
 use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use lockgate_catalog::acl::AclBinding;
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError};
+use lockgate_client::admin::SUBJECT_ACLS_TAG;
 
 use super::acl_filter::{AclFilter, WireFilter};
 use super::{RequestContext, RequestHandler, Services};
@@ -61,6 +62,7 @@ fn parse_filter(filter: &DeleteAclsFilter) -> Result<AclFilter, String> {
         host: &filter.host_filter,
         operation: filter.operation,
         permission: filter.permission_type,
+        knows_subjects: filter.unknown_tagged_fields.contains_key(&SUBJECT_ACLS_TAG),
     })
 }
 

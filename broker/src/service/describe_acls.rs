@@ -4,6 +4,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use lockgate_catalog::acl::AclBinding;
+use lockgate_client::admin::SUBJECT_ACLS_TAG;
 
 use super::acl_filter::{AclFilter, WireFilter};
 use super::{RequestContext, RequestHandler, Services};
@@ -43,6 +44,7 @@ fn parse_filter(request: &DescribeAclsRequest) -> Result<AclFilter, String> {
         host: &request.host_filter,
         operation: request.operation,
         permission: request.permission_type,
+        knows_subjects: request.unknown_tagged_fields.contains_key(&SUBJECT_ACLS_TAG),
     })
 }
 

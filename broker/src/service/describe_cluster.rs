@@ -4,11 +4,13 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use kafka_protocol::protocol::StrBytes;
+use lockgate_client::registry::REGISTRY_TAG;
 
 use super::cluster_control::with_result;
 use super::relay::relay_field;
 use super::{RequestContext, RequestHandler, Services};
 use crate::auth::{AuthorizationError, AuthorizedRequest, requests_cluster_status};
+use crate::schema_registry;
 
 /// Types of endpoints (KIP-919). Version 0 has no type and means brokers.
 const BROKERS: i8 = 1;
@@ -39,6 +41,12 @@ impl RequestHandler for DescribeClusterRequest {
             .with_endpoint_type(BROKERS);
         if let Some(field) = relay_field(&request) {
             return with_result(response, services.relay(context, field).await);
+        }
+        if let Some(field) = request.unknown_tagged_fields.get(&REGISTRY_TAG) {
+            return with_result(
+                response,
+                Ok(schema_registry::respond_to_field(services, &context.session, field).await),
+            );
         }
         if let Some((error, message)) = endpoint_type_error(request.endpoint_type) {
             return response.with_error_code(error.code()).with_error_message(Some(StrBytes::from_string(message)));

@@ -10,7 +10,9 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::group_config::{self, GROUP_CONFIGS};
-use lockgate_catalog::topic_config::{ConfigDefinition, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicDefaults};
+use lockgate_catalog::topic_config::{
+    ConfigDefinition, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicDefaults, effective_configs,
+};
 
 use super::configs::{ConfigsError, Resource, find_resource};
 use super::{RequestContext, RequestHandler, Services};
@@ -86,7 +88,9 @@ fn describe_resource(
     let dynamic = TOPIC_CONFIGS.iter().filter(|known| is_requested(known.broker_name) && !known.broker_name.is_empty());
     Ok(match find_resource(image, node_id, requested.resource_type, &requested.resource_name)? {
         Resource::Topic(topic) => {
-            let known = TOPIC_CONFIGS.iter().filter(|known| is_requested(known.name));
+            let known = effective_configs(&topic.configs, &defaults)
+                .map(|effective| effective.config)
+                .filter(|known| is_requested(known.name));
             let own = Some(&topic.configs);
             known
                 .map(|known| describe_own_config(own, ConfigSource::Topic, known, &defaults).into_result(options))
@@ -239,7 +243,10 @@ mod tests {
         assert_eq!(synonyms, expected);
         assert!(configs[0].documentation.is_some());
         assert_eq!(configs[0].config_type, ConfigType::Long as i8);
-        assert_eq!(describe(2, "orders", &[]).expect("the topic exists").len(), TOPIC_CONFIGS.len());
+        assert_eq!(
+            describe(2, "orders", &[]).expect("the topic exists").len(),
+            TOPIC_CONFIGS.iter().filter(|known| !known.name.starts_with("confluent.")).count()
+        );
     }
 
     #[test]

@@ -81,9 +81,11 @@ use crate::auth::sasl::SaslAuthenticator;
 use crate::auth::{Access, AuthorizationError, AuthorizeRequest, AuthorizedRequest, Authorizer, Session};
 use crate::config::Config;
 use crate::metrics::Metrics;
+use crate::schema_registry::SchemaRegistry;
 
 pub use api_versions::api_versions;
 pub use cluster::ClusterServices;
+pub(crate) use cluster::LeaderLocation;
 pub use cluster_control::{ClusterControl, ControlError, SingleBrokerControl, encode_status, rotate_secret};
 pub use dispatch::{ThrottledResponse, dispatch};
 pub use fetch::fetch;
@@ -92,6 +94,7 @@ pub use peers::PeerBrokers;
 pub use produce::{PendingProduce, ProduceProgress, produce};
 pub use producer_ids::ProducerIdAllocator;
 pub use relay::RelayedRequest;
+pub(crate) use topics::{NewTopic, create_topics};
 pub use transaction_markers::{ClusterMarkerWriter, LocalMarkerWriter};
 
 /// What request handlers work with, by subject.
@@ -105,6 +108,7 @@ pub struct Services {
     pub groups: Arc<group::GroupCoordinator>,
     pub transactions: Arc<txn::TransactionCoordinator>,
     pub producer_ids: Arc<ProducerIdAllocator>,
+    pub schemas: SchemaRegistry,
     pub clients: ClientServices,
     pub admin: AdminServices,
 }

@@ -7,6 +7,7 @@ use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, TransactionPartiti
 
 use super::RelayedRequest;
 use crate::cluster::Address;
+use crate::schema_registry::{SchemaLogRequest, SchemaLogResponse};
 
 /// The other brokers of the cluster.
 pub trait PeerBrokers: Send + Sync + 'static {
@@ -18,6 +19,12 @@ pub trait PeerBrokers: Send + Sync + 'static {
         to: Address,
         verification: VerifyPartitionsRequest,
     ) -> BoxFuture<'_, Result<TransactionPartitions, ResponseError>>;
+    /// Sends a request to the leader of the schema registry's topic.
+    fn exchange_schemas(
+        &self,
+        to: Address,
+        request: SchemaLogRequest,
+    ) -> BoxFuture<'_, Result<SchemaLogResponse, String>>;
     /// Has a broker answer a client's request. Returns the body of the response, or why there is none.
     fn answer(&self, to: Address, request: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>>;
 }

@@ -24,6 +24,7 @@ use super::{RequestContext, Services};
 use crate::auth::{Access, authorize};
 use crate::cluster::view::Node;
 use crate::limits;
+use crate::schema_registry::validation::{SchemaRefusals, SchemaValidation};
 
 /// First version with topic ids instead of names.
 const TOPIC_IDS: i16 = 13;
@@ -74,11 +75,11 @@ impl PendingProduce {
 /// How far a produce request has come.
 pub enum ProduceProgress {
     Appended(PendingProduce),
-    /// A transaction starts in some partition, so its coordinator is asked before the append.
+    /// Before the append, schema ids are validated, or the coordinator of a new transaction is asked.
     Verifying(BoxFuture<'static, PendingProduce>),
 }
 
-/// Appends all batches of a request, at once unless a transaction has to be verified.
+/// Appends all batches of a request, at once unless schemas or a transaction have to be verified.
 pub fn produce(services: &Arc<Services>, context: &RequestContext, request: ProduceRequest) -> ProduceProgress {
     let options = ProduceOptions::of(&request);
     match authorize(request, services.access(&context.session)) {
@@ -86,16 +87,20 @@ pub fn produce(services: &Arc<Services>, context: &RequestContext, request: Prod
             let authorized = authorized.into_parts();
             let image = authorized.2.image();
             let verification = TransactionVerification::needed_for(services, image, &authorized.0, context.version);
-            let Some(verification) = verification else {
-                let verified = VerifiedPartitions::default();
-                return ProduceProgress::Appended(append(services, context, authorized, options, &verified));
-            };
+            let validation = schema_validation(services, image, &authorized.0, context.version);
+            if verification.is_none() && validation.is_empty() {
+                return ProduceProgress::Appended(append(services, context, authorized, options, &Checks::default()));
+            }
             let services = Arc::clone(services);
             let mut context = context.clone();
             context.detach();
             ProduceProgress::Verifying(Box::pin(async move {
-                let verified = verification.ask_coordinator(&services).await;
-                append(&services, &context, authorized, options, &verified)
+                let schemas = validation.refusals(&services).await;
+                let transactions = match verification {
+                    Some(verification) => verification.ask_coordinator(&services).await,
+                    None => VerifiedPartitions::default(),
+                };
+                append(&services, &context, authorized, options, &Checks { schemas, transactions })
             }))
         }
         Err((refusal, request)) => {
@@ -106,6 +111,29 @@ pub fn produce(services: &Arc<Services>, context: &RequestContext, request: Prod
             ProduceProgress::Appended(PendingProduce { response, undurable: Vec::new(), acks, deadline })
         }
     }
+}
+
+fn schema_validation(
+    services: &Services,
+    image: &CatalogImage,
+    request: &ProduceRequest,
+    version: i16,
+) -> SchemaValidation {
+    let mut validation = SchemaValidation::default();
+    for data in &request.topic_data {
+        if let Ok(topic) = topic_of(image, data, version) {
+            let batches = data.partition_data.iter().filter_map(|data| Some((data.index, data.records.clone()?)));
+            validation.add(topic, &services.topic_defaults(image), batches);
+        }
+    }
+    validation
+}
+
+/// Results of the checks that a request has waited for.
+#[derive(Default)]
+struct Checks {
+    schemas: SchemaRefusals,
+    transactions: VerifiedPartitions,
 }
 
 /// The options of a request that apply to all of its partitions.
@@ -136,7 +164,7 @@ fn append(
     context: &RequestContext,
     request: AuthorizedProduce,
     options: ProduceOptions,
-    verified: &VerifiedPartitions,
+    checks: &Checks,
 ) -> PendingProduce {
     let ProduceOptions { acks, deadline, has_transactional_id } = options;
     let mut appender = BatchAppender {
@@ -149,7 +177,7 @@ fn append(
         },
         invalid_acks: acks.err(),
         has_transactional_id,
-        verified,
+        checks,
         undurable: Vec::new(),
         leader_hints: Vec::new(),
         record_errors_left: lockgate_storage::limits::RECORD_ERRORS,
@@ -168,7 +196,7 @@ struct BatchAppender<'a> {
     acks: Acks,
     invalid_acks: Option<ResponseError>,
     has_transactional_id: bool,
-    verified: &'a VerifiedPartitions,
+    checks: &'a Checks,
     undurable: Vec<(usize, usize, LogAppendInfo)>,
     /// Leaders that the response refers to.
     leader_hints: Vec<i32>,
@@ -268,7 +296,13 @@ impl BatchAppender<'_> {
             )
             .into());
         }
-        let guard = self.verified.guard(topic.id, data.index).map_err(|code| {
+        if let Some(refusal) = self.checks.schemas.get(&(topic.id, data.index)) {
+            if refusal.code().is_retriable() {
+                partition.note_refusal(&records);
+            }
+            return Err(refusal.clone().into());
+        }
+        let guard = self.checks.transactions.guard(topic.id, data.index).map_err(|code| {
             if code.is_retriable() || code == ResponseError::ConcurrentTransactions {
                 partition.note_refusal(&records);
             }

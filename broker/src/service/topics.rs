@@ -31,18 +31,18 @@ const OPEN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A topic to create.
 #[derive(Clone, Debug)]
-pub(super) struct NewTopic {
-    pub(super) name: String,
+pub(crate) struct NewTopic {
+    pub(crate) name: String,
     /// -1 means the broker's default.
-    pub(super) partitions: i32,
+    pub(crate) partitions: i32,
     /// -1 means 1.
-    pub(super) replication_factor: i16,
-    pub(super) configs: BTreeMap<String, String>,
+    pub(crate) replication_factor: i16,
+    pub(crate) configs: BTreeMap<String, String>,
 }
 
 /// Why a topic is not created or changed. Clients get the message.
 #[derive(Debug, Error)]
-pub(super) enum TopicError {
+pub(crate) enum TopicError {
     #[error(transparent)]
     Name(#[from] InvalidTopicName),
     #[error("topic '{0}' exists already")]
@@ -114,7 +114,7 @@ pub(super) fn is_internal(name: &str) -> bool {
 }
 
 /// Creates topics. An error of one topic does not affect the others.
-pub(super) async fn create_topics(
+pub(crate) async fn create_topics(
     services: &Services,
     wanted: Vec<NewTopic>,
     validate_only: bool,

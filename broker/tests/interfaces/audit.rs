@@ -33,6 +33,7 @@ pub(crate) fn entries() -> Vec<String> {
         let audit = AuditLog::new(Arc::new(ManualClock::at(0)));
         let session = Session { principal: Principal::user("alice"), host, listener: "clients".into() };
         audit.log_denied(&session, Operation::Read, ResourceType::Topic, "orders");
+        audit.log_change(&session, "POST", "/subjects/orders-value/versions");
         audit.log_authentication_failure(Some("alice"), host, "clients", "the password is wrong");
     });
     let text = written.0.lock().expect("no writer panicked").clone();

@@ -12,6 +12,7 @@ pub(crate) fn entries() -> Vec<String> {
     let metrics = Metrics::new(0);
     metrics.record_request(3, RequestOutcome::Answered, Duration::from_millis(1));
     metrics.traffic("clients");
+    metrics.count_registry_request(200);
     metrics.count_produced("orders", 1);
     metrics.count_fetched("orders", 1);
     let text = metrics.text(&observed());

@@ -60,7 +60,7 @@ macro_rules! protocol_enum {
 protocol_enum! {
     /// What an ACL is about.
     AclResourceType, "a resource type" {
-        Topic = 2, Group = 3, Cluster = 4, TransactionalId = 5, DelegationToken = 6, User = 7
+        Topic = 2, Group = 3, Cluster = 4, TransactionalId = 5, DelegationToken = 6, User = 7, Subject = 100
     }
 }
 protocol_enum! {
@@ -77,6 +77,9 @@ protocol_enum! {
 protocol_enum! {
     AclPermission, "a permission" { Deny = 2, Allow = 3 }
 }
+
+/// With this tagged field, a filter for any resource type also matches subjects, a type that Kafka's tools do not know.
+pub const SUBJECT_ACLS_TAG: i32 = 10_005;
 
 /// In a filter: any value.
 const ANY: i8 = 1;
@@ -145,6 +148,7 @@ impl AclFilter {
     fn to_request(&self) -> DescribeAclsRequest {
         let text = |text: &Option<String>| text.as_deref().map(str_bytes);
         DescribeAclsRequest::default()
+            .with_unknown_tagged_field(SUBJECT_ACLS_TAG, bytes::Bytes::new())
             .with_resource_type_filter(self.resource_type.map_or(ANY, AclResourceType::code))
             .with_resource_name_filter(text(&self.resource_name))
             .with_pattern_type_filter(self.pattern_type.map_or(ANY, AclPatternType::code))
@@ -157,6 +161,7 @@ impl AclFilter {
     fn to_deletion(&self) -> DeleteAclsFilter {
         let filter = self.to_request();
         DeleteAclsFilter::default()
+            .with_unknown_tagged_fields(filter.unknown_tagged_fields)
             .with_resource_type_filter(filter.resource_type_filter)
             .with_resource_name_filter(filter.resource_name_filter)
             .with_pattern_type_filter(filter.pattern_type_filter)

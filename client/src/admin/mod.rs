@@ -20,7 +20,9 @@ mod topics;
 mod transactions;
 mod users;
 
-pub use acls::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, UnknownAcl};
+pub use acls::{
+    Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, SUBJECT_ACLS_TAG, UnknownAcl,
+};
 pub use client::Admin;
 pub use cluster::{Broker, Cluster};
 pub use configs::{Alteration, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym};

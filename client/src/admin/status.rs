@@ -153,6 +153,11 @@ impl Admin {
         self.require_field(api, response.unknown_tagged_fields.remove(&LOCKGATE_TAG)).await
     }
 
+    /// Sends a request to the broker's schema registry. A repeated one changes nothing more.
+    pub(crate) async fn query_registry(&self, request: Bytes) -> Result<Bytes> {
+        self.send_query(Api::read("for the schema registry", 0, 1), crate::registry::REGISTRY_TAG, request).await
+    }
+
     /// Brokers that are not Lockgate's send no such field.
     async fn require_field(&self, api: Api, field: Option<Bytes>) -> Result<Bytes> {
         match field {

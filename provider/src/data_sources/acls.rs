@@ -15,7 +15,7 @@ use crate::tfplugin::{Attribute, Diagnostics, Field, Schema, Type, model};
 const PARTS: [(&str, &str); 7] = [
     ("principal", "The principal, such as `User:alice`."),
     ("host", "The client's address, or `*` for any."),
-    ("resource_type", "`Topic`, `Group`, `Cluster`, `TransactionalId`, `DelegationToken` or `User`."),
+    ("resource_type", "`Topic`, `Group`, `Cluster`, `TransactionalId`, `DelegationToken`, `User` or `Subject`."),
     ("resource_name", "Name of the resource, or its beginning with the pattern type `Prefixed`; `*` for all."),
     ("pattern_type", "`Literal` or `Prefixed`."),
     ("operation", "One operation, such as `Read`."),

@@ -71,7 +71,7 @@ impl Resource for AclResource {
                 Attribute::required(
                     "resource_type",
                     Type::String,
-                    "The type of the resource: `Topic`, `Group`, `Cluster`, `TransactionalId`, `DelegationToken` or `User`.",
+                    "The type of the resource: `Topic`, `Group`, `Cluster`, `TransactionalId`, `DelegationToken`, `User` or `Subject`.",
                 )
                 .replaces(),
                 Attribute::required(

@@ -7,6 +7,8 @@ mod fleet;
 mod order_tests;
 pub(crate) mod quota;
 pub(crate) mod quota_id;
+mod schema;
+pub(crate) mod schema_model;
 mod topic;
 mod topic_plan;
 pub(crate) mod topic_state;
@@ -16,6 +18,7 @@ mod user_plan;
 pub(crate) use acl::AclResource;
 pub(crate) use fleet::FleetResource;
 pub(crate) use quota::QuotaResource;
+pub(crate) use schema::SchemaResource;
 pub(crate) use topic::TopicResource;
 pub(crate) use user::UserResource;
 

@@ -264,7 +264,7 @@ macro_rules! model {
         impl $crate::tfplugin::TypedValue for $name {
             fn value_type() -> $crate::tfplugin::Type {
                 let attributes = [$((
-                    stringify!($attribute).to_owned(),
+                    stringify!($attribute).trim_start_matches("r#").to_owned(),
                     <$kind as $crate::tfplugin::TypedValue>::value_type(),
                 )),*];
                 $crate::tfplugin::Type::Object(attributes.into())
@@ -272,12 +272,12 @@ macro_rules! model {
 
             fn from_value(value: $crate::tfplugin::Value) -> Self {
                 let mut attributes = $crate::tfplugin::ModelAttributes::new(value);
-                Self { $($attribute: attributes.take(stringify!($attribute)),)* }
+                Self { $($attribute: attributes.take(stringify!($attribute).trim_start_matches("r#")),)* }
             }
 
             fn into_value(self) -> $crate::tfplugin::Value {
                 $crate::tfplugin::Value::object([$((
-                    stringify!($attribute),
+                    stringify!($attribute).trim_start_matches("r#"),
                     $crate::tfplugin::TypedValue::into_value(self.$attribute),
                 )),*])
             }

@@ -74,6 +74,11 @@ impl Attribute {
         Self { optional: true, ..Self::new(name, AttributeShape::Nested(NestingMode::Single, attributes), description) }
     }
 
+    /// A list of objects that may be in the configuration.
+    pub fn optional_list(name: &'static str, attributes: Vec<Self>, description: &'static str) -> Self {
+        Self { optional: true, ..Self::new(name, AttributeShape::Nested(NestingMode::List, attributes), description) }
+    }
+
     /// A list of objects that the provider sets.
     pub fn computed_list(name: &'static str, attributes: Vec<Self>, description: &'static str) -> Self {
         Self { computed: true, ..Self::new(name, AttributeShape::Nested(NestingMode::List, attributes), description) }

@@ -116,6 +116,7 @@ fn label_text(scope: &AclScope) -> String {
             AclResourceType::TransactionalId => "transactional_id",
             AclResourceType::DelegationToken => "delegation_token",
             AclResourceType::User => "user",
+            AclResourceType::Subject => "subject",
         }
         .to_owned(),
     );

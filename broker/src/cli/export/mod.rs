@@ -6,6 +6,7 @@ mod labels;
 mod page;
 mod provider_block;
 mod quotas;
+mod schemas;
 mod topics;
 mod users;
 
@@ -13,6 +14,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use lockgate_client::Admin;
+use lockgate_client::registry::Registry;
 use serde::Serialize;
 
 use super::connection::ConnectionArgs;
@@ -26,11 +28,12 @@ const FILES: [&str; 6] = [provider_block::FILE, topics::FILE, acls::FILE, users:
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ExportCommand {
-    /// Write topics, ACLs, users and quotas of any Kafka cluster as configuration of the Terraform provider
+    /// Write topics, ACLs, users, quotas and schemas of any Kafka cluster as configuration of the Terraform provider
     ///
     /// Writes provider.tf, topics.tf, acls.tf, users.tf, quotas.tf and imports.tf, and does not change the cluster.
     /// With imports.tf, Terraform imports the existing objects; without it, it creates the same objects in another
     /// cluster. The files contain no secrets: the password of the connection is read from LOCKGATE_SASL_PASSWORD.
+    /// With a schema registry, it also writes schemas.tf and the folder schemas.
     Terraform(TerraformArgs),
 }
 
@@ -42,6 +45,10 @@ pub(super) struct TerraformArgs {
     /// Overwrite the files of an earlier export
     #[arg(long)]
     force: bool,
+    /// Read the schemas from another registry than the cluster's own; LOCKGATE_SCHEMA_REGISTRY_USER_INFO has its
+    /// USER:PASSWORD, and SSL_CERT_FILE its CA
+    #[arg(long, value_name = "URL")]
+    schema_registry_url: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -51,6 +58,7 @@ struct ExportSummary {
     acls: usize,
     users: usize,
     quotas: usize,
+    schemas: usize,
     not_exported: Vec<String>,
 }
 
@@ -66,12 +74,21 @@ async fn export_terraform(args: TerraformArgs, connection: &ConnectionArgs, outp
     let settings = connection.resolved()?;
     let provider = provider_block::provider_file(&settings)?;
     let admin = Admin::open(settings).await?;
-    let pages = [
+    let registry = match &args.schema_registry_url {
+        Some(url) => Registry::at_url(url, std::env::var("LOCKGATE_SCHEMA_REGISTRY_USER_INFO").ok().as_deref())?,
+        None => admin.schema_registry(),
+    };
+    let mut pages = vec![
         topics::export_topics(&admin).await?,
         acls::export_acls(&admin).await?,
         users::export_users(&admin).await?,
         quotas::export_quotas(&admin).await?,
     ];
+    if let Some((page, texts)) = schemas::export_schemas(&registry).await? {
+        folder.check(&texts.iter().map(|text| text.name.as_str()).chain([page.file]).collect::<Vec<_>>())?;
+        texts.iter().try_for_each(|text| folder.write_file(text))?;
+        pages.push(page);
+    }
     folder.write(provider_block::FILE, &provider)?;
     for page in &pages {
         folder.write(page.file, &page.to_string())?;
@@ -80,18 +97,22 @@ async fn export_terraform(args: TerraformArgs, connection: &ConnectionArgs, outp
     print_summary(&pages, folder, output)
 }
 
-fn print_summary(pages: &[ExportFile; 4], folder: OutputFolder, output: Output) -> CliResult {
+fn print_summary(pages: &[ExportFile], folder: OutputFolder, output: Output) -> CliResult {
     let notes =
         |page: &ExportFile| page.left_out.iter().map(|note| format!("{}: {}", page.file, one_line(note))).collect();
     let not_exported: Vec<String> = pages.iter().flat_map::<Vec<_>, _>(notes).collect();
     for note in &not_exported {
         eprintln!("lockgate: not exported to {note}");
     }
-    let [topics, acls, users, quotas] = pages.each_ref().map(|page| page.blocks.len());
+    let [topics, acls, users, quotas, schemas] =
+        std::array::from_fn(|index| pages.get(index).map_or(0, |page| page.blocks.len()));
+    let of_schemas = if schemas > 0 { format!(" {schemas} schemas,") } else { String::new() };
     let line = format!(
-        "Wrote {topics} topics, {acls} ACL resources, {users} users and {quotas} quotas to {}.",
+        "Wrote {topics} topics,{of_schemas} {acls} ACL resources, {users} users and {quotas} quotas to {}.",
         folder.path().display()
     );
-    Ok(output
-        .print_line(&ExportSummary { folder: folder.into_path(), topics, acls, users, quotas, not_exported }, &line)?)
+    Ok(output.print_line(
+        &ExportSummary { folder: folder.into_path(), topics, acls, users, quotas, schemas, not_exported },
+        &line,
+    )?)
 }

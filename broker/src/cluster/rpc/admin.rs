@@ -1,4 +1,4 @@
-//! Requests to other brokers for administration, quotas and metrics.
+//! Requests to other brokers for administration, quotas, schemas and metrics.
 
 use std::ops::Range;
 
@@ -12,6 +12,7 @@ use super::wire::proto::cluster_client::ClusterClient;
 use super::wire::{self, JOURNAL_PROTOCOL, PROTOCOL, WireFormat, proto};
 use crate::auth::quota::{QuotaShare, QuotaUsage};
 use crate::cluster::{Address, Incarnation};
+use crate::schema_registry::{SchemaLogRequest, SchemaLogResponse};
 use crate::service::RelayedRequest;
 
 impl PeerMesh {
@@ -68,6 +69,17 @@ impl PeerMesh {
         };
         let response = self.ask(to, ask).await?;
         Ok(if response.refusal.is_empty() { Ok(response.body) } else { Err(response.refusal) })
+    }
+
+    /// Sends a request to the leader of the schema registry's topic.
+    pub async fn exchange_schemas(
+        &self,
+        to: &Address,
+        request: &SchemaLogRequest,
+    ) -> Result<SchemaLogResponse, String> {
+        let ask =
+            |mut client: ClusterClient<PeerConnection>| async move { client.exchange_schemas(request.encode()).await };
+        self.ask(to, ask).await.map_err(|error| error.to_string())?.into()
     }
 
     /// Log start and high watermark of those partitions that the other broker leads.

@@ -38,6 +38,7 @@ use super::{ASK_TIMEOUT, MARKER_TIMEOUT, PING_INTERVAL, PING_TIMEOUT};
 use crate::auth::quota::{QuotaShare, QuotaUsage};
 use crate::cluster::{Address, Incarnation, Message};
 use crate::limits;
+use crate::schema_registry::{SchemaLogRequest, SchemaLogResponse};
 use crate::service::RelayedRequest;
 
 /// Limit for a TLS handshake. Brokers are close to each other.
@@ -75,6 +76,8 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     /// Answers a forwarded request of a client with the body of the response, or with the reason for a refusal. The
     /// future is dropped if it takes too long.
     fn answer_client(&self, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>>;
+    /// As the leader of the schema registry's topic. The future is dropped if it takes too long.
+    fn exchange_schemas(&self, request: SchemaLogRequest) -> BoxFuture<'_, Result<SchemaLogResponse, String>>;
     /// Log start and high watermark of a partition that this broker leads. Must not block.
     fn readable(&self, partition: PartitionId) -> Option<Range<Offset>>;
     /// The writes that this broker keeps for the owners of shards.
@@ -310,6 +313,16 @@ impl Cluster for PeerService {
             Err(refusal) => proto::AnswerClientResponse { body: Bytes::new(), refusal },
         };
         Ok(Response::new(response))
+    }
+
+    async fn exchange_schemas(
+        &self,
+        request: Request<proto::ExchangeSchemasRequest>,
+    ) -> Result<Response<proto::ExchangeSchemasResponse>, Status> {
+        let request = request.into_inner();
+        wire::check_version(request.version)?;
+        let request = SchemaLogRequest::decode(request).map_err(wire::refusal)?;
+        Ok(Response::new(self.answer_in_time(self.handler.exchange_schemas(request)).await?.into()))
     }
 
     type KeepWritesStream = BoxStream<'static, Result<proto::KeepWritesResponse, Status>>;

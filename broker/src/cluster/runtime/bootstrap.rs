@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use lockgate_catalog::acl::SUBJECT_ACLS_VERSION;
 use lockgate_catalog::{CATALOG_PARTITION, Catalog};
 use lockgate_client::bucket::Bucket;
 use lockgate_storage::clock::Clock;
@@ -34,8 +35,12 @@ use crate::config::{Acknowledgement, Config};
 use crate::trust::{self, ClusterTrust};
 
 /// Versions that this release supports, of the messages between brokers and of the catalog's records.
-const VERSIONS: Versions =
-    Versions { protocol: PROTOCOL, catalog: VersionRange { min: 1, max: 1 }, wanted_protocol: PROTOCOL.min };
+const VERSIONS: Versions = Versions {
+    protocol: PROTOCOL,
+    catalog: VersionRange { min: 1, max: SUBJECT_ACLS_VERSION },
+    wanted_protocol: PROTOCOL.min,
+    wanted_catalog: 1,
+};
 /// Below the time after which the controller orders another broker to open the shard.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -177,10 +182,12 @@ fn advertised_address(configured: Option<&str>, bound: SocketAddr) -> Address {
 }
 
 fn versions(config: &Config) -> Versions {
-    match config.cluster.acknowledge {
-        Acknowledgement::Bucket => VERSIONS,
-        Acknowledgement::Journal => Versions { wanted_protocol: JOURNAL_PROTOCOL, ..VERSIONS },
-    }
+    let wanted_protocol = match config.cluster.acknowledge {
+        Acknowledgement::Bucket => VERSIONS.wanted_protocol,
+        Acknowledgement::Journal => JOURNAL_PROTOCOL,
+    };
+    let wanted_catalog = if config.schema_registry.enabled { SUBJECT_ACLS_VERSION } else { VERSIONS.wanted_catalog };
+    Versions { wanted_protocol, wanted_catalog, ..VERSIONS }
 }
 
 fn bucket_environment(

@@ -21,6 +21,7 @@ use super::quotas::SharedQuotas;
 use crate::auth::quota::{QuotaShare, QuotaUsage};
 use crate::cluster::rpc::{JournalKeeper, PeerMesh, PeerRequestHandler};
 use crate::cluster::{Address, Incarnation, Message};
+use crate::schema_registry::{SchemaLogRequest, SchemaLogResponse};
 use crate::service::{PeerBrokers, RelayedRequest, Services};
 
 /// Sends the driver's messages and the services' requests to other brokers.
@@ -43,6 +44,14 @@ impl PeerBrokers for PeerClient {
         verification: VerifyPartitionsRequest,
     ) -> BoxFuture<'_, Result<TransactionPartitions, ResponseError>> {
         async move { self.0.add_or_verify(&to, &verification).await }.boxed()
+    }
+
+    fn exchange_schemas(
+        &self,
+        to: Address,
+        request: SchemaLogRequest,
+    ) -> BoxFuture<'_, Result<SchemaLogResponse, String>> {
+        async move { self.0.exchange_schemas(&to, &request).await }.boxed()
     }
 
     fn answer(&self, to: Address, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
@@ -102,6 +111,15 @@ impl PeerRequestHandler for BrokerRequestHandler {
 
     fn answer_client(&self, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
         self.services.clone().answer_relayed(relayed).boxed()
+    }
+
+    fn exchange_schemas(&self, request: SchemaLogRequest) -> BoxFuture<'_, Result<SchemaLogResponse, String>> {
+        self.services
+            .schemas
+            .log
+            .answer(&self.services, request)
+            .map(|answer| answer.map_err(|error| error.to_string()))
+            .boxed()
     }
 
     fn readable(&self, partition: PartitionId) -> Option<Range<Offset>> {

@@ -31,6 +31,8 @@ pub struct Versions {
     /// The protocol version that the broker's settings need. There may be no way back to an older release from a later one,
     /// so the cluster uses it only when all brokers need it.
     pub wanted_protocol: u32,
+    /// The same for the catalog.
+    pub wanted_catalog: u32,
 }
 
 /// Versions that the cluster uses. They are never lowered, and raised only when all registered brokers support the
@@ -45,6 +47,7 @@ impl ActiveVersions {
     /// The highest versions that all brokers support and need, but never lower than now.
     pub(super) fn raised(self, all: &[Versions]) -> Self {
         let wanted_protocol = all.iter().map(|versions| versions.wanted_protocol).min().unwrap_or(0);
+        let wanted_catalog = all.iter().map(|versions| versions.wanted_catalog).min().unwrap_or(0);
         let highest = |of: fn(&Versions) -> VersionRange, now: u32, wanted: u32| {
             let common = all.iter().map(|versions| of(versions).max.min(wanted)).min().unwrap_or(now);
             let supported = all.iter().all(|versions| of(versions).holds(common));
@@ -52,7 +55,7 @@ impl ActiveVersions {
         };
         Self {
             protocol: highest(|versions| versions.protocol, self.protocol, wanted_protocol),
-            catalog: highest(|versions| versions.catalog, self.catalog, u32::MAX),
+            catalog: highest(|versions| versions.catalog, self.catalog, wanted_catalog),
         }
     }
 
@@ -73,7 +76,7 @@ mod tests {
 
     fn supports(min: u32, max: u32) -> Versions {
         let range = VersionRange { min, max };
-        Versions { protocol: range, catalog: range, wanted_protocol: max }
+        Versions { protocol: range, catalog: range, wanted_protocol: max, wanted_catalog: max }
     }
 
     #[test]

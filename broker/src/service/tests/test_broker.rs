@@ -31,6 +31,7 @@ use crate::cluster::view::Membership;
 use crate::cluster::view::tests::view;
 use crate::config::Config;
 use crate::metrics::Metrics;
+use crate::schema_registry::{SchemaLogRequest, SchemaLogResponse};
 use crate::service::{
     AdminServices, ClientServices, ClusterServices, PeerBrokers, ProducerIdAllocator, RelayedRequest, RequestContext,
     RequestHandler, Services, SingleBrokerControl,
@@ -79,6 +80,14 @@ impl PeerBrokers for MockPeers {
         let mut peers = self.0.lock();
         peers.requests.push(PeerRequest::Verify(to, verification));
         ready(peers.missing.clone()).boxed()
+    }
+
+    fn exchange_schemas(
+        &self,
+        to: Address,
+        request: SchemaLogRequest,
+    ) -> BoxFuture<'_, Result<SchemaLogResponse, String>> {
+        ready(Err(format!("{to} does not answer {request:?}"))).boxed()
     }
 
     fn answer(&self, to: Address, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
@@ -153,6 +162,7 @@ impl TestBroker {
             groups,
             transactions,
             producer_ids: Arc::new(ProducerIdAllocator::new(catalog.clone())),
+            schemas: Default::default(),
             clients: ClientServices {
                 authenticator: SaslAuthenticator::new(catalog, None),
                 authorizer: Authorizer::new(&[ROOT.to_owned()], Arc::new(AuditLog::new(clock.clone()))),

@@ -70,6 +70,28 @@ impl Partition {
         self.append_batch(&handle, header, &body, FlushTiming::Now, None, None)
     }
 
+    /// Like [`Self::append_records`], if the log ends at `offset`. `None` if it does not.
+    pub fn append_records_at(
+        &self,
+        offset: i64,
+        records: &[records::NewRecord],
+    ) -> Result<Option<LogAppendInfo>, LogError> {
+        let handle = self.handle()?;
+        let (mut header, body) = validate::build_broker_batch(records, &self.config.load())?;
+        let mut tail = handle.tail.lock();
+        if tail.next_offset != offset {
+            return Ok(None);
+        }
+        self.write_batch(&handle, &mut tail, &mut header, &body, FlushTiming::Now, &Vec::new)?;
+        drop(tail);
+        Ok(Some(append_info(&handle, &header, FlushTiming::Now, None)))
+    }
+
+    /// Waits until the records below the high watermark would also survive the loss of a journal.
+    pub async fn persist(&self) -> Result<(), LogError> {
+        Ok(self.handle()?.bytes.persist().await?)
+    }
+
     /// Like [`Self::append_records`], as part of a transaction of this producer (id and epoch).
     pub fn append_transactional(
         &self,

@@ -318,6 +318,19 @@ pub struct RecordView<'a> {
 }
 
 impl<'a> RecordView<'a> {
+    /// Names and values of the headers.
+    pub fn each_header(&self) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + use<'a> {
+        let mut rest = self.headers;
+        let count = take_varint(&mut rest).unwrap_or(0);
+        let mut field = move || take_varint(&mut rest).and_then(|len| take_bytes(&mut rest, len)).ok();
+        (0..count).map_while(move |_| Some((field()??, field()?)))
+    }
+
+    /// The value of the last header with this name.
+    pub fn header(&self, name: &str) -> Option<&'a [u8]> {
+        self.each_header().filter(|(own, _)| *own == name.as_bytes()).last()?.1
+    }
+
     /// Takes one record off the front of `rest`.
     fn take(rest: &mut &'a [u8]) -> Result<Self, RecordError> {
         let length = take_varint(rest)?;

@@ -255,6 +255,10 @@ pub trait PartitionStore: Send + Sync + 'static {
     /// Requests that all appends so far become durable now. May flush before it returns, if that is fast.
     fn flush(&self);
     fn durable_end(&self) -> watch::Receiver<DurableEnd>;
+    /// Waits until batches that only a journal has acknowledged are stored. Stores without a journal have none.
+    fn persist(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async { Ok(()) })
+    }
     fn read(&self, read: ReadRange) -> BoxFuture<'_, Result<BatchSlice, StoreError>>;
     /// Offset at or before the first batch with a timestamp at or after `timestamp` (ms). The caller finds the batch by reading on
     /// from there. `None` if there is no such batch.

@@ -35,6 +35,7 @@ use super::*;
 use crate::auth::Principal;
 use crate::auth::quota::{QuotaShare, QuotaUsage};
 use crate::cluster::{Address, Incarnation, Message};
+use crate::schema_registry::{SchemaLogRequest, SchemaLogResponse};
 use crate::service::RelayedRequest;
 use crate::trust::{self, ClusterTrust};
 
@@ -155,6 +156,10 @@ impl PeerRequestHandler for TestHandler {
     fn answer_client(&self, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
         let known = relayed.session.principal == Principal::user("admin") && relayed.version == 5;
         ready(if known { Ok(relayed.body) } else { Err(format!("{relayed:?}")) }).boxed()
+    }
+
+    fn exchange_schemas(&self, request: SchemaLogRequest) -> BoxFuture<'_, Result<SchemaLogResponse, String>> {
+        ready(Err(format!("{request:?}"))).boxed()
     }
 
     fn readable(&self, partition: PartitionId) -> Option<Range<Offset>> {

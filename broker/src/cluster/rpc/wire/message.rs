@@ -108,14 +108,17 @@ impl WireFormat for Versions {
             protocol: Some(self.protocol.encode()),
             catalog: Some(self.catalog.encode()),
             wanted_protocol: self.wanted_protocol,
+            wanted_catalog: self.wanted_catalog,
         }
     }
 
     fn decode(proto: proto::Versions) -> Result<Self, MalformedMessage> {
         let protocol = VersionRange::decode(present("versions.protocol", proto.protocol)?)?;
+        let catalog = VersionRange::decode(present("versions.catalog", proto.catalog)?)?;
         Ok(Self {
             protocol,
-            catalog: VersionRange::decode(present("versions.catalog", proto.catalog)?)?,
+            catalog,
+            wanted_catalog: if proto.wanted_catalog == 0 { catalog.max } else { proto.wanted_catalog },
             wanted_protocol: if proto.wanted_protocol == 0 { protocol.max } else { proto.wanted_protocol },
         })
     }

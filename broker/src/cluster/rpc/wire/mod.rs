@@ -8,6 +8,7 @@ mod journal;
 mod message;
 mod quotas;
 mod relayed;
+mod schemas;
 mod transactions;
 mod view;
 mod watermarks;

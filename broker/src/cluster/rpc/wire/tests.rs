@@ -33,7 +33,7 @@ fn heartbeat() -> Heartbeat {
             listeners: listeners(),
             zone: "eu-west-1a".into(),
             configured_id: Some(0),
-            versions: Versions { protocol: range(1, 3), catalog: range(2, 2), wanted_protocol: 1 },
+            versions: Versions { protocol: range(1, 3), catalog: range(2, 2), wanted_protocol: 1, wanted_catalog: 1 },
             release: "1.2.3".into(),
             metrics: Some("[fd00::7]:9644".into()),
             started_ms: -1,

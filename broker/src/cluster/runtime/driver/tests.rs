@@ -93,7 +93,7 @@ impl Broker {
             listeners: Arc::default(),
             zone: "".into(),
             configured_id: None,
-            versions: Versions { protocol: range, catalog: range, wanted_protocol: 1 },
+            versions: Versions { protocol: range, catalog: range, wanted_protocol: 1, wanted_catalog: 1 },
             release: "1.0.0".into(),
             metrics: None,
             started_ms: 0,

@@ -140,7 +140,7 @@ impl Host {
             address: Arc::from(format!("b{index}:9")),
             zone: Arc::from(format!("z{}", index % zones)),
             configured_id: None,
-            versions: Versions { protocol: range, catalog: range, wanted_protocol: 1 },
+            versions: Versions { protocol: range, catalog: range, wanted_protocol: 1, wanted_catalog: 1 },
             node: None,
             process_number: 0,
             paused: false,

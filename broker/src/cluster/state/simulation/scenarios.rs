@@ -390,7 +390,7 @@ fn clock_jump_releases_only_shards_of_that_broker() {
 fn version_is_activated_when_all_brokers_support_it() {
     let versions = |min, max| {
         let range = VersionRange { min, max };
-        Versions { protocol: range, catalog: range, wanted_protocol: max }
+        Versions { protocol: range, catalog: range, wanted_protocol: max, wanted_catalog: max }
     };
     let mut cluster = SimulatedCluster::new(11, 3, 1, None);
     (0..3).for_each(|host| cluster.hosts[host].versions = versions(1, 2));

@@ -136,6 +136,15 @@ impl PartitionStore for BucketPartitionHandle {
         }
     }
 
+    fn persist(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async {
+            match self.shard.journal() {
+                Some(_) => self.shard.write_durably(Vec::new())?.await,
+                None => Ok(()),
+            }
+        })
+    }
+
     fn trim(&self, log_start: Offset) -> BoxFuture<'_, Result<(), StoreError>> {
         self.advance_log_start(log_start).boxed()
     }

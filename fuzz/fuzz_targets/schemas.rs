@@ -1,0 +1,22 @@
+//! Schemas with a record or another schema, and the registry's stored records.
+
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+use lockgate_registry::{RegistryRecord, RegistryState, Request};
+use lockgate_schema::{Schema, SchemaType, framing};
+
+fuzz_target!(|input: (&str, &[u8])| {
+    let (text, bytes) = input;
+    let _ = (framing::split(bytes), Request::new("GET", text, Vec::new()));
+    if let Ok(Some(record)) = RegistryRecord::decode(text.as_bytes(), Some(bytes)) {
+        RegistryState::default().apply(record);
+    }
+    for kind in SchemaType::ALL {
+        let Ok(schema) = Schema::parse(kind, text, &[]) else { continue };
+        let _ = (schema.validate(), schema.decode(bytes));
+        if let Ok(other) = Schema::parse(kind, &String::from_utf8_lossy(bytes), &[]) {
+            schema.reading_problems(&other);
+        }
+    }
+});

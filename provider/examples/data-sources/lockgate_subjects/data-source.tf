@@ -1,0 +1,7 @@
+data "lockgate_subjects" "orders" {
+  prefix = "orders-"
+}
+
+output "subjects" {
+  value = data.lockgate_subjects.orders.names
+}

@@ -1,0 +1,4 @@
+import {
+  to = lockgate_schema.orders
+  id = "orders-value"
+}

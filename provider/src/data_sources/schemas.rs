@@ -1,0 +1,107 @@
+//! `lockgate_schema` and `lockgate_subjects`.
+
+use lockgate_client::Result;
+use lockgate_client::registry::optional;
+use tonic::async_trait;
+
+use super::Query;
+use crate::resources::schema_model::{ReferenceModel, reference_attributes, reference_models, version_number};
+use crate::session::ClusterConnection;
+use crate::tfplugin::{Attribute, Field, Number, Schema, Type, model};
+
+model! {
+    pub(crate) struct SchemaDataModel {
+        subject: Field<String>,
+        version: Field<Number>,
+        schema_id: Field<Number>,
+        r#type: Field<String>,
+        schema: Field<String>,
+        references: Field<Vec<Field<ReferenceModel>>>,
+        compatibility: Field<String>,
+    }
+}
+
+pub(crate) struct SchemaQuery;
+
+#[async_trait]
+impl Query for SchemaQuery {
+    const TYPE_NAME: &'static str = "lockgate_schema";
+    type Model = SchemaDataModel;
+
+    fn schema() -> Schema {
+        Schema::new(
+            "A version of a subject in the cluster's schema registry.",
+            vec![
+                Attribute::required("subject", Type::String, "Name of the subject."),
+                Attribute::optional("version", Type::Number, "The version. Default: the latest one.").or_computed(),
+                Attribute::computed("schema_id", Type::Number, "The id that records with this schema have."),
+                Attribute::computed("type", Type::String, "`AVRO`, `JSON` or `PROTOBUF`."),
+                Attribute::computed("schema", Type::String, "The schema's text."),
+                Attribute::computed_list(
+                    "references",
+                    reference_attributes(Attribute::computed),
+                    "Schemas that this one uses.",
+                ),
+                Attribute::computed("compatibility", Type::String, "The subject's own compatibility level, or null."),
+            ],
+        )
+    }
+
+    fn subject(config: &SchemaDataModel) -> String {
+        let version =
+            version_number(&config.version).map(|version| format!("version {version} of ")).unwrap_or_default();
+        format!("{version}the subject {:?}", config.subject.text())
+    }
+
+    async fn read(connection: &ClusterConnection, config: SchemaDataModel) -> Result<Option<SchemaDataModel>> {
+        let (registry, subject) = (connection.admin.schema_registry()?, config.subject.text());
+        let Some(found) = optional(registry.version(subject, version_number(&config.version)).await)? else {
+            return Ok(None);
+        };
+        Ok(Some(SchemaDataModel {
+            version: found.version.into(),
+            schema_id: found.id.into(),
+            r#type: found.definition.schema_type.name().into(),
+            schema: found.definition.schema.into(),
+            references: reference_models(found.definition.references).into(),
+            compatibility: registry.compatibility(subject).await?.map(|level| level.name()).into(),
+            ..config
+        }))
+    }
+}
+
+model! {
+    pub(crate) struct SubjectsModel {
+        prefix: Field<String>,
+        names: Field<Vec<Field<String>>>,
+    }
+}
+
+pub(crate) struct SubjectsQuery;
+
+#[async_trait]
+impl Query for SubjectsQuery {
+    const TYPE_NAME: &'static str = "lockgate_subjects";
+    type Model = SubjectsModel;
+
+    fn schema() -> Schema {
+        Schema::new(
+            "The subjects of the cluster's schema registry that the provider's user may read.",
+            vec![
+                Attribute::optional("prefix", Type::String, "Only subjects whose names begin with this text."),
+                Attribute::computed("names", Type::string_list(), "Names of the subjects, sorted."),
+            ],
+        )
+    }
+
+    fn subject(_: &SubjectsModel) -> String {
+        "the subjects".to_owned()
+    }
+
+    async fn read(connection: &ClusterConnection, config: SubjectsModel) -> Result<Option<SubjectsModel>> {
+        let subjects = connection.admin.schema_registry()?.subjects(false).await?;
+        let names =
+            subjects.into_iter().filter(|name| name.starts_with(config.prefix.text())).map(Field::Known).collect();
+        Ok(Some(SubjectsModel { names: Field::Known(names), ..config }))
+    }
+}

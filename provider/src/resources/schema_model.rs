@@ -1,0 +1,130 @@
+//! The attributes of `lockgate_schema`.
+
+use lockgate_client::registry::{RegisteredSchema, SchemaDefinition};
+use lockgate_schema::{CompatibilityLevel, SchemaReference};
+
+use crate::tfplugin::{Attribute, Field, Number, Schema, Type, model};
+
+model! {
+    pub(crate) struct SchemaModel {
+        subject: Field<String>,
+        r#type: Field<String>,
+        schema: Field<String>,
+        references: Field<Vec<Field<ReferenceModel>>>,
+        compatibility: Field<String>,
+        deletion_protection: Field<bool>,
+        schema_id: Field<Number>,
+        version: Field<Number>,
+    }
+}
+
+model! {
+    pub(crate) struct ReferenceModel {
+        name: Field<String>,
+        subject: Field<String>,
+        version: Field<Number>,
+    }
+}
+
+pub(super) fn schema() -> Schema {
+    Schema::new(
+        "A subject of the cluster's schema registry. A changed schema becomes a new version, and earlier versions stay. The \
+         plan fails if the change is incompatible. A subject that exists already is taken over.",
+        vec![
+            Attribute::required("subject", Type::String, "Name of the subject, such as `orders-value`. A change replaces the subject.").replaces(),
+            Attribute::optional("type", Type::String, "`AVRO`, `JSON` or `PROTOBUF`. Default `AVRO`.").default("AVRO"),
+            Attribute::required(
+                "schema",
+                Type::String,
+                "The schema's text, for example from `file()` or `jsonencode()`. Other whitespace, comments or order of keys are no change.",
+            ),
+            Attribute::optional_list("references", reference_attributes(Attribute::required), "Schemas that this one uses."),
+            Attribute::optional(
+                "compatibility",
+                Type::String,
+                "`BACKWARD`, `FORWARD` or `FULL`, each also with `_TRANSITIVE`, or `NONE`. Default: the registry's level.",
+            ),
+            Attribute::optional(
+                "deletion_protection",
+                Type::Bool,
+                "Refuses every plan and apply that would delete the subject. To delete it, first apply with `false`. The deletion is \
+                 soft: consumers still get the schemas by their ids. Default `true`.",
+            )
+            .default(true),
+            Attribute::computed("schema_id", Type::Number, "The id that records with this schema have."),
+            Attribute::computed("version", Type::Number, "The version with this schema. Others may have registered later ones."),
+        ],
+    )
+}
+
+pub(crate) fn reference_attributes(attribute: fn(&'static str, Type, &'static str) -> Attribute) -> Vec<Attribute> {
+    vec![
+        attribute(
+            "name",
+            Type::String,
+            "Avro: the full name of the type. JSON Schema: the URL in `$ref`. Protobuf: the imported file.",
+        ),
+        attribute("subject", Type::String, "The subject that has the schema."),
+        attribute("version", Type::Number, "Its version."),
+    ]
+}
+
+pub(crate) fn reference_models(references: Vec<SchemaReference>) -> Vec<Field<ReferenceModel>> {
+    let model = |SchemaReference { name, subject, version }| ReferenceModel {
+        name: name.into(),
+        subject: subject.into(),
+        version: version.into(),
+    };
+    references.into_iter().map(model).map(Field::Known).collect()
+}
+
+/// Numbers that are no version become 0, which the registry refuses with a sentence.
+pub(crate) fn version_number(version: &Field<Number>) -> Option<i32> {
+    version.known().map(|number| number.as_i64().and_then(|number| number.try_into().ok()).unwrap_or(0))
+}
+
+impl SchemaModel {
+    /// `None` while a part of it is unknown.
+    pub(super) fn definition(&self) -> Option<SchemaDefinition> {
+        let reference = |model: &Field<ReferenceModel>| {
+            let ReferenceModel { name, subject, version } = model.known()?;
+            Some(SchemaReference {
+                name: name.known()?.clone(),
+                subject: subject.known()?.clone(),
+                version: version_number(version)?,
+            })
+        };
+        let references = if self.references.is_null() {
+            Vec::new()
+        } else {
+            self.references.known()?.iter().map(reference).collect::<Option<_>>()?
+        };
+        Some(SchemaDefinition {
+            schema_type: self.r#type.as_str()?.parse().ok()?,
+            schema: self.schema.known()?.clone(),
+            references,
+        })
+    }
+
+    pub(super) fn level(&self) -> Option<CompatibilityLevel> {
+        self.compatibility.as_str()?.parse().ok()
+    }
+
+    /// The configured text stays for as long as the registry has its schema.
+    pub(super) fn refreshed(self, found: RegisteredSchema, level: Option<CompatibilityLevel>) -> Self {
+        let state =
+            Self { compatibility: level.map(CompatibilityLevel::name).into(), version: found.version.into(), ..self };
+        if state.schema_id == found.id.into() {
+            return state;
+        }
+        let SchemaDefinition { schema_type, schema, references } = found.definition;
+        let references = if references.is_empty() { Field::Null } else { reference_models(references).into() };
+        Self {
+            r#type: schema_type.name().into(),
+            schema: schema.into(),
+            references,
+            schema_id: found.id.into(),
+            ..state
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Compatibility levels: which earlier versions a new schema is compared with, and in which direction.
+
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Schema;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum CompatibilityLevel {
+    None,
+    /// The new schema can read records of the latest version.
+    #[default]
+    Backward,
+    BackwardTransitive,
+    /// The latest version can read records of the new schema.
+    Forward,
+    ForwardTransitive,
+    Full,
+    FullTransitive,
+}
+
+impl CompatibilityLevel {
+    pub const ALL: [Self; 7] = [
+        Self::None,
+        Self::Backward,
+        Self::BackwardTransitive,
+        Self::Forward,
+        Self::ForwardTransitive,
+        Self::Full,
+        Self::FullTransitive,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::None => "NONE",
+            Self::Backward => "BACKWARD",
+            Self::BackwardTransitive => "BACKWARD_TRANSITIVE",
+            Self::Forward => "FORWARD",
+            Self::ForwardTransitive => "FORWARD_TRANSITIVE",
+            Self::Full => "FULL",
+            Self::FullTransitive => "FULL_TRANSITIVE",
+        }
+    }
+
+    /// How many of the newest versions a new schema is compared with.
+    pub fn compared_versions(self) -> usize {
+        match self {
+            Self::None => 0,
+            Self::Backward | Self::Forward | Self::Full => 1,
+            Self::BackwardTransitive | Self::ForwardTransitive | Self::FullTransitive => usize::MAX,
+        }
+    }
+
+    /// A sentence for each place where `new` is incompatible with `old`, which has this version.
+    pub fn check(self, new: &Schema, old: &Schema, version: i32) -> Vec<String> {
+        let mut messages = Vec::new();
+        if !matches!(self, Self::None | Self::Forward | Self::ForwardTransitive) {
+            let problems = new.reading_problems(old).into_iter();
+            messages
+                .extend(problems.map(|problem| format!("{problem} (reader: new schema, writer: version {version})")));
+        }
+        if !matches!(self, Self::None | Self::Backward | Self::BackwardTransitive) {
+            let problems = old.reading_problems(new).into_iter();
+            messages
+                .extend(problems.map(|problem| format!("{problem} (reader: version {version}, writer: new schema)")));
+        }
+        messages
+    }
+}
+
+impl FromStr for CompatibilityLevel {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = Self::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(text));
+        found.ok_or_else(|| {
+            format!("{text:?} is no compatibility level; there are {}", Self::ALL.map(Self::name).join(", "))
+        })
+    }
+}

@@ -1,0 +1,122 @@
+//! Protobuf's rules for changing messages. Fields are matched by their numbers, messages by their names.
+
+use std::collections::{HashSet, VecDeque};
+
+use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
+
+use super::ProtobufSchema;
+use super::printer::{declared_oneof, type_name};
+use crate::{Incompatibility, MAX_INCOMPATIBILITIES};
+
+pub(crate) fn compare(reader: &ProtobufSchema, writer: &ProtobufSchema) -> Vec<Incompatibility> {
+    let (own, written) = (reader.file.package_name(), writer.file.package_name());
+    if own != written {
+        return vec![Incompatibility::new("package", format!("the writer has {written:?}, the reader {own:?}"))];
+    }
+    let (mut problems, mut seen) = (Vec::new(), HashSet::new());
+    let by_name =
+        |written: MessageDescriptor| (reader.file.parent_pool().get_message_by_name(written.full_name()), written);
+    let mut pending: VecDeque<_> = writer.file.messages().map(by_name).collect();
+    while let Some((own, written)) = pending.pop_front() {
+        let Some(own) = own else {
+            problems.push(Incompatibility::new(written.full_name(), "the reader lacks this message"));
+            continue;
+        };
+        if problems.len() >= MAX_INCOMPATIBILITIES
+            || !seen.insert([&own, &written].map(|message| message.full_name().to_owned()))
+        {
+            continue;
+        }
+        problems.extend(compare_messages(&own, &written));
+        pending.extend(
+            written
+                .child_messages()
+                .filter(|child| !child.is_map_entry() && child.parent_file() == writer.file)
+                .map(by_name),
+        );
+        // Imported messages count as far as both sides use them. They may move to another package.
+        let kinds = written.fields().filter_map(|field| Some((own.get_field(field.number())?.kind(), field.kind())));
+        let shared = kinds.filter(|(own, written)| encoding(own) == encoding(written));
+        pending.extend(shared.filter_map(|(own, written)| Some((message_of(&own), message_of(&written)?))));
+    }
+    problems
+}
+
+/// The message in a field, or in the values of its map.
+fn message_of(kind: &Kind) -> Option<MessageDescriptor> {
+    let message = kind.as_message()?;
+    if message.is_map_entry() {
+        message.map_entry_value_field().kind().as_message().cloned()
+    } else {
+        Some(message.clone())
+    }
+}
+
+fn compare_messages(reader: &MessageDescriptor, writer: &MessageDescriptor) -> Vec<Incompatibility> {
+    let mut problems = Vec::new();
+    let mut report = |path: &str, reason: &str| problems.push(Incompatibility::new(path, reason));
+    let is_required = |field: &FieldDescriptor| field.cardinality() == Cardinality::Required;
+    for own in reader.fields() {
+        let written = writer.get_field(own.number());
+        if is_required(&own) && !written.as_ref().is_some_and(is_required) {
+            report(own.full_name(), "the reader requires this field, and the writer does not");
+        }
+        if let Some(reason) = written.and_then(|written| compare_fields(&own, &written)) {
+            report(own.full_name(), &reason);
+        }
+    }
+    // The writer's oneofs that the reader has too, perhaps under another name.
+    let members =
+        reader.fields().filter(|own| declared_oneof(own).is_some()).filter_map(|own| writer.get_field(own.number()));
+    let oneofs = members.filter_map(|written| declared_oneof(&written)).chain(reader.oneofs());
+    let oneofs: HashSet<_> = oneofs.map(|oneof| oneof.name().to_owned()).collect();
+    for written in writer.fields().filter(|written| reader.get_field(written.number()).is_none()) {
+        if is_required(&written) {
+            report(written.full_name(), "the reader lacks this required field");
+        } else if declared_oneof(&written).is_some_and(|oneof| oneofs.contains(oneof.name())) {
+            report(written.full_name(), "the reader's oneof lacks this field, and would look unset");
+        }
+    }
+    for oneof in reader.oneofs() {
+        let written = oneof.fields().filter_map(|own| writer.get_field(own.number()));
+        let place = |field: FieldDescriptor| {
+            declared_oneof(&field).map_or_else(|| field.name().to_owned(), |oneof| oneof.name().to_owned())
+        };
+        if written.map(place).collect::<HashSet<_>>().len() > 1 {
+            report(oneof.full_name(), "the writer may set several fields of the reader's oneof");
+        }
+    }
+    problems
+}
+
+fn compare_fields(reader: &FieldDescriptor, writer: &FieldDescriptor) -> Option<String> {
+    let (own, written, number) = (reader.kind(), writer.kind(), reader.number());
+    if encoding(&own) != encoding(&written) || reader.is_group() != writer.is_group() {
+        return Some(format!("field {number} of type {} cannot be read as {}", type_name(&written), type_name(&own)));
+    }
+    // Repeated numbers are packed into one value. Of other types, a reader takes the last one.
+    let is_number = !matches!(own, Kind::String | Kind::Bytes | Kind::Message(_));
+    (is_number && reader.is_list() != writer.is_list()).then(|| format!("field {number} is repeated on one side only"))
+}
+
+/// The same text for all types that can be read as each other.
+fn encoding(kind: &Kind) -> String {
+    match kind {
+        Kind::Message(entry) if entry.is_map_entry() => {
+            entry.fields().map(|field| plain_encoding(&field.kind()) + ",").collect()
+        }
+        _ => plain_encoding(kind),
+    }
+}
+
+fn plain_encoding(kind: &Kind) -> String {
+    type_name(match kind {
+        Kind::Message(message) => return format!("message {}", message.name()),
+        Kind::Int32 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => &Kind::Int64,
+        Kind::Sint32 => &Kind::Sint64,
+        Kind::Sfixed32 => &Kind::Fixed32,
+        Kind::Sfixed64 => &Kind::Fixed64,
+        Kind::String => &Kind::Bytes,
+        other => other,
+    })
+}

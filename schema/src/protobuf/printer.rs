@@ -1,0 +1,287 @@
+//! Writes a compiled file as normalized text: full type names, and imports, fields and options in order.
+//!
+//! Messages keep their order, because records name their message by its index.
+
+use std::collections::HashSet;
+
+use prost_reflect::prost_types::FieldDescriptorProto;
+use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
+use prost_reflect::{
+    DynamicMessage, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor,
+    OneofDescriptor, ServiceDescriptor, Syntax, Value,
+};
+
+use super::source::MAX_DEPTH;
+
+const MAX_FIELD_NUMBER: u32 = (1 << 29) - 1;
+
+pub(super) fn print(file: &FileDescriptor) -> String {
+    let mut printer = Printer { out: String::new(), depth: 0, syntax: file.syntax(), groups: HashSet::new() };
+    printer.file(file);
+    printer.out
+}
+
+/// The oneof of a field, but not the one that stands for `optional` in proto3.
+pub(super) fn declared_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
+    field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional())
+}
+
+pub(super) fn type_name(kind: &Kind) -> String {
+    match kind {
+        Kind::Message(entry) if entry.is_map_entry() => {
+            format!(
+                "map<{}, {}>",
+                named_type(&entry.map_entry_key_field().kind()),
+                named_type(&entry.map_entry_value_field().kind())
+            )
+        }
+        _ => named_type(kind),
+    }
+}
+
+fn named_type(kind: &Kind) -> String {
+    match kind {
+        Kind::Message(message) => format!(".{}", message.full_name()),
+        Kind::Enum(values) => format!(".{}", values.full_name()),
+        scalar => format!("{scalar:?}"),
+    }
+}
+
+struct Printer {
+    out: String,
+    depth: usize,
+    syntax: Syntax,
+    /// Groups that are printed.
+    groups: HashSet<String>,
+}
+
+impl Printer {
+    fn line(&mut self, line: impl AsRef<str>) {
+        self.out.extend(["  ".repeat(self.depth).as_str(), line.as_ref(), "\n"]);
+    }
+
+    fn block(&mut self, head: String, options: Option<DynamicMessage>, body: impl FnOnce(&mut Self)) {
+        if self.depth == 0 {
+            self.line("");
+        }
+        self.line(head + " {");
+        self.depth += 1;
+        options.iter().for_each(|options| self.options(options));
+        body(self);
+        self.depth -= 1;
+        self.line("}");
+    }
+
+    fn options(&mut self, options: &DynamicMessage) {
+        assignments(options).into_iter().for_each(|option| self.line(format!("option {option};")));
+    }
+
+    fn file(&mut self, file: &FileDescriptor) {
+        self.line(format!("syntax = \"proto{}\";", if self.syntax == Syntax::Proto3 { 3 } else { 2 }));
+        if !file.package_name().is_empty() {
+            self.line(format!("package {};", file.package_name()));
+        }
+        let proto = file.file_descriptor_proto();
+        let mut imports: Vec<_> = proto.dependency.iter().zip(0..).collect();
+        imports.sort();
+        for (name, index) in imports {
+            let public = if proto.public_dependency.contains(&index) { "public " } else { "" };
+            self.line(format!("import {public}{};", quoted(name)));
+        }
+        self.options(&file.options());
+        let groups = group_names(file.extensions().filter(ExtensionDescriptor::is_group).map(|field| field.kind()));
+        file.messages()
+            .filter(|message| !groups.contains(message.full_name()))
+            .for_each(|message| self.message(&message));
+        file.enums().for_each(|values| self.enumeration(&values));
+        file.extensions().for_each(|extension| self.extension(&extension));
+        file.services().for_each(|service| self.service(&service));
+    }
+
+    fn message(&mut self, message: &MessageDescriptor) {
+        self.block(format!("message {}", message.name()), Some(message.options()), |printer| printer.members(message));
+    }
+
+    fn members(&mut self, message: &MessageDescriptor) {
+        let last = |end: u32| end.saturating_sub(1).min(MAX_FIELD_NUMBER);
+        message
+            .reserved_ranges()
+            .for_each(|range| self.line(format!("reserved {} to {};", range.start, last(range.end))));
+        message.reserved_names().for_each(|name| self.line(format!("reserved {};", quoted(name))));
+        message
+            .extension_ranges()
+            .for_each(|range| self.line(format!("extensions {} to {};", range.start, last(range.end))));
+        // Maps and groups define nested messages too, so they are printed in the order of those.
+        let is_nested = |field: &FieldDescriptor| field.is_map() || field.is_group();
+        let fields: Vec<_> = message.fields().filter(|field| declared_oneof(field).is_none()).collect();
+        fields.iter().filter(|field| !is_nested(field)).for_each(|field| self.own_field(field));
+        for oneof in message.oneofs().filter(|oneof| oneof.fields().any(|field| declared_oneof(&field).is_some())) {
+            let mut fields: Vec<_> = oneof.fields().collect();
+            fields.sort_by_key(FieldDescriptor::number);
+            self.block(format!("oneof {}", oneof.name()), Some(oneof.options()), |printer| {
+                fields.iter().for_each(|field| printer.own_field(field));
+            });
+        }
+        let extended = message.child_extensions().filter(ExtensionDescriptor::is_group).map(|field| field.kind());
+        let groups =
+            group_names(message.fields().filter(FieldDescriptor::is_group).map(|field| field.kind()).chain(extended));
+        let defining: std::collections::HashMap<_, _> =
+            fields.iter().filter(|field| is_nested(field)).map(|field| (named_type(&field.kind()), field)).collect();
+        for child in message.child_messages() {
+            match defining.get(&format!(".{}", child.full_name())) {
+                Some(field) => self.own_field(field),
+                None if groups.contains(child.full_name()) => {}
+                None => self.message(&child),
+            }
+        }
+        message.child_enums().for_each(|values| self.enumeration(&values));
+        message.child_extensions().for_each(|extension| self.extension(&extension));
+    }
+
+    fn own_field(&mut self, field: &FieldDescriptor) {
+        let has_label = !field.is_map() && declared_oneof(field).is_none();
+        self.field(field.field_descriptor_proto(), &field.kind(), &field.options(), has_label);
+    }
+
+    fn field(&mut self, field: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessage, has_label: bool) {
+        let label = match field.label() {
+            _ if !has_label => "",
+            Label::Repeated => "repeated ",
+            Label::Required => "required ",
+            Label::Optional if self.syntax == Syntax::Proto2 || field.proto3_optional() => "optional ",
+            Label::Optional => "",
+        };
+        let mut options = assignments(options);
+        options.extend(field.default_value.iter().map(|default| match kind {
+            Kind::String => format!("default = {}", quoted(default)),
+            // Descriptors hold these in escaped form.
+            Kind::Bytes => format!("default = \"{default}\""),
+            _ => format!("default = {default}"),
+        }));
+        let json_name =
+            field.json_name.iter().filter(|name| field.extendee.is_none() && **name != camel_case(field.name()));
+        options.extend(json_name.map(|name| format!("json_name = {}", quoted(name))));
+        let end = format!("= {}{}", field.number(), bracketed(&options));
+        match kind {
+            // Only once: in a forged descriptor, a group may contain itself.
+            Kind::Message(group)
+                if field.r#type() == Type::Group
+                    && self.depth < MAX_DEPTH
+                    && self.groups.insert(group.full_name().to_owned()) =>
+            {
+                self.block(format!("{label}group {} {end}", group.name()), Some(group.options()), |printer| {
+                    printer.members(group)
+                });
+            }
+            _ => self.line(format!("{label}{} {} {end};", type_name(kind), field.name())),
+        }
+    }
+
+    fn extension(&mut self, extension: &ExtensionDescriptor) {
+        self.block(format!("extend .{}", extension.containing_message().full_name()), None, |printer| {
+            printer.field(extension.field_descriptor_proto(), &extension.kind(), &extension.options(), true);
+        });
+    }
+
+    fn enumeration(&mut self, values: &EnumDescriptor) {
+        self.block(format!("enum {}", values.name()), Some(values.options()), |printer| {
+            values
+                .reserved_ranges()
+                .for_each(|range| printer.line(format!("reserved {} to {};", range.start(), range.end())));
+            values.reserved_names().for_each(|name| printer.line(format!("reserved {};", quoted(name))));
+            // In the declared order: the first value is the default.
+            for value in
+                values.enum_descriptor_proto().value.iter().filter_map(|value| values.get_value_by_name(value.name()))
+            {
+                printer.line(format!(
+                    "{} = {}{};",
+                    value.name(),
+                    value.number(),
+                    bracketed(&assignments(&value.options()))
+                ));
+            }
+        });
+    }
+
+    fn service(&mut self, service: &ServiceDescriptor) {
+        let side = |streams: bool, message: MessageDescriptor| {
+            format!("({}.{})", if streams { "stream " } else { "" }, message.full_name())
+        };
+        self.block(format!("service {}", service.name()), Some(service.options()), |printer| {
+            for method in service.methods() {
+                let input = side(method.is_client_streaming(), method.input());
+                let output = side(method.is_server_streaming(), method.output());
+                printer.block(
+                    format!("rpc {} {input} returns {output}", method.name()),
+                    Some(method.options()),
+                    |_| {},
+                );
+            }
+        });
+    }
+}
+
+fn group_names(kinds: impl Iterator<Item = Kind>) -> HashSet<String> {
+    kinds.filter_map(|kind| Some(kind.as_message()?.full_name().to_owned())).collect()
+}
+
+fn bracketed(options: &[String]) -> String {
+    if options.is_empty() { String::new() } else { format!(" [{}]", options.join(", ")) }
+}
+
+/// `name = value` for each option.
+fn assignments(options: &DynamicMessage) -> Vec<String> {
+    entries(options, ['(', ')']).into_iter().map(|(name, value)| format!("{name} = {value}")).collect()
+}
+
+/// Names and values of a message, one for each item of a list or map. Names of extensions are in `brackets`.
+fn entries(message: &DynamicMessage, [open, close]: [char; 2]) -> Vec<(String, String)> {
+    let fields = message.fields().map(|(field, value)| (field.name().to_owned(), field.kind(), value));
+    let extensions =
+        message.extensions().map(|(field, value)| (format!("{open}{}{close}", field.full_name()), field.kind(), value));
+    let each = |(name, kind, value): (String, Kind, &Value)| {
+        literals(value, &kind).into_iter().map(move |literal| (name.clone(), literal))
+    };
+    fields.chain(extensions).flat_map(each).collect()
+}
+
+fn literals(value: &Value, kind: &Kind) -> Vec<String> {
+    let literal = match (value, kind) {
+        (Value::List(items), _) => return items.iter().flat_map(|item| literals(item, kind)).collect(),
+        (Value::Map(map), Kind::Message(entry)) => {
+            let kind = entry.map_entry_value_field().kind();
+            let literal = |value: &Value| literals(value, &kind).concat();
+            let entries = map
+                .iter()
+                .map(|(key, value)| format!("{{ key: {}, value: {} }}", literal(&key.clone().into()), literal(value)));
+            return entries.collect::<std::collections::BTreeSet<_>>().into_iter().collect();
+        }
+        (Value::Message(message), _) => {
+            let entries: Vec<_> =
+                entries(message, ['[', ']']).into_iter().map(|(name, value)| format!("{name}: {value}")).collect();
+            format!("{{ {} }}", entries.join(", "))
+        }
+        (Value::EnumNumber(number), Kind::Enum(values)) => {
+            values.get_value(*number).map_or_else(|| number.to_string(), |value| value.name().to_owned())
+        }
+        (Value::String(text), _) => quoted(text),
+        _ => value.to_string(),
+    };
+    vec![literal]
+}
+
+fn quoted(text: &str) -> String {
+    let escaped = text.chars().map(|character| match character {
+        '"' | '\\' => format!("\\{character}"),
+        _ if character.is_ascii_control() => format!("\\{:03o}", u32::from(character)),
+        _ => character.to_string(),
+    });
+    format!("\"{}\"", escaped.collect::<String>())
+}
+
+/// A field's name in JSON, unless it has `json_name`.
+fn camel_case(name: &str) -> String {
+    let after_underscore = std::iter::once(false).chain(name.chars().map(|character| character == '_'));
+    let letters = name.chars().zip(after_underscore).filter(|(character, _)| *character != '_');
+    letters.map(|(character, is_first)| if is_first { character.to_ascii_uppercase() } else { character }).collect()
+}
