@@ -1,4 +1,4 @@
-//! The HTTP listener for operations: `/metrics`, `/sd`, `/healthz` and `/readyz`.
+//! The HTTP listener for operations: `/metrics`, `/sd`, `/healthz`, `/readyz` and `/console`.
 //!
 //! On loopback it serves plain HTTP. On other addresses it needs HTTPS, and a bearer token for `/metrics` and `/sd`.
 //! Time and size of each request are limited.
@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,10 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, VARY, WWW_AUTHENTICATE};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, LOCATION, VARY, WWW_AUTHENTICATE};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -42,7 +43,12 @@ pub struct OperationsSources {
     pub not_ready: Box<dyn Fn() -> Option<String> + Send + Sync>,
     /// The token for `/metrics` and `/sd`.
     pub token: MetricsToken,
+    pub console: Option<ConsoleRoute>,
 }
+
+/// Answers a request below `/console` from this address. The console has its own logins.
+pub type ConsoleRoute =
+    Box<dyn Fn(Request<Incoming>, IpAddr) -> BoxFuture<'static, Response<Full<Bytes>>> + Send + Sync>;
 
 /// The bearer token for reading metrics.
 pub enum MetricsToken {
@@ -170,10 +176,11 @@ async fn serve_connection(
     operations: Arc<OperationsSources>,
     stop: CancellationToken,
 ) {
-    let Some(tls) = tls else { return serve_http(stream, operations, stop).await };
+    let Ok(host) = stream.peer_addr().map(|address| address.ip().to_canonical()) else { return };
+    let Some(tls) = tls else { return serve_http(stream, host, operations, stop).await };
     let time_limit = Duration::from_secs(limits::HTTP_HEADER_SECONDS);
     match timeout(time_limit, TlsAcceptor::from(tls()).accept(stream)).await {
-        Ok(Ok(stream)) => serve_http(stream, operations, stop).await,
+        Ok(Ok(stream)) => serve_http(stream, host, operations, stop).await,
         Ok(Err(error)) => tracing::debug!(%error, "operations connection failed in TLS handshake"),
         Err(_) => tracing::debug!("operations connection timed out in TLS handshake"),
     }
@@ -181,12 +188,13 @@ async fn serve_connection(
 
 async fn serve_http<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
+    host: IpAddr,
     operations: Arc<OperationsSources>,
     stop: CancellationToken,
 ) {
     let respond = move |request| {
         let operations = Arc::clone(&operations);
-        async move { respond(&operations, request).await }
+        async move { respond(&operations, request, host).await }
     };
     serve_requests(stream, respond, Duration::from_secs(limits::HTTP_HEADER_SECONDS), stop).await;
 }
@@ -218,11 +226,25 @@ pub(crate) async fn serve_requests<F: Future<Output = Response<Full<Bytes>>>>(
     }
 }
 
-async fn respond(operations: &Arc<OperationsSources>, request: Request<Incoming>) -> Response<Full<Bytes>> {
+async fn respond(
+    operations: &Arc<OperationsSources>,
+    request: Request<Incoming>,
+    host: IpAddr,
+) -> Response<Full<Bytes>> {
+    if let Some(console) =
+        operations.console.as_ref().filter(|_| request.uri().path().split('/').nth(1) == Some("console"))
+    {
+        return console(request, host).await;
+    }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return text_response(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are served here\n");
     }
     match request.uri().path() {
+        "/" if operations.console.is_some() => {
+            let mut response = text_response(StatusCode::SEE_OTHER, "");
+            response.headers_mut().insert(LOCATION, HeaderValue::from_static("/console"));
+            response
+        }
         "/healthz" => text_response(StatusCode::OK, "ok\n"),
         "/readyz" => match (operations.not_ready)() {
             None => text_response(StatusCode::OK, "ready\n"),
@@ -295,6 +317,7 @@ mod tests {
             metrics: Box::new(|| "lockgate_up 1\n# EOF\n".to_owned()),
             targets: Box::new(|| "[]".to_owned()),
             not_ready: Box::new(move || not_ready.map(str::to_owned)),
+            console: None,
             token,
         }
     }

@@ -5,6 +5,8 @@ pub mod cli;
 pub mod cluster;
 pub mod config;
 pub mod connection;
+pub mod console;
+mod hcl;
 pub mod http;
 pub mod instance;
 pub mod limits;

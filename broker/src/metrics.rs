@@ -8,6 +8,7 @@ mod format;
 mod observed;
 mod process;
 mod requests;
+mod totals;
 
 use std::collections::HashSet;
 use std::fmt::{self, Write};
@@ -28,7 +29,9 @@ pub use cluster::{ObservedCluster, ObservedShard};
 pub use format::MetricsFormat;
 use observed::ObservedGauges;
 pub use observed::{ObservedGroup, ObservedState};
+pub(crate) use process::ProcessUsage;
 pub use requests::ObservedRequests;
+pub use totals::TrafficTotals;
 
 /// The label with a request's API key. The name is formatted at the scrape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -135,6 +138,7 @@ pub struct Metrics {
     /// Other brokers that disappeared without handing over their shards.
     pub brokers_lost: Counter,
     observed: ObservedGauges,
+    counters: totals::RequestCounters,
     scrape: Mutex<()>,
 }
 
@@ -163,6 +167,7 @@ impl Metrics {
             shards_taken: Counter::default(),
             brokers_lost: Counter::default(),
             observed: ObservedGauges::default(),
+            counters: Default::default(),
             scrape: Mutex::default(),
         };
         metrics.register_traffic();
@@ -214,6 +219,12 @@ impl Metrics {
 
     /// Counts a finished request.
     pub fn record_request(&self, api: i16, outcome: RequestOutcome, took: Duration) {
+        if outcome == RequestOutcome::Failed {
+            self.counters.failures.inc();
+        } else if api == ApiKey::Produce as i16 {
+            self.counters.produce_requests.inc();
+            self.counters.produce_micros.inc_by(took.as_micros() as u64);
+        }
         let api = ApiLabel(api);
         self.requests.get_or_create(&RequestLabels { api, outcome }).inc();
         self.request_seconds.get_or_create(&ApiLabels { api }).observe(took.as_secs_f64());

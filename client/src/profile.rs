@@ -8,6 +8,7 @@ use std::time::Duration;
 use krafka::auth::{AuthConfig, TlsConfig};
 
 use crate::bucket::ClusterUrl;
+use crate::connection::InProcessBroker;
 use crate::connection::TlsCredentials;
 use crate::discovery;
 use crate::error::{Error, Result};
@@ -31,6 +32,7 @@ pub struct Profile {
     cluster_id: Option<String>,
     /// The way to the servers, if it is not direct.
     pub(crate) ssh: Option<SharedSshSession>,
+    pub(crate) in_process: Option<InProcessBroker>,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
 }
@@ -111,6 +113,7 @@ impl Profile {
             cluster: Some(url),
             cluster_id: Some(found.cluster_id),
             ssh: None,
+            in_process: None,
             connect_timeout: CONNECT_TIMEOUT,
             request_timeout: REQUEST_TIMEOUT,
         })
@@ -140,9 +143,25 @@ impl Profile {
             cluster: None,
             cluster_id: None,
             ssh: None,
+            in_process: None,
             connect_timeout: CONNECT_TIMEOUT,
             request_timeout: REQUEST_TIMEOUT,
         })
+    }
+
+    /// A broker in this process. `connect` returns a connection that is authenticated already.
+    pub fn in_process(connect: impl Fn() -> tokio::io::DuplexStream + Send + Sync + 'static) -> Self {
+        Self {
+            servers: vec!["the broker".to_owned()],
+            tls: None,
+            credentials: Vec::new(),
+            cluster: None,
+            cluster_id: None,
+            ssh: None,
+            in_process: Some(InProcessBroker(std::sync::Arc::new(connect))),
+            connect_timeout: CONNECT_TIMEOUT,
+            request_timeout: REQUEST_TIMEOUT,
+        }
     }
 
     /// The same servers, and the same way there, for another user.

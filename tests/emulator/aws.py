@@ -20,7 +20,7 @@ with tempfile.TemporaryDirectory() as folder:
     images = Path(folder, "images.json")
     images.write_text(json.dumps([image | {"root_device_type": "ebs", "root_device_name": "/dev/xvda", "public": True} for image in IMAGES]))
     os.environ["MOTO_AMIS_PATH"] = str(images)
-    import moto.ec2.models.amis
+    import moto.ec2.models.amis  # noqa: F401 (reads the variable)
 
 import boto3
 import moto.elbv2.models as elb

@@ -67,6 +67,16 @@ pub struct AclBinding {
     pub permission: Permission,
 }
 
+impl AclBinding {
+    /// Whether the binding's pattern matches the name of a resource.
+    pub fn covers(&self, name: &str) -> bool {
+        match self.pattern_type {
+            PatternType::Literal => self.resource_name == name || self.resource_name == "*",
+            PatternType::Prefixed => name.starts_with(&self.resource_name),
+        }
+    }
+}
+
 /// The catalog version of a cluster from which on ACLs may have [`ResourceType::Subject`].
 pub const SUBJECT_ACLS_VERSION: u32 = 2;
 

@@ -7,6 +7,7 @@ mod check_config;
 mod cluster;
 mod config;
 mod connection;
+mod console;
 mod consume;
 mod escapes;
 mod export;
@@ -74,6 +75,8 @@ enum Command {
     Serve(serve::ServeArgs),
     /// Check a config file and report its errors
     CheckConfig(check_config::CheckConfigArgs),
+    /// Open the cluster's console in the browser
+    Console(console::ConsoleArgs),
     /// The cluster as a whole: status, ca, rotate-ca, rotate-password
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -184,6 +187,7 @@ async fn run_client_command(global: GlobalArgs, command: Command) -> CliResult {
     }
     let work = async {
         match command {
+            Command::Console(args) => console::run(args, connection, output).await,
             Command::Cluster(command) => cluster::run(command, connection, output).await,
             Command::Broker(command) => broker::run(command, connection, output).await,
             Command::Topic(command) => topic::run(command, connection, output).await,

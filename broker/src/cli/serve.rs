@@ -203,6 +203,9 @@ fn log_start(server: &Server) {
         tracing::info!(listener = &**name, %address, "listener bound");
     }
     let services = server.services();
+    if let Some(listener) = services.console.listener.get() {
+        tracing::info!(url = format!("{}{}", listener.origin, crate::console::ROOT), "console ready");
+    }
     let url = services.config.cluster.url.as_deref();
     let (id, version) = (services.cluster.membership.id(), env!("CARGO_PKG_VERSION"));
     tracing::info!(cluster_id = trust.cluster_id(), url, id, version, "broker ready");

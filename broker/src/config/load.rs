@@ -95,8 +95,11 @@ pub(super) fn all_settings() -> Table {
         key_file: file(),
         ..ListenerSettings::default()
     };
-    let http = HttpSettings { token_file: file(), ..HttpSettings::default() };
+    let http = HttpSettings { token_file: file(), console: Some(true), ..HttpSettings::default() };
     let oauthbearer = OauthBearerSettings {
+        console_client_id: Some("console".to_owned()),
+        console_authorization_url: Some("https://host/authorize".to_owned()),
+        console_token_url: Some("https://host/token".to_owned()),
         jwks: Some("https://host/keys".to_owned()),
         ca_file: file(),
         issuer: Some("https://host".to_owned()),

@@ -179,6 +179,14 @@ pub struct HttpSettings {
     /// File with the bearer token for `/metrics`. By default a cluster uses the one in its bucket, on other addresses
     /// than loopback.
     pub token_file: Option<PathBuf>,
+    /// Whether the listener serves the console; by default only on loopback.
+    pub console: Option<bool>,
+}
+
+impl HttpSettings {
+    pub fn serves_console(&self) -> bool {
+        self.console.unwrap_or(self.bind.ip().is_loopback())
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -407,7 +415,13 @@ impl ListenerSettings {
 
 impl Default for HttpSettings {
     fn default() -> Self {
-        Self { enabled: true, bind: SocketAddr::from(([127, 0, 0, 1], 9644)), tls: false, token_file: None }
+        Self {
+            enabled: true,
+            bind: SocketAddr::from(([127, 0, 0, 1], 9644)),
+            tls: false,
+            token_file: None,
+            console: None,
+        }
     }
 }
 

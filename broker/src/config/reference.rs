@@ -187,6 +187,15 @@ const OAUTHBEARER: &[Setting] = &[
         "Time for which known keys stay valid if the key set cannot be read (seconds). After that, no token is \
          accepted.",
     ),
+    setting(
+        "console_client_id",
+        "Id of a public client at the issuer, for [single sign-on](console.md#logins) to the console.",
+    ),
+    setting(
+        "console_authorization_url",
+        "The issuer's authorization endpoint. Parameters in it, such as `scope`, are kept.",
+    ),
+    setting("console_token_url", "The issuer's token endpoint."),
 ];
 
 const HTTP: &[Setting] = &[
@@ -198,6 +207,7 @@ const HTTP: &[Setting] = &[
         "File with the bearer token for `/metrics` and `/sd`. By default, a cluster uses a token in its bucket on \
          other addresses than loopback, which `lockgate cluster metrics-token` prints.",
     ),
+    setting("console", "Whether this listener serves the [console](console.md). By default only on loopback."),
 ];
 
 const SCHEMA_REGISTRY: &[Setting] = &[

@@ -28,6 +28,7 @@ pub(super) fn find_problems(config: &Config, origin: &SettingOrigins) -> Vec<Str
     check_cluster(config, &mut found);
     check_oauthbearer(config, &mut found);
     check_http(config, &mut found);
+    check_single_sign_on(config, &mut found);
     check_schema_registry(config, &mut found);
     check_limits(config, &mut found);
     check_topic_defaults(config, &mut found);
@@ -186,7 +187,11 @@ fn check_oauthbearer(config: &Config, found: &mut ConfigProblems) {
         found.require(problem.is_none(), "oauthbearer.jwks", problem.unwrap_or_default());
     } else {
         let unused = "has no effect unless jwks is an https:// URL";
-        found.require(settings.ca_file.is_none(), "oauthbearer.ca_file", unused);
+        found.require(
+            settings.ca_file.is_none() || settings.console_token_url.is_some(),
+            "oauthbearer.ca_file",
+            unused,
+        );
     }
     let issuer = settings.issuer.as_ref().is_some_and(|issuer| !issuer.is_empty());
     found.require(issuer, "oauthbearer.issuer", "is missing; without it any issuer with these keys would do");
@@ -283,6 +288,24 @@ fn check_http(config: &Config, found: &mut ConfigProblems) {
     for listener in &config.listeners {
         let bound = format!("{} collides with listener `{}` on {}", http.bind, listener.name, listener.bind);
         found.require(!collide(http.bind, listener.bind), "http.bind", bound);
+    }
+}
+
+fn check_single_sign_on(config: &Config, found: &mut ConfigProblems) {
+    let settings = &config.oauthbearer;
+    let has_client = settings.console_client_id.is_some();
+    found.require(
+        !has_client || settings.jwks.is_some(),
+        "oauthbearer.console_client_id",
+        "needs a listener with OAUTHBEARER",
+    );
+    for (key, url) in [
+        ("oauthbearer.console_authorization_url", &settings.console_authorization_url),
+        ("oauthbearer.console_token_url", &settings.console_token_url),
+    ] {
+        found.require(url.is_some() == has_client, key, "and console_client_id are set together or not at all");
+        let is_valid = url.as_deref().is_none_or(|url| token::is_url(url) && token::url_problem(url).is_none());
+        found.require(is_valid, key, "has to be an https:// URL without a user name or password");
     }
 }
 

@@ -6,8 +6,9 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use lockgate_storage::store::{ByteSource, FileRange};
-use tokio::io::{AsyncWriteExt, Interest};
+use lockgate_storage::log::read_slice;
+use lockgate_storage::store::{BatchSlice, ByteSource, FileRange};
+use tokio::io::{AsyncWriteExt, DuplexStream, Interest};
 
 use super::page_cache;
 use super::socket::{Socket, TcpSocket};
@@ -37,6 +38,17 @@ impl Transport for TcpSocket {
             }
         }
         write_memory(self, &mut memory).await
+    }
+}
+
+impl Socket for DuplexStream {
+    fn expect(&mut self, _: usize) {}
+}
+
+/// The console's connection within the process.
+impl Transport for DuplexStream {
+    async fn send(&mut self, pieces: Vec<ByteSource>) -> io::Result<()> {
+        self.write_all(&read_slice(BatchSlice { pieces, next_offset: 0 }).await.map_err(io::Error::other)?).await
     }
 }
 

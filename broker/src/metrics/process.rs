@@ -7,14 +7,19 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Values are zero if `/proc` is not available.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct ProcessUsage {
-    pub(super) cpu_seconds: f64,
-    pub(super) resident_bytes: u64,
-    pub(super) open_files: u64,
+pub(crate) struct ProcessUsage {
+    pub(crate) cpu_seconds: f64,
+    pub(crate) resident_bytes: u64,
+    pub(crate) open_files: u64,
 }
 
 impl ProcessUsage {
-    pub(super) fn read() -> Self {
+    /// Much cheaper than [`Self::read`].
+    pub(crate) fn cpu_time() -> std::time::Duration {
+        rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().unwrap_or_default()
+    }
+
+    pub(crate) fn read() -> Self {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
         Self {
             cpu_seconds: cpu_seconds(&read("/proc/self/stat")).unwrap_or(0.0),

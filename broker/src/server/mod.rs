@@ -33,6 +33,7 @@ use crate::auth::token::TokenVerifier;
 use crate::cluster::runtime::ClusterRuntime;
 use crate::config::{Config, host_and_port};
 use crate::connection::MemoryBudget;
+use crate::console::queries::record_history;
 use crate::metrics::Metrics;
 use crate::service::Services;
 use crate::tls::{ListenerTls, ListenerTlsSettings};
@@ -80,6 +81,7 @@ impl Server {
         let config = Arc::new(config);
         let clock = components.clock.clone();
         let bound = listener::bind_all(&config.listeners)?;
+        let hosts = certificate_names(&config, &bound);
         let registry = listener::bind_all(config.schema_registry.listener().as_slice())?;
         let http = operations::bind(&config.http).await?;
         let metrics = Arc::new(Metrics::new(clock.now_ms()));
@@ -106,7 +108,7 @@ impl Server {
         server.spawn_upkeep(tokens);
         // Health checks have to succeed while the broker still waits for its cluster.
         if let Some(http) = http {
-            server.serve_operations(http, http_tls).await?;
+            server.serve_operations(http, http_tls, hosts).await?;
         }
         if let Some(cluster) = &server.cluster {
             cluster.ready().await?;
@@ -169,6 +171,8 @@ impl Server {
             self.tasks.spawn(tls.clone().watch(self.upkeep.clone()));
         }
         self.spawn_until_upkeep_ends(services.schemas.replica.clone().follow(services.clone()));
+        services.console.source.get_or_init(|| Arc::<ServerObserver>::downgrade(&self.observer));
+        self.spawn_until_upkeep_ends(record_history(services.clone()));
         let observer = self.observer.clone();
         self.spawn_until_upkeep_ends(async move { observer.watch_certificates().await });
     }

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use super::metrics_targets::{metrics_address, targets};
 use crate::cluster::runtime::ClusterObserver;
+use crate::console::ConsoleSource;
 use crate::metrics::{ObservedGroup, ObservedRequests, ObservedState};
 use crate::service::Services;
 use crate::tls::ListenerTls;
@@ -182,6 +183,25 @@ impl ServerObserver {
         let peers =
             self.cluster.iter().map(|cluster| ("cluster".to_owned(), cluster.certificate_expires_at_ms() / 1000));
         listeners.chain(peers).collect()
+    }
+}
+
+impl ConsoleSource for ServerObserver {
+    fn services(&self) -> Arc<Services> {
+        self.services.clone()
+    }
+
+    fn state(&self) -> ObservedState {
+        self.observe()
+    }
+
+    fn lags(&self) -> Vec<(Arc<str>, i64)> {
+        let groups = self
+            .single_groups(&self.services.cluster.catalog.image())
+            .0
+            .into_iter()
+            .filter(|group| !group.lags.is_empty());
+        groups.map(|group| (group.group, group.lags.iter().map(|(_, _, lag)| lag).sum())).collect()
     }
 }
 

@@ -1,5 +1,6 @@
 //! The HTTP listener for operations: health, metrics, and the list of metrics addresses.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use arc_swap::ArcSwap;
 
 use super::Server;
 use crate::config;
-use crate::http::{MetricsToken, OperationsListener, OperationsSources, TlsConfigSource};
+use crate::console::listener::ConsoleListener;
+use crate::http::{ConsoleRoute, MetricsToken, OperationsListener, OperationsSources, TlsConfigSource};
 use crate::tls::{self, ListenerTls};
 use crate::trust::ClusterTrust;
 
@@ -37,18 +39,21 @@ pub(super) async fn serve_health_during<T>(
         targets: Box::new(String::new),
         not_ready: Box::new(|| Some("the bucket is looked at".to_owned())),
         token: MetricsToken::Unknown,
+        console: None,
     };
     http.run_during(tls, operations, opening).await
 }
 
 impl Server {
-    /// Starts to serve health and metrics.
+    /// Starts to serve health, metrics and the console. `hosts` are the names of this broker.
     pub(super) async fn serve_operations(
         &mut self,
         http: OperationsListener,
         tls: Option<Arc<ListenerTls>>,
+        hosts: Vec<String>,
     ) -> anyhow::Result<()> {
         let settings = &self.services.config.http;
+        let address = http.address()?;
         let token = match &settings.token_file {
             Some(path) => MetricsToken::in_file(path).context("`http.token_file`")?,
             None if settings.bind.ip().is_loopback() => MetricsToken::None,
@@ -64,11 +69,27 @@ impl Server {
             targets: Box::new(move || targets.targets()),
             not_ready: Box::new(move || not_ready.not_ready()),
             token,
+            console: settings.serves_console().then(|| self.console_route(address, hosts)),
         };
         let tls = tls.map(|tls| -> TlsConfigSource { Arc::new(move || tls.config()) });
-        self.addresses.push(("http".into(), http.address()?));
+        self.addresses.push(("http".into(), address));
         self.tasks.spawn(http.run(tls, operations, self.upkeep.clone()));
         Ok(())
+    }
+
+    fn console_route(&self, bound: SocketAddr, hosts: Vec<String>) -> ConsoleRoute {
+        let address = if bound.ip().is_unspecified() {
+            format!("{}:{}", self.observer.host, bound.port())
+        } else {
+            bound.to_string()
+        };
+        let services = self.services.clone();
+        let listener = Arc::new(ConsoleListener::new(services.config.http.tls, &address, hosts));
+        services.console.listener.get_or_init(|| listener.clone());
+        Box::new(move |request, host| {
+            let (listener, services) = (listener.clone(), services.clone());
+            Box::pin(async move { listener.respond(&services, request, host).await })
+        })
     }
 }
 

@@ -66,6 +66,7 @@ pub(super) fn build(
         transactions,
         producer_ids,
         schemas: Default::default(),
+        console: Default::default(),
         clients: ClientServices {
             authenticator: SaslAuthenticator::new(catalog.clone(), tokens),
             authorizer: Authorizer::new(&config.super_users, Arc::new(AuditLog::new(clock.clone()))),

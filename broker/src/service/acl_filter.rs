@@ -3,8 +3,6 @@
 use kafka_protocol::protocol::StrBytes;
 use lockgate_catalog::acl::{AclBinding, Operation, PatternType, Permission, ResourceType};
 
-use crate::auth::acl::WILDCARD;
-
 /// The code for any value, in all enums of a filter.
 const ANY: i8 = 1;
 /// The code for all patterns that cover the name.
@@ -99,8 +97,7 @@ impl AclFilter {
         match (self.pattern, self.name.as_deref(), binding.pattern_type) {
             (PatternFilter::Only(wanted), _, pattern) if wanted != pattern => false,
             (_, None, _) => true,
-            (PatternFilter::Match, Some(name), PatternType::Literal) => name == found || found == WILDCARD,
-            (PatternFilter::Match, Some(name), PatternType::Prefixed) => name.starts_with(found),
+            (PatternFilter::Match, Some(name), _) => binding.covers(name),
             (_, Some(name), _) => name == found,
         }
     }

@@ -77,7 +77,7 @@ impl ClusterServices {
         if leased { Ok(()) } else { Err(LogError::NotLeader) }
     }
 
-    pub(super) fn leader_of(&self, topic: &Topic, index: i32) -> Option<Leader> {
+    pub(crate) fn leader_of(&self, topic: &Topic, index: i32) -> Option<Leader> {
         let epoch = self.partition(topic, index).ok().map(|partition| partition.leader_epoch());
         self.membership.leader_of(topic.shard(index), epoch)
     }

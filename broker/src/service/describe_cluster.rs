@@ -4,13 +4,14 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use kafka_protocol::protocol::StrBytes;
+use lockgate_client::admin::CONSOLE_TAG;
 use lockgate_client::registry::REGISTRY_TAG;
 
 use super::cluster_control::with_result;
 use super::relay::relay_field;
 use super::{RequestContext, RequestHandler, Services};
 use crate::auth::{AuthorizationError, AuthorizedRequest, requests_cluster_status};
-use crate::schema_registry;
+use crate::{console, schema_registry};
 
 /// Types of endpoints (KIP-919). Version 0 has no type and means brokers.
 const BROKERS: i8 = 1;
@@ -47,6 +48,9 @@ impl RequestHandler for DescribeClusterRequest {
                 response,
                 Ok(schema_registry::respond_to_field(services, &context.session, field).await),
             );
+        }
+        if let Some(field) = request.unknown_tagged_fields.get(&CONSOLE_TAG) {
+            return with_result(response, Ok(console::respond_to_field(services, &context.session, field).await));
         }
         if let Some((error, message)) = endpoint_type_error(request.endpoint_type) {
             return response.with_error_code(error.code()).with_error_message(Some(StrBytes::from_string(message)));

@@ -80,6 +80,7 @@ use crate::auth::quota::{ClientQuotas, QuotaClient};
 use crate::auth::sasl::SaslAuthenticator;
 use crate::auth::{Access, AuthorizationError, AuthorizeRequest, AuthorizedRequest, Authorizer, Session};
 use crate::config::Config;
+use crate::console::Console;
 use crate::metrics::Metrics;
 use crate::schema_registry::SchemaRegistry;
 
@@ -109,6 +110,7 @@ pub struct Services {
     pub transactions: Arc<txn::TransactionCoordinator>,
     pub producer_ids: Arc<ProducerIdAllocator>,
     pub schemas: SchemaRegistry,
+    pub console: Console,
     pub clients: ClientServices,
     pub admin: AdminServices,
 }

@@ -258,6 +258,7 @@ impl BatchAppender<'_> {
                 response
             }
             Err(AppendError { error, log_start }) => {
+                self.services.metrics.count_refused_batch();
                 let message = StrBytes::from_string(error.to_string());
                 let mut response = partition_error(data.index, error.code())
                     .with_error_message(Some(message))

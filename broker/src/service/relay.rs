@@ -16,6 +16,7 @@ use super::cluster_control::ControlError;
 use super::dispatch::dispatch;
 use super::{RequestContext, Services};
 use crate::auth::Session;
+use crate::console::queries;
 use crate::limits;
 use crate::protocol::EncodedRequest;
 use crate::protocol::api::{APIS, Relay};
@@ -60,6 +61,9 @@ impl Services {
     /// Answers a request that came to another broker as if its client were connected to this one. Returns the body of the
     /// response, or why there is none.
     pub async fn answer_relayed(self: Arc<Self>, request: RelayedRequest) -> Result<Bytes, String> {
+        if request.api_key == queries::QUERY_API_KEY {
+            return queries::answer_relayed(&self, request).await;
+        }
         let RelayedRequest { session, api_key, version, body } = request;
         let known = APIS.iter().find(|api| api.key as i16 == api_key && api.relay == Relay::Allowed);
         let Some(api) = known.filter(|api| api.supports(version)) else {

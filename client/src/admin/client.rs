@@ -239,6 +239,7 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
         tls: profile.tls(),
         credential: profile.credential(credential),
         ssh: profile.ssh.as_ref(),
+        in_process: profile.in_process.as_ref(),
         connect_timeout: profile.connect_timeout,
         request_timeout: profile.request_timeout,
     };

@@ -30,7 +30,9 @@ pub use groups::{Group, GroupListing, GroupMember, TopicPartitions};
 pub use offsets::{CommittedOffset, Lag, OffsetSpec, TopicPartition};
 pub use quotas::{Quota, QuotaAlteration, QuotaEntity, QuotaName};
 pub use rotation::{AuthorityProgress, AuthorityStage, AuthorityStep, ROTATION_TAG, Rotation};
-pub use status::{ActiveVersions, BrokerStatus, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, RELAY_TAG, ShardStatus};
+pub use status::{
+    ActiveVersions, BrokerStatus, CONSOLE_TAG, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, RELAY_TAG, ShardStatus,
+};
 pub use topics::{CreatedTopic, NewPartitions, NewTopic, Partition, Topic, TopicId};
 pub use transactions::{PartitionProducer, Transaction, TransactionFilter, TransactionListing};
 pub use users::{DEFAULT_ITERATIONS, ScramCredential, ScramUpsert};

@@ -23,6 +23,8 @@ pub const LOCKGATE_TAG: i32 = 10_000;
 pub const RELAY_TAG: i32 = 10_002;
 /// Of ElectLeaders: the address of a lost broker.
 pub const FORGET_TAG: i32 = 10_003;
+/// The tagged field of DescribeCluster with a request for a page of the console, as JSON.
+pub const CONSOLE_TAG: i32 = 10_006;
 
 /// A cluster as its controller knows it, or a broker that is its whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,6 +153,13 @@ impl Admin {
         let mut response = self.call(api, &request).await?;
         check_code(response.error_code, response.error_message)?;
         self.require_field(api, response.unknown_tagged_fields.remove(&LOCKGATE_TAG)).await
+    }
+
+    /// Sends a request to the broker's console.
+    pub async fn query_console<T: DeserializeOwned>(&self, request: &impl Serialize) -> Result<T> {
+        const CONSOLE: Api = Api::write("for the console", 0, 1);
+        let response = self.send_query(CONSOLE, CONSOLE_TAG, serde_json::json!(request).to_string().into()).await?;
+        self.decode_json(CONSOLE, &response).await
     }
 
     /// Sends a request to the broker's schema registry. A repeated one changes nothing more.

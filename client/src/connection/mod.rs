@@ -67,12 +67,23 @@ impl From<Elapsed> for ConnectionError {
     }
 }
 
+/// Opens connections in memory.
+#[derive(Clone)]
+pub(crate) struct InProcessBroker(pub(crate) std::sync::Arc<dyn Fn() -> tokio::io::DuplexStream + Send + Sync>);
+
+impl std::fmt::Debug for InProcessBroker {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("InProcessBroker")
+    }
+}
+
 /// How to open a connection.
 #[derive(Clone, Copy)]
 pub(crate) struct ConnectionSettings<'a> {
     pub(crate) tls: Option<&'a TlsCredentials>,
     pub(crate) credential: Option<&'a Credential>,
     pub(crate) ssh: Option<&'a SharedSshSession>,
+    pub(crate) in_process: Option<&'a InProcessBroker>,
     /// For TCP, and again for TLS and the login.
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
@@ -93,11 +104,12 @@ pub(crate) struct BrokerConnection {
 impl BrokerConnection {
     /// Connects to `host:port`.
     pub(crate) async fn connect(server: &str, settings: ConnectionSettings<'_>) -> Result<Self, ConnectionError> {
-        let socket: Box<dyn Socket> = match settings.ssh {
-            Some(ssh) => {
+        let socket: Box<dyn Socket> = match (settings.in_process, settings.ssh) {
+            (Some(broker), _) => Box::new(broker.0()),
+            (None, Some(ssh)) => {
                 Box::new(ssh.open_tcp(server, settings.connect_timeout).await.map_err(ConnectionError::Tunnel)?)
             }
-            None => Box::new(timeout(settings.connect_timeout, tcp::connect(server)).await??),
+            (None, None) => Box::new(timeout(settings.connect_timeout, tcp::connect(server)).await??),
         };
         // A server that accepts connections and then says nothing must not hold us up for ever.
         let deadline = Instant::now() + settings.connect_timeout;

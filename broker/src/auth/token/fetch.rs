@@ -72,6 +72,18 @@ pub fn url_problem(place: &str) -> Option<String> {
         .then(|| format!("must begin with https://, since {host} is not loopback: keys would come unprotected"))
 }
 
+/// A client for an endpoint of the issuer.
+pub fn issuer_client(url: &Url, authorities: Option<&Path>) -> Result<Client, KeySetError> {
+    Client::builder()
+        .use_preconfigured_tls(tls_config(authorities, url.scheme() == "https")?)
+        .timeout(Duration::from_secs(limits::JWKS_SECONDS))
+        // A redirect could lead to an endpoint without TLS.
+        .redirect(redirect::Policy::none())
+        .user_agent(concat!("lockgate/", env!("CARGO_PKG_VERSION")))
+        .build()
+        .map_err(|error| KeySetError::Tls(error.to_string()))
+}
+
 impl KeySetSource {
     /// `authorities`: PEM file with the authorities for the endpoint's certificate; by default the system's.
     pub fn open(place: &str, authorities: Option<&Path>) -> Result<Self, KeySetError> {
@@ -79,14 +91,7 @@ impl KeySetSource {
             return Ok(Self::File(PathBuf::from(place)));
         }
         let url = Url::parse(place).map_err(|error| KeySetError::Url(error.to_string()))?;
-        let client = Client::builder()
-            .use_preconfigured_tls(tls_config(authorities, url.scheme() == "https")?)
-            .timeout(Duration::from_secs(limits::JWKS_SECONDS))
-            // A redirect could lead to an endpoint without TLS.
-            .redirect(redirect::Policy::none())
-            .user_agent(concat!("lockgate/", env!("CARGO_PKG_VERSION")))
-            .build()
-            .map_err(|error| KeySetError::Tls(error.to_string()))?;
+        let client = issuer_client(&url, authorities)?;
         Ok(Self::Endpoint { url, client })
     }
 

@@ -15,7 +15,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-pub use fetch::{KeySetError, is_url, url_problem};
+pub use fetch::{KeySetError, is_url, issuer_client, url_problem};
 pub use jwk::{KeySet, SignatureAlgorithm, VerificationKey};
 pub use keys::IssuerKeys;
 

@@ -26,6 +26,10 @@ pub struct OauthBearerSettings {
     pub refresh_seconds: u64,
     /// How long cached keys stay valid if the key set cannot be read (seconds).
     pub keep_seconds: u64,
+    /// The console's client at the issuer, and the endpoints for its logins.
+    pub console_client_id: Option<String>,
+    pub console_authorization_url: Option<String>,
+    pub console_token_url: Option<String>,
 }
 
 impl Default for OauthBearerSettings {
@@ -41,6 +45,9 @@ impl Default for OauthBearerSettings {
             clock_skew_seconds: 30,
             refresh_seconds: 3600,
             keep_seconds: 86_400,
+            console_client_id: None,
+            console_authorization_url: None,
+            console_token_url: None,
         }
     }
 }

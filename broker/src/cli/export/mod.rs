@@ -1,8 +1,6 @@
 //! `lockgate export`: writes a cluster's objects as configuration of another tool.
 
 mod acls;
-mod hcl;
-mod labels;
 mod page;
 mod provider_block;
 mod quotas;

@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 use lockgate_client::{Error, ErrorCode};
 
 use super::super::failure::CliResult;
-use super::hcl::{HclBlock, quoted};
+use crate::hcl::{HclBlock, quoted};
 
 /// The file with import blocks, which make Terraform import the existing objects instead of creating them.
 pub(super) const IMPORTS_FILE: &str = "imports.tf";
@@ -92,8 +92,8 @@ pub(super) fn one_line(sentence: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hcl::HclExpression;
     use super::*;
+    use crate::hcl::HclExpression;
 
     fn page() -> ExportFile {
         let mut page = ExportFile::new("topics.tf", "topics");

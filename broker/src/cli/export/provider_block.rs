@@ -5,7 +5,7 @@ use std::path::Path;
 use lockgate_client::{Settings, SshTunnel, TlsSettings};
 
 use super::super::failure::{CliError, CliResult};
-use super::hcl::{HclBlock, HclExpression};
+use crate::hcl::{HclBlock, HclExpression};
 
 pub(super) const FILE: &str = "provider.tf";
 

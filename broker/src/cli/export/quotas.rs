@@ -6,9 +6,9 @@ use lockgate_client::Admin;
 use lockgate_client::admin::{Quota, QuotaEntity, QuotaName};
 
 use super::super::failure::CliResult;
-use super::hcl::{HclBlock, HclExpression, is_nfc};
-use super::labels::labels;
 use super::page::{ExportFile, ExportedResource};
+use crate::hcl::labels;
+use crate::hcl::{HclBlock, HclExpression, is_nfc};
 
 pub(super) const FILE: &str = "quotas.tf";
 const KIND: &str = "lockgate_quota";

@@ -6,11 +6,11 @@ use lockgate_client::Error;
 use lockgate_client::registry::{RegisteredSchema, Registry, RegistryError, optional};
 use lockgate_schema::{CompatibilityLevel, SchemaReference};
 
-use super::hcl::{HclBlock, HclExpression, is_nfc, quoted};
-use super::labels::labels;
 use super::page::{ExportFile, ExportedResource};
 use crate::cli::failure::CliResult;
 use crate::cli::folder::NewFile;
+use crate::hcl::labels;
+use crate::hcl::{HclBlock, HclExpression, is_nfc, quoted};
 
 const KIND: &str = "lockgate_schema";
 

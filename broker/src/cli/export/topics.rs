@@ -6,9 +6,9 @@ use lockgate_client::Admin;
 use lockgate_client::admin::{ConfigEntry, ConfigResource, ConfigSource, Topic};
 
 use super::super::failure::CliResult;
-use super::hcl::{HclBlock, HclExpression, is_nfc, quoted};
-use super::labels::labels;
 use super::page::{ExportFile, ExportedResource};
+use crate::hcl::labels;
+use crate::hcl::{HclBlock, HclExpression, is_nfc, quoted};
 
 pub(super) const FILE: &str = "topics.tf";
 const KIND: &str = "lockgate_topic";

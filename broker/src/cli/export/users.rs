@@ -7,9 +7,9 @@ use lockgate_client::admin::{ScramCredential, ScramMechanism};
 use lockgate_client::{Admin, FIRST_USERS};
 
 use super::super::failure::CliResult;
-use super::hcl::{HclBlock, HclExpression, is_nfc, quoted};
-use super::labels::labels;
 use super::page::{ExportFile, ExportedResource};
+use crate::hcl::labels;
+use crate::hcl::{HclBlock, HclExpression, is_nfc, quoted};
 
 pub(super) const FILE: &str = "users.tf";
 const KIND: &str = "lockgate_user";

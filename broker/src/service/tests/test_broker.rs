@@ -163,6 +163,7 @@ impl TestBroker {
             transactions,
             producer_ids: Arc::new(ProducerIdAllocator::new(catalog.clone())),
             schemas: Default::default(),
+            console: Default::default(),
             clients: ClientServices {
                 authenticator: SaslAuthenticator::new(catalog, None),
                 authorizer: Authorizer::new(&[ROOT.to_owned()], Arc::new(AuditLog::new(clock.clone()))),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 /// A unique valid label for each text. Texts that are valid labels are used unchanged. If others have the same label,
 /// all but the first get a number.
-pub(super) fn labels(texts: &[String]) -> Vec<String> {
+pub(crate) fn labels(texts: &[String]) -> Vec<String> {
     let mut taken: BTreeSet<String> = texts.iter().filter(|text| label(text) == **text).cloned().collect();
     let mut used = BTreeSet::new();
     texts

@@ -1,12 +1,16 @@
 //! Writes Terraform blocks in the layout of `terraform fmt`.
 
+mod labels;
+
 use std::fmt::{self, Write};
 
 use icu_normalizer::ComposingNormalizerBorrowed;
 
+pub(crate) use labels::labels;
+
 /// The value of an attribute.
 #[derive(Debug)]
-pub(super) enum HclExpression {
+pub(crate) enum HclExpression {
     /// A number, reference or call, written as it is.
     Bare(String),
     Text(String),
@@ -17,14 +21,14 @@ pub(super) enum HclExpression {
 
 /// `head { … }`.
 #[derive(Debug)]
-pub(super) struct HclBlock {
+pub(crate) struct HclBlock {
     /// Such as `resource "lockgate_topic" "orders"`.
-    pub(super) head: String,
-    pub(super) attributes: Vec<(String, HclExpression)>,
+    pub(crate) head: String,
+    pub(crate) attributes: Vec<(String, HclExpression)>,
 }
 
 impl HclBlock {
-    pub(super) fn resource(kind: &str, label: &str, attributes: Vec<(&str, HclExpression)>) -> Self {
+    pub(crate) fn resource(kind: &str, label: &str, attributes: Vec<(&str, HclExpression)>) -> Self {
         let attributes = attributes.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         Self { head: format!("resource \"{kind}\" \"{label}\""), attributes }
     }
@@ -71,7 +75,7 @@ fn format_expression(value: &HclExpression, depth: usize) -> String {
 }
 
 /// A string literal for the text.
-pub(super) fn quoted(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     let mut literal = String::from("\"");
     let mut letters = text.chars().peekable();
     while let Some(letter) = letters.next() {
@@ -103,7 +107,7 @@ fn is_invisible(letter: char) -> bool {
 
 /// Whether the text is in Unicode normalization form C. Terraform converts all text to it, which would change other
 /// names.
-pub(super) fn is_nfc(text: &str) -> bool {
+pub(crate) fn is_nfc(text: &str) -> bool {
     ComposingNormalizerBorrowed::new_nfc().is_normalized(text)
 }
 

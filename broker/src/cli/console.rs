@@ -1,0 +1,103 @@
+//! `lockgate console`: a proxy on this machine that passes a browser's requests over the connection to a broker.
+//!
+//! So the console needs no open port of its own, and TLS, SSH and the login are those of all other commands.
+
+use std::io::IsTerminal;
+use std::net::SocketAddr;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use lockgate_client::Admin;
+use serde_json::json;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use super::connection::ConnectionArgs;
+use super::failure::{CliError, CliResult};
+use super::output::Output;
+use crate::console::gate::{BrowserRequest, Gate, HttpResponse};
+use crate::console::{PageError, PageRequest, PageResponse, ProxyRequest};
+use crate::{http, limits};
+
+#[derive(Debug, Args)]
+pub(super) struct ConsoleArgs {
+    /// Address of the proxy, which has no TLS; by default a free port on loopback
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:0", hide_default_value = true)]
+    bind: SocketAddr,
+    /// Only print the link
+    #[arg(long)]
+    no_browser: bool,
+    /// Print a link to the console on the broker's own operations listener, and exit
+    #[arg(long, conflicts_with = "bind")]
+    link: bool,
+}
+
+struct Proxy {
+    admin: Admin,
+    gate: Gate<()>,
+}
+
+impl Proxy {
+    async fn ask(&self, request: &ProxyRequest) -> Result<PageResponse, PageError> {
+        self.admin.query_console(request).await?
+    }
+
+    async fn page(&self, request: BrowserRequest, user: Option<()>) -> Result<HttpResponse, PageError> {
+        user.ok_or_else(|| PageError::new(401, "Run lockgate console again, and open the link that it prints."))?;
+        self.ask(&ProxyRequest::Page(request.page)).await.map(Into::into)
+    }
+}
+
+pub(super) async fn run(args: ConsoleArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
+    let proxy = Arc::new(Proxy { admin: connection.admin().await?, gate: Gate::new(false, Vec::new()) });
+    // A cluster without a console is reported here, and not in the browser.
+    let overview = ProxyRequest::Page(PageRequest { is_post: false, path: String::new(), fields: Default::default() });
+    let first = proxy.ask(if args.link { &ProxyRequest::LoginLink } else { &overview }).await;
+    if let PageResponse::Redirect(link) = first.map_err(|error| CliError::Text(error.message))? {
+        return Ok(output.print_line(&json!({"link": link}), &link)?);
+    }
+    let listener = TcpListener::bind(args.bind)
+        .await
+        .map_err(|error| CliError::Text(format!("{} cannot be bound: {error}.", args.bind)))?;
+    let address = listener.local_addr()?;
+    if !address.ip().is_loopback() {
+        eprintln!("lockgate: {address} is not loopback, and pages are sent without encryption");
+    }
+    let host =
+        if address.ip().is_unspecified() { format!("localhost:{}", address.port()) } else { address.to_string() };
+    let link = format!("http://{host}{}", proxy.gate.login_path(()));
+    output.print_line(&json!({"link": link}), &link)?;
+    eprintln!("The link works once. Ctrl-C closes the console.");
+    let _page = if !args.no_browser && std::io::stdout().is_terminal() { open_browser(&link).ok() } else { None };
+    serve(listener, proxy).await
+}
+
+/// By way of a private file, because other users can see the arguments of a process.
+fn open_browser(link: &str) -> std::io::Result<tempfile::NamedTempFile> {
+    let page = tempfile::Builder::new().prefix("lockgate-console-").suffix(".html").tempfile()?;
+    std::fs::write(&page, format!("<meta http-equiv=\"refresh\" content=\"0; url={link}\">"))?;
+    let mut opener = tokio::process::Command::new(if cfg!(target_os = "macos") { "open" } else { "xdg-open" });
+    opener.arg(page.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(|_| page)
+}
+
+async fn serve(listener: TcpListener, proxy: Arc<Proxy>) -> CliResult {
+    let connections = Arc::new(Semaphore::new(limits::HTTP_CONNECTIONS));
+    loop {
+        let (permit, (stream, _), proxy) =
+            (connections.clone().acquire_owned().await, listener.accept().await?, proxy.clone());
+        tokio::spawn(async move {
+            let respond = |request| proxy.gate.serve(request, |request, user| proxy.page(request, user));
+            http::serve_requests(
+                stream,
+                respond,
+                Duration::from_secs(limits::HTTP_HEADER_SECONDS),
+                CancellationToken::new(),
+            )
+            .await;
+            drop(permit);
+        });
+    }
+}

@@ -1,0 +1,31 @@
+// Continues logins, and keeps the parts with data-live up to date. All pages work without it.
+"use strict";
+
+const REFRESH_MS = 10000;
+
+document.getElementById("continue")?.click();
+
+async function refresh() {
+  const response = await fetch(location.href);
+  if (!response.ok) throw new Error(response.status === 401 ? "log in again" : `status ${response.status}`);
+  const page = new DOMParser().parseFromString(await response.text(), "text/html");
+  for (const part of document.querySelectorAll("[data-live]")) {
+    const fresh = page.getElementById(part.id);
+    const hasFocus = part !== document.activeElement && part.contains(document.activeElement);
+    const isSelected = !getSelection().isCollapsed && getSelection().containsNode(part, true);
+    const isInUse = hasFocus || isSelected || part.querySelector("details[open]");
+    if (fresh && !isInUse && !fresh.isEqualNode(part)) part.replaceChildren(...fresh.childNodes);
+  }
+}
+
+async function keepFresh(live, staleness) {
+  for (;;) {
+    await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
+    if (document.hidden || !live.checked) continue;
+    const text = await refresh().then(() => "", (error) => `Not up to date: ${error.message}`);
+    if (staleness.textContent !== text) staleness.textContent = text;
+  }
+}
+
+const live = document.getElementById("live");
+if (live) keepFresh(live, document.getElementById("staleness"));
