@@ -1,9 +1,15 @@
 //! Passwords, ACLs, the audit log, and the validation of records.
 
+use std::process::Command;
+
 use anyhow::Result;
 use kafka_protocol::messages::DescribeAclsRequest;
 use lockgate_schema::framing::frame;
+use lockgate_tests::authority::Authority;
 use lockgate_tests::batch::Batch;
+use lockgate_tests::broker::{Broker, Options, free_ports};
+use lockgate_tests::command::stdout_of;
+use lockgate_tests::issuer::Issuer;
 use lockgate_tests::requests::{PRODUCE, produce_request, produced};
 use lockgate_tests::until;
 use lockgate_tests::wire::{Connection, Login};
@@ -71,5 +77,35 @@ fn validated_topic_takes_only_its_own_schemas() -> Result<()> {
     assert_eq!(send(&own)?, (0, 0));
     fixture.lockgate("config set --topic orders confluent.value.subject.name.strategy=io.confluent.kafka.serializers.subject.RecordNameStrategy")?;
     assert_eq!(send(&other)?, (0, 2));
+    Ok(())
+}
+
+/// Starts a registry with these settings, and returns a function that tries a change with options of curl.
+fn change_with_curl(settings: &str) -> Result<impl Fn(&[&str]) -> Result<String> + use<>> {
+    let [port] = free_ports();
+    let tables = vec![format!("[schema_registry]\nenabled = true\nbind = '127.0.0.1:{port}'\n{settings}")];
+    let broker = Broker::start(&Options { tables, ..Options::default() })?;
+    Ok(move |options: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--request", "DELETE", &format!("https://localhost:{port}/config"), "--cacert"]);
+        stdout_of(curl.arg(broker.ca_path()).args(options))
+    })
+}
+
+#[test]
+fn tokens_and_certificates_name_the_principal() -> Result<()> {
+    let issuer = Issuer::start()?;
+    let change = change_with_curl(&format!("mechanisms = ['OAUTHBEARER']\n{}", issuer.settings().join("\n")))?;
+    let token = issuer.sign(&issuer.claims(300))?;
+    until(PATIENCE, "the token counts", || change(&["--oauth2-bearer", &token]).ok()?.find("User:app"))?;
+    assert!(change(&["--oauth2-bearer", &issuer.forged()?])?.contains("401"));
+
+    let authority = Authority::new()?;
+    let (client, file) = (authority.client("billing")?, authority.certificate_path());
+    let change =
+        change_with_curl(&format!("protocol = 'SSL'\nclient_certificates = 'required'\nclient_ca_file = {file:?}"))?;
+    let options = ["--cert", &client.store.to_string_lossy()];
+    until(PATIENCE, "the certificate counts", || change(&options).ok()?.find("User:CN=billing"))?;
+    assert!(change(&[]).is_err());
     Ok(())
 }
