@@ -314,12 +314,16 @@ impl Broker {
     }
 
     pub fn usage(&self) -> Result<Usage> {
-        usage_of(self.child.as_ref().context("no process")?.id())
+        usage_of(self.process_id()?)
+    }
+
+    pub fn process_id(&self) -> Result<u32> {
+        Ok(self.child.as_ref().context("no process")?.id())
     }
 
     /// File descriptors that the process has open.
     pub fn open_files(&self) -> Result<usize> {
-        let id = self.child.as_ref().context("no process")?.id();
+        let id = self.process_id()?;
         Ok(std::fs::read_dir(format!("/proc/{id}/fd"))?.count())
     }
 }

@@ -98,7 +98,6 @@ impl AsyncWrite for TcpSocket {
     }
 }
 
-#[cfg(test)]
 impl Socket for tokio::io::DuplexStream {
     fn expect(&mut self, _: usize) {}
 }

@@ -41,10 +41,6 @@ impl Transport for TcpSocket {
     }
 }
 
-impl Socket for DuplexStream {
-    fn expect(&mut self, _: usize) {}
-}
-
 /// The console's connection within the process.
 impl Transport for DuplexStream {
     async fn send(&mut self, pieces: Vec<ByteSource>) -> io::Result<()> {

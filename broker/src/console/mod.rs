@@ -23,8 +23,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use crate::auth::Session;
-use crate::metrics::ObservedState;
+use crate::metrics::{ObservedGroup, ObservedState};
 use crate::service::Services;
+#[cfg(fuzzing)]
+pub use queries::fuzz_record_text;
 
 /// The path below which all pages are.
 pub(crate) const ROOT: &str = "/console";
@@ -38,8 +40,8 @@ const CONCURRENT_SCANS: usize = 4;
 pub(crate) trait ConsoleSource: Send + Sync {
     fn services(&self) -> Arc<Services>;
     fn state(&self) -> ObservedState;
-    /// The total lag of each group that this broker coordinates.
-    fn lags(&self) -> Vec<(Arc<str>, i64)>;
+    /// The groups that this broker coordinates.
+    fn groups(&self) -> Vec<ObservedGroup>;
 }
 
 pub struct Console {

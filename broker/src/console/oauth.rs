@@ -14,6 +14,8 @@ use crate::config::OauthBearerSettings;
 pub(super) const COOKIE: &str = "verifier";
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
 
+type Parameter = (&'static str, String);
+
 fn hash(text: &str) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text))
 }
@@ -28,7 +30,7 @@ fn endpoint(
     url: &Option<String>,
     settings: &OauthBearerSettings,
     request: &BrowserRequest,
-) -> Result<(Url, [(&'static str, String); 2]), PageError> {
+) -> Result<(Url, [Parameter; 2]), PageError> {
     let configured = url.as_deref().and_then(|url| Url::parse(url).ok()).zip(settings.console_client_id.clone());
     let (url, client_id) = configured.ok_or_else(|| PageError::new(404, "Single sign-on is not configured."))?;
     Ok((url, [("client_id", client_id), ("redirect_uri", format!("{}{ROOT}/oauth", request.origin()))]))

@@ -195,13 +195,8 @@ impl ConsoleSource for ServerObserver {
         self.observe()
     }
 
-    fn lags(&self) -> Vec<(Arc<str>, i64)> {
-        let groups = self
-            .single_groups(&self.services.cluster.catalog.image())
-            .0
-            .into_iter()
-            .filter(|group| !group.lags.is_empty());
-        groups.map(|group| (group.group, group.lags.iter().map(|(_, _, lag)| lag).sum())).collect()
+    fn groups(&self) -> Vec<ObservedGroup> {
+        self.single_groups(&self.services.cluster.catalog.image()).0
     }
 }
 

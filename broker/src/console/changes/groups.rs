@@ -55,7 +55,7 @@ async fn reset(visit: &Visit) -> Result<Plan<'_>, PageError> {
     let previewed: Value =
         after.iter().map(|(partition, offset)| json!([partition.topic, partition.partition, offset])).collect();
     Ok(Plan {
-        summary: format!("Reset {} offsets of the group {group} to {}.", after.len(), option.replace('=', " ")),
+        summary: format!("Reset the offsets of the group {group} to {}.", option.replace('=', " ")),
         command: command(
             &format!("group reset-offsets --to-{option}"),
             Some(("topic", topic)).filter(|_| !topic.is_empty()).as_slice(),

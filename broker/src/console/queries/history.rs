@@ -146,7 +146,7 @@ pub(crate) async fn record_history(services: Arc<Services>) {
         if number.is_multiple_of(SAMPLES_PER_LAG)
             && let Ok(source) = services.console.source()
         {
-            history.add_lags(at_ms, source.lags());
+            history.add_lags(at_ms, super::total_lags(source.groups(), |_| true));
         }
     }
 }

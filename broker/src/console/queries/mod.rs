@@ -17,12 +17,15 @@ use serde_json::{Value, json};
 
 use super::PageError;
 use crate::auth::Access;
+use crate::metrics::ObservedGroup;
 use crate::service::{RelayedRequest, Services};
 pub(super) use alerts::{Alert, runbook};
 pub(crate) use history::record_history;
 pub(super) use history::{History, SAMPLE_MS, Sample};
 pub(super) use rates::{TopicLoad, TopicRates, may_see_load};
 pub(super) use scan::{RECORDS_PER_PAGE, Scan, ScanResult, ScanStart};
+#[cfg(fuzzing)]
+pub use text::fuzz_record_text;
 
 /// In a [`RelayedRequest`], the API key of a [`Query`] as JSON. Kafka has no such key.
 pub(crate) const QUERY_API_KEY: i16 = 10_006;
@@ -102,6 +105,7 @@ pub(crate) async fn answer_relayed(services: &Services, request: RelayedRequest)
 async fn answer(services: &Services, access: &Access, query: Query) -> Result<Value, PageError> {
     let (console, source) = (&services.console, services.console.source()?);
     let is_visible = |group: &str| access.allows_unaudited(Operation::Describe, ResourceType::Group, group);
+    let sees_topic = |topic: &str| access.allows_unaudited(Operation::Describe, ResourceType::Topic, topic);
     Ok(match query {
         Query::Load { samples } => {
             require(access, Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
@@ -114,16 +118,26 @@ async fn answer(services: &Services, access: &Access, query: Query) -> Result<Va
             })
         }
         Query::Topics { only } => json!(console.rates.load(services, access, only.as_deref()).await),
-        Query::Lags => source
-            .lags()
-            .into_iter()
-            .filter(|(group, _)| is_visible(group))
-            .map(|(group, lag)| (group.to_string(), lag))
-            .collect(),
+        Query::Lags => {
+            let lags = total_lags(source.groups(), sees_topic).into_iter().filter(|(group, _)| is_visible(group));
+            lags.map(|(group, lag)| (group.to_string(), lag)).collect()
+        }
         Query::LagHistory { group } => {
             require(access, Operation::Describe, ResourceType::Group, &group)?;
-            json!(console.history.lags_of(&group))
+            // The history has only the sum over all topics.
+            let own = source.groups().into_iter().find(|other| *other.group == group);
+            let sees_all = own.is_some_and(|own| own.lags.iter().all(|(topic, ..)| sees_topic(topic)));
+            json!(if sees_all { console.history.lags_of(&group) } else { Vec::new() })
         }
         Query::Records(scan) => json!(scan.run(services, access).await?),
     })
+}
+
+/// Each group's lag in the topics that count, if it has offsets in one of them.
+fn total_lags(groups: Vec<ObservedGroup>, counts: impl Fn(&str) -> bool) -> Vec<(Arc<str>, i64)> {
+    let total = |group: ObservedGroup| {
+        let lags = group.lags.iter().filter(|(topic, ..)| counts(topic)).map(|(.., lag)| *lag);
+        Some((group.group, lags.reduce(i64::saturating_add)?))
+    };
+    groups.into_iter().filter_map(total).collect()
 }

@@ -59,6 +59,11 @@ fn indented(json: &str, limit: usize) -> String {
     out
 }
 
+#[cfg(fuzzing)]
+pub fn fuzz_record_text(data: &[u8], limit: usize) {
+    assert!(Shown::new(Some(data), limit).text.len() <= limit);
+}
+
 #[cfg(test)]
 mod tests {
     use rand::prelude::*;

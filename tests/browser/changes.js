@@ -1,0 +1,56 @@
+// Each change is made twice: by its form, and by the command that its preview shows.
+"use strict";
+
+const assert = require("node:assert/strict");
+const { appendFileSync } = require("node:fs");
+const { HOSTILE, PASSWORD, shell } = require("./data");
+
+const NAME = `${HOSTILE} changed`;
+const ACL = { principal: NAME, permission: "Deny", operation: "Read", type: "Group", name: NAME, pattern: "Prefixed" };
+// Kind, fields, and a command whose output changes.
+const CHANGES = [
+  ["create-topic", { topic: "invoices", partitions: "6" }, "topic list"],
+  ["configure-topic", { topic: "invoices", config: "cleanup.policy", value: "compact" }, "config describe --topic invoices"],
+  ["delete-topic", { topic: "invoices" }, "topic list"],
+  ["reset-offsets", { group: NAME, topic: "numbers", to: "offset", at: "100" }, 'group describe -- "$HOSTILE changed" | grep numbers || true'],
+  ["delete-group", { group: NAME }, "group list"],
+  ["set-password", { user: NAME }, "user list"],
+  ["delete-user", { user: NAME }, "user list"],
+  ["create-acl", ACL, "acl list"],
+  ["delete-acl", ACL, "acl list"],
+  ["set-quota", { user: "<default>", client_id: NAME, value: "1000" }, "quota list"],
+  ["set-quota", { user: "<default>", client_id: NAME }, "quota list"],
+];
+
+module.exports = {
+  async "changes need a confirmation, and equal their commands"({ admin }) {
+    const state = (probe) => shell(`lockgate ${probe}`).replace(/\S{22}$/gm, "a topic id");
+    const made = [];
+    for (const [index, [kind, fields, probe]] of CHANGES.entries()) {
+      const before = state(probe);
+      await admin.visit("change", { kind });
+      await admin.fill(fields);
+      if (kind === "create-acl") await admin.inspect("form");
+      assert.match(await admin.follow("Preview"), /Confirm/);
+      if (["create-topic", "reset-offsets"].includes(kind)) await admin.inspect(kind);
+      const command = await admin.page.textContent("#command");
+      appendFileSync("shown.tf", `${(await admin.page.textContent("#terraform")).replace(/" \{/, `_${index}" {`)}\n`);
+      assert.equal(state(probe), before, `the preview of ${kind}`);
+      if (kind === "set-password") await admin.fill({ password: PASSWORD });
+      assert.match(await admin.follow("Confirm"), /The change is done/);
+      const after = state(probe);
+      assert.notEqual(after, before, kind);
+      made.push({ command, probe, after });
+    }
+    for (const { command, probe, after } of made) {
+      shell(command, PASSWORD);
+      assert.equal(state(probe), after, command);
+    }
+  },
+
+  async "a refused change keeps its form"({ admin }) {
+    assert.match(await admin.visit("change", { kind: "reset-offsets", group: "analytics", to: "latest", preview: 1 }), /Stop its consumers/);
+    await admin.visit("change", { kind: "create-topic", topic: HOSTILE, preview: 1 });
+    assert.equal(await admin.page.inputValue("[name=topic]"), HOSTILE);
+  },
+};

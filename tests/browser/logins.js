@@ -1,0 +1,94 @@
+// The ways into the console, and what is refused.
+"use strict";
+
+const assert = require("node:assert/strict");
+const { spawn } = require("node:child_process");
+const { createHash } = require("node:crypto");
+const { once } = require("node:events");
+const { createServer } = require("node:http");
+const { text } = require("node:stream/consumers");
+const { HOSTILE, PASSWORD, range, shell } = require("./data");
+
+async function useOnce(open, link) {
+  const [first, second] = [await open(new URL(link).origin), await open(new URL(link).origin)];
+  await first.page.goto(link, { waitUntil: "commit" });
+  await first.page.getByRole("heading", { name: "Brokers" }).waitFor();
+  await second.page.goto(link, { waitUntil: "commit" });
+  await second.page.getByText("This link was used already").waitFor();
+  await second.visit("topics", {}, 401);
+  return first;
+}
+
+// Hands out TOKEN if the verifier fits the challenge.
+function startIssuer() {
+  let asked;
+  return createServer(async (request, response) => {
+    if (request.url.startsWith("/authorize?")) {
+      asked = new URL(request.url, "http://localhost").searchParams;
+      return response.setHeader("content-type", "text/html").end(`<a href="${asked.get("redirect_uri")}?code=granted&state=${asked.get("state")}">Agree</a>`);
+    }
+    const form = new URLSearchParams(await text(request));
+    const challenge = createHash("sha256").update(form.get("code_verifier") ?? "").digest("base64url");
+    const fits = challenge === asked.get("code_challenge") && form.get("code") === "granted" && form.get("client_id") === "console";
+    response.end(JSON.stringify(fits && form.get("redirect_uri") === asked.get("redirect_uri") ? { access_token: process.env.TOKEN } : { error: "invalid_grant" }));
+  }).listen(process.env.ISSUER_PORT, "127.0.0.1");
+}
+
+module.exports = {
+  async "a keyboard is enough, without scripts"({ open }) {
+    const tab = await open(undefined, { javaScriptEnabled: false });
+    const press = (keys) => Promise.all([tab.page.waitForEvent("load"), keys.reduce((last, key) => last.then(() => tab.page.keyboard.press(key)), Promise.resolve())]);
+    await tab.visit("", {}, 401);
+    await tab.page.locator("[name=user]:focus").waitFor();
+    await press([..."billing", "Tab", ...PASSWORD, "Enter"]);
+    await press(["Tab", "Tab", "Tab", "Tab", "Enter"]);
+    assert.equal(await tab.page.innerText("h1"), "Topics");
+  },
+
+  async "a session ends with its logout, and with its password"({ open }) {
+    const tab = await open();
+    await tab.logIn(HOSTILE, PASSWORD);
+    const cookies = await tab.page.context().cookies();
+    assert.deepEqual(cookies.map((cookie) => [cookie.httpOnly, cookie.sameSite]), [[true, "Strict"]]);
+    await tab.follow("Log out");
+    await tab.page.context().addCookies(cookies);
+    assert.match(await tab.logIn(HOSTILE, PASSWORD), /Overview/);
+    shell('lockgate user create -- "$HOSTILE"', `new ${PASSWORD}`);
+    await tab.visit("topics", {}, 401);
+    assert.match(await tab.logIn(HOSTILE, PASSWORD), /password is wrong/);
+    await tab.inspect("login");
+    const statuses = await Promise.all(range(6).map(() => tab.post("login", { user: HOSTILE, password: "wrong" })));
+    assert.deepEqual(statuses.sort(), [401, 401, 401, 401, 429, 429]);
+  },
+
+  async "other hosts and origins are refused"({ admin }) {
+    for (const origin of ["http://127.0.0.1:1", "null", ""]) assert.equal(await admin.post("change", { kind: "delete-topic", topic: "orders" }, origin), 403);
+    const status = async (path) => (await admin.page.request.get(admin.origin + path, { headers: { host: "other.example" } })).status();
+    assert.deepEqual([await status("/console"), await status("/metrics")], [421, 200]);
+  },
+
+  async "a link works once, at the broker and through SSH"({ t, open }) {
+    await useOnce(open, shell("lockgate console --link").trim());
+    const proxy = spawn("lockgate", ["console", "--ssh", process.env.SSH_HOST], { stdio: ["ignore", "pipe", "inherit"] });
+    t.after(() => proxy.kill());
+    const tab = await useOnce(open, `${await once(proxy.stdout, "data")}`.trim());
+    assert.match(await tab.visit("records", { topic: "orders" }), /"customer": "c-37"/);
+    assert.equal(await tab.post("change", { kind: "create-topic", topic: "shipments" }), 303);
+    assert.match(shell("lockgate topic list"), /shipments/);
+  },
+
+  async "single sign-on uses the authorization code with PKCE"({ t, open }) {
+    const issuer = startIssuer();
+    t.after(() => issuer.close().closeAllConnections());
+    const tab = await open();
+    await tab.visit("", {}, 401);
+    await tab.page.getByText("Use single sign-on").click();
+    await tab.page.getByText("Agree").waitFor();
+    assert.equal(await tab.post("oauth", { code: "granted", state: "of another browser" }), 401);
+    await tab.page.getByText("Agree").click();
+    assert.equal(await tab.page.innerText("header bdi"), "app");
+    tab.problems = tab.problems.filter((problem) => !problem.startsWith(`http://localhost:${process.env.ISSUER_PORT}/`));
+    await tab.visit("topics");
+    assert.deepEqual((await tab.rows("Topics")).map((row) => row[0]), ["orders"]);
+  },
+};

@@ -1,0 +1,98 @@
+// What the pages show.
+"use strict";
+
+const assert = require("node:assert/strict");
+const { HOSTILE, PASSWORD, START_MS, range } = require("./data");
+
+const values = (tab) => tab.page.locator(".records dd:nth-of-type(2) pre").allTextContents();
+const numbers = (list) => list.map((n) => `n${n}.`);
+
+module.exports = {
+  async "topics have sizes, configs and access"({ admin }) {
+    assert.match(await admin.visit("topics", { sort: "size" }), /clicks\t8\t[\d.]+ [KM]iB/);
+    await admin.inspect("topics");
+    assert.match(await admin.follow("orders"), /"customer": "c-37"[^]*source: checkout/);
+    await admin.inspect("records");
+    assert.match(await admin.follow("Details"), /retention.ms\t86400000 default: 604800000/);
+    await admin.inspect("topic");
+    assert.match(await admin.follow("Access"), /User:billing\tyes\tno[^]*Allow Read/);
+    await admin.inspect("access");
+    await admin.visit("topic", { topic: "missing" }, 404);
+    await admin.inspect("error");
+  },
+
+  async "records are paged and filtered"({ admin }) {
+    const read = async (query) => {
+      await admin.visit("records", { topic: "numbers", ...query });
+      const found = await values(admin);
+      while (await admin.page.getByText("Read on").count()) found.push(...(await admin.follow("Read on").then(() => values(admin))));
+      return found;
+    };
+    assert.deepEqual(await read({}), numbers(range(120).reverse()));
+    assert.deepEqual(await read({ start: "oldest" }), numbers(range(120)));
+    assert.deepEqual(await read({ start: "offset", at: 118 }), numbers([118, 119]));
+    assert.deepEqual(await read({ start: "time", at: new Date(START_MS + 116_500).toISOString() }), numbers([117, 118, 119]));
+    assert.deepEqual(await read({ key: "k3", text: "n1" }), numbers([113, 103, 13]));
+    assert.deepEqual(await read({ topic: "payments" }), ["commit", "abort"]);
+    assert.deepEqual(await read({ topic: "payments", committed: "on" }), ["commit"]);
+    const [text, json, long, , binary] = await read({ topic: "unusual" });
+    assert.deepEqual([text, json, binary.trim()], [HOSTILE, '{\n  "big": 12345678901234567890123\n}', "ff 00 ab"]);
+    assert.ok(long.length < 100_000);
+    assert.match(await admin.visit("records", { topic: "numbers", start: "time", at: "yesterday" }), /Write the time as/);
+  },
+
+  async "names stay text"({ admin }) {
+    for (const path of ["records", "topic-access", "users", "acls", "quotas", "groups"]) {
+      assert.ok((await admin.visit(path, { topic: "unusual" })).includes(HOSTILE), path);
+      await admin.inspect(`hostile-${path}`);
+    }
+    await admin.follow(HOSTILE);
+    assert.equal(await admin.page.title(), `${HOSTILE} · Lockgate`);
+    const [[clientId, , assignment]] = await admin.rows("Members");
+    assert.deepEqual([clientId, assignment], [HOSTILE, "unusual: 0"]);
+    await admin.inspect("hostile-group");
+    await admin.visit("topics", { search: HOSTILE });
+    assert.equal(await admin.page.inputValue("[name=search]"), HOSTILE);
+    await admin.visit("records", { topic: HOSTILE }, 404);
+  },
+
+  async "a user sees and does only what ACLs allow"({ open }) {
+    const tab = await open();
+    assert.match(await tab.logIn("billing", PASSWORD), /need Describe on the cluster/);
+    assert.doesNotMatch(await tab.follow("Topics"), /Create a topic/);
+    assert.deepEqual((await tab.rows("Topics")).map((row) => [row[0], row[2] === "needs Read"]), [["orders", false], ["payments", true]]);
+    assert.match(await tab.follow("orders"), /order-11/);
+    assert.doesNotMatch(await tab.follow("Details"), /retention|Delete/);
+    await tab.follow("Groups");
+    assert.deepEqual((await tab.rows("Groups")).map((row) => [row[0], row[3]]), [["billing", "12"]]);
+    assert.doesNotMatch(await tab.follow("billing"), /numbers|Reset|\b132\b/);
+    for (const path of ["records", "topic-access", "group", "users", "acls", "quotas"]) await tab.visit(path, { topic: "payments", group: "analytics" }, 403);
+    for (const topic of ["clicks", "missing"]) await tab.visit("topic", { topic }, 403);
+    const acl = { principal: "billing", permission: "Allow", operation: "Read", type: "Topic", name: "ord", pattern: "Prefixed" };
+    const form = { ...acl, topic: "orders", group: "billing", user: "billing", password: PASSWORD, key: "producer_byte_rate", config: "retention.ms", value: 1 };
+    for (const kind of "create-topic configure-topic delete-topic reset-offsets delete-group set-password delete-user create-acl delete-acl set-quota".split(" ")) {
+      assert.equal(await tab.post("change", { kind, ...form }), 403, kind);
+    }
+  },
+
+  async "groups have members and lag"({ admin }) {
+    await admin.visit("group", { group: "billing" });
+    assert.deepEqual((await admin.rows("Offsets"))[0], ["numbers", "0", "0", "120", "120"]);
+    assert.match(await admin.visit("group", { group: "analytics" }), /Stable[^]*clicks: 0, 1, 2, 3, 4, 5, 6, 7/);
+    await admin.inspect("group");
+  },
+
+  async "the overview is live, and reports a lost broker with its runbook"({ admin, stopClients }) {
+    assert.match(await admin.visit("", { minutes: 15 }), /Nothing needs attention/);
+    assert.deepEqual((await admin.rows("Brokers")).map((row) => row[1]).sort(), ["zone-0", "zone-1", "zone-2"]);
+    assert.ok((await admin.rows("Shards")).every((row) => /^broker \d/.test(row[1])));
+    const points = await admin.page.locator("polyline").first().getAttribute("points");
+    await admin.inspect("overview");
+    await stopClients();
+    process.kill(Number(process.env.LAST_BROKER), "SIGKILL");
+    await admin.page.getByText("LockgateBrokerGone").first().click({ timeout: 120_000 });
+    assert.match(await admin.page.innerText("details[open] p"), /broker/);
+    assert.notEqual(await admin.page.locator("polyline").first().getAttribute("points"), points);
+    await admin.inspect("alert");
+  },
+};
