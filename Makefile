@@ -42,7 +42,8 @@ test: ## Run everything that CI checks
 	$(CARGO) fmt --all --check
 	@$(MAKE) --no-print-directory -j2 build foreign
 	scripts/test-programs "$(TESTS)" "$(UNIT_TESTS)"
-	@$(MAKE) --no-print-directory lint-shell lint-python lint-ansible lint-packer test-up test-azure test-s3 test-aws
+	@$(MAKE) --no-print-directory -j2 --output-sync test-aws lint-ansible lint-packer test-up test-container test-azure test-s3 \
+		lint-shell lint-python
 
 # One after the other, in parallel to the build, because the caches of Maven and npm do not support concurrent use. Code of other
 # projects is not linted.
@@ -102,6 +103,11 @@ dist: ## Build release files in target/dist: the provider for the Terraform regi
 	done
 	@scripts/dist $(OTHER_TARGETS)
 	@scripts/package
+
+.PHONY: container
+container: requirements-container ## Build the container image, target/dist/lockgate-image.tar
+	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
+	@scripts/container
 
 # Zig links for the glibc of older systems, and for other processors.
 ZIG := .cache/zig

@@ -13,7 +13,7 @@ requirements-%:
 	@scripts/requirements $*
 
 .PHONY: test-deps
-test-deps: requirements $(TEST_CACHE)/venv.done $(TEST_CACHE)/node.done $(TEST_CACHE)/sarama_client java-deps streams-deps conformance-deps kafka-deps tools-deps mirror-deps serializer-deps
+test-deps: requirements $(TEST_CACHE)/venv.done $(TEST_CACHE)/node.done $(TEST_CACHE)/sarama_client java-deps streams-deps conformance-deps kafka-deps tools-deps mirror-deps serializer-deps $(TEST_CACHE)/browser.done
 
 $(TEST_CACHE)/venv.done: $(CLIENTS)/python/requirements.txt | requirements-python
 	@mkdir -p $(TEST_CACHE)
@@ -33,6 +33,23 @@ $(TEST_CACHE)/sarama_client: $(wildcard $(CLIENTS)/go/sarama_client/*.go) | requ
 	@mkdir -p $(TEST_CACHE)
 	cd $(CLIENTS)/go/sarama_client && GOFLAGS= GO111MODULE=off GOPATH=/usr/share/gocode CGO_CFLAGS=-Wno-deprecated-declarations \
 		go build -o $(CURDIR)/$@ .
+
+$(TEST_CACHE)/browser.done: tests/browser/package.json tests/browser/package-lock.json | requirements-browser
+	@mkdir -p $(TEST_CACHE)/browser
+	cp $^ $(TEST_CACHE)/browser/
+	cd $(TEST_CACHE)/browser && npm ci --silent --no-audit --no-fund
+	@touch $@
+
+.PHONY: screenshots
+screenshots: $(TEST_CACHE)/browser.done ## Test the console in a browser, with pictures of all pages in target/screenshots, and update docs/images
+	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
+	SCREENSHOTS=$(CURDIR)/target/screenshots $(CARGO) test $(PROFILE) $(WORKSPACE) --test console
+	for image in docs/images/*.png; do cp target/screenshots/$${image##*/} $$image || exit 1; done
+
+.PHONY: bench-console
+bench-console: ## Measure the console's pages with 10,000 topics
+	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
+	$(CARGO) test $(PROFILE) $(WORKSPACE) --test console -- --ignored --nocapture
 
 # Confluent's serializers.
 SERIALIZERS := $(TEST_CACHE)/serializers
@@ -57,7 +74,7 @@ $(SERIALIZERS)/go: $(wildcard $(CLIENTS)/serializers/go/*) | requirements-go
 
 .PHONY: lint-python
 lint-python: $(SERIALIZERS)/python.done ## Lint the Python programs of the tests
-	$(SERIALIZERS)/python/bin/ruff check --no-cache --select E9,F tests
+	$(SERIALIZERS)/python/bin/ruff check --no-cache --select E9,F tests packaging
 
 .PHONY: interfaces
 interfaces: requirements-dist ## Add new interfaces to the lists of released ones, see CONTRIBUTING.md
@@ -134,6 +151,29 @@ $(EMULATOR)/done: tests/emulator/requirements.txt | requirements-python
 test-s3: $(TEST_CACHE)/venv.done ## Run the storage tests on an S3 emulator
 	tests/stores/ministack $(TEST_VENV) $(CARGO) test $(UNIT_TESTS) -- --ignored conforms_at_a_url
 
+.PHONY: test-container
+test-container: container requirements-podman ## Run docs/getting-started.md in the container image
+	tests/containers/image
+
+KUBERNETES := $(TEST_CACHE)/kubernetes
+
+.PHONY: test-kubernetes test-compose manifests
+test-kubernetes: container $(KUBERNETES)/done $(TEST_CACHE)/venv.done ## Test the manifests and the Helm chart on a Kubernetes node; needs root
+	tests/containers/isolated tests/containers/node tests/containers/kubernetes
+
+test-compose: container $(KUBERNETES)/done $(TEST_CACHE)/venv.done ## Test the compose files and the example for Testcontainers; needs root
+	tests/containers/isolated tests/containers/compose
+
+manifests: $(KUBERNETES)/done ## Write kubernetes/lockgate.yaml from the Helm chart
+	$(KUBERNETES)/bin/helm template lockgate kubernetes/chart --set url=s3://my-bucket/kafka >kubernetes/lockgate.yaml
+
+$(KUBERNETES)/done: | requirements-kubernetes
+	micromamba create --quiet --yes --prefix $(CURDIR)/$(KUBERNETES) --channel conda-forge \
+		kubernetes-server=1.34.3 kubernetes-node=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0 etcd=3.4.16 docker-compose=5.5.1
+	$(PYTHON) -m venv $(KUBERNETES)/venv
+	$(KUBERNETES)/venv/bin/pip install --quiet --disable-pip-version-check testcontainers==4.15.0 pytest==9.2.0 confluent-kafka==2.16.1
+	@touch $@
+
 # For clusters in your own data centre.
 SEAWEEDFS := $(TEST_CACHE)/seaweedfs
 SEAWEEDFS_VERSION := 4.18
@@ -174,7 +214,7 @@ provider-size: requirements-terraform ## Measure the Terraform provider with 10,
 
 # Seconds for each fuzz target.
 FUZZ_SECONDS ?= 60
-FUZZ_TARGETS := request record_batch records group_records txn_records catalog_record sasl oauthbearer store_files client_files known_hosts journal schemas
+FUZZ_TARGETS := request record_batch records group_records txn_records catalog_record sasl oauthbearer store_files client_files known_hosts journal schemas record_text
 
 .PHONY: fuzz
 fuzz: ## Feed random input to all parsers; FUZZ_SECONDS=60 for each, needs the nightly compiler

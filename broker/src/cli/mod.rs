@@ -42,6 +42,7 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
+use tokio::signal::unix::{SignalKind, signal};
 
 use connection::ConnectionArgs;
 use failure::{CliError, CliResult};
@@ -129,6 +130,7 @@ const EXIT_USAGE: u8 = 2;
 const EXIT_BAD_CONFIG: u8 = 64;
 /// Exit status after Ctrl-C, as in shells.
 const EXIT_INTERRUPTED: u8 = 130;
+const EXIT_TERMINATED: i32 = 143;
 
 /// Why a command takes no connection settings.
 const NO_CLUSTER: &str = "this command connects to no cluster, so it takes no connection settings";
@@ -169,6 +171,15 @@ impl GlobalArgs {
 fn block_on<T>(work: impl Future<Output = CliResult<T>>) -> CliResult<T> {
     init_log();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    // In a container: the kernel drops signals for which process 1 has no handler.
+    if std::process::id() == 1 {
+        let mut terminate = runtime.block_on(async { signal(SignalKind::terminate()) })?;
+        runtime.spawn(async move {
+            if terminate.recv().await.is_some() {
+                std::process::exit(EXIT_TERMINATED);
+            }
+        });
+    }
     let outcome = runtime.block_on(work);
     // A thread that waits for standard input must not delay the exit.
     runtime.shutdown_background();

@@ -1,0 +1,7 @@
+apiVersion: v2
+name: lockgate
+description: Brokers that speak the Kafka protocol and keep their data in a bucket
+version: 0.1.0
+appVersion: 0.1.0
+# The image has no shell, so the wait before a stop needs the kubelet's own action.
+kubeVersion: ">=1.30.0-0"

@@ -1,0 +1,98 @@
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "lockgate.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  minReadySeconds: 5
+  strategy:
+    {{- if .Values.external.host }}
+    # A new broker may need the node's port of an old one.
+    rollingUpdate: { maxSurge: 0, maxUnavailable: 1 }
+    {{- else }}
+    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
+    {{- end }}
+  selector:
+    matchLabels: {{- include "lockgate.labels" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "lockgate.labels" . | nindent 8 }}
+        {{- range $name, $value := .Values.podLabels }}
+        {{ $name | quote }}: {{ $value | quote }}
+        {{- end }}
+      annotations: {{ toJson .Values.podAnnotations }}
+    spec:
+      serviceAccountName: {{ .Release.Name }}
+      automountServiceAccountToken: false
+      # The variables of a Service named lockgate would look like settings.
+      enableServiceLinks: false
+      # At SIGTERM a broker hands over its shards and finishes its requests.
+      terminationGracePeriodSeconds: 180
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 65532
+        seccompProfile: { type: RuntimeDefault }
+      topologySpreadConstraints:
+        {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
+        - topologyKey: {{ . }}
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          matchLabelKeys: [pod-template-hash]
+          labelSelector:
+            matchLabels: {{- include "lockgate.labels" $ | nindent 14 }}
+        {{- end }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+      volumes: {{ toJson .Values.volumes }}
+      containers:
+        - name: broker
+          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+          env:
+            - name: POD_IP
+              valueFrom: { fieldRef: { fieldPath: status.podIP } }
+            - name: NODE_IP
+              valueFrom: { fieldRef: { fieldPath: status.hostIP } }
+            - name: POD_NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            - name: POD_ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            {{- range $name, $value := mergeOverwrite (include "lockgate.settings" . | fromYaml) .Values.env }}
+            - name: {{ $name }}
+              {{- /* Helm would write large numbers with an exponent. */}}
+              value: {{ ternary $value (toJson $value) (kindIs "string" $value) | quote }}
+            {{- end }}
+          {{- with .Values.credentialsSecret }}
+          envFrom:
+            - secretRef: { name: {{ quote . }} }
+          {{- end }}
+          ports:
+            - { name: clients, containerPort: 9093 }
+            - { name: brokers, containerPort: 9094 }
+            - { name: operations, containerPort: 9644 }
+            {{- if .Values.external.host }}
+            - { name: external, containerPort: 9095, hostPort: {{ .Values.external.port }} }
+            {{- end }}
+          startupProbe:
+            httpGet: { scheme: HTTPS, port: operations, path: /healthz }
+            periodSeconds: 2
+            failureThreshold: 150
+          livenessProbe:
+            httpGet: { scheme: HTTPS, port: operations, path: /healthz }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { scheme: HTTPS, port: operations, path: /readyz }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          lifecycle:
+            # Time for the Services to stop sending new connections here.
+            preStop: { sleep: { seconds: 5 } }
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts: {{ toJson .Values.volumeMounts }}

@@ -1,0 +1,43 @@
+# Required: s3://bucket/prefix, az://account/container/prefix or gs://bucket/prefix.
+url: ""
+replicas: 3
+
+image:
+  repository: localhost/lockgate
+  # By default the chart's appVersion.
+  tag: ""
+  pullSecrets: []
+
+# Workload identity for the bucket. The service account has the name of the release.
+serviceAccount:
+  annotations: {}
+podLabels: {}
+podAnnotations: {}
+# Without workload identity: a Secret with variables such as AWS_ACCESS_KEY_ID.
+credentialsSecret: ""
+
+# Clients outside Kubernetes connect to a load balancer first, and then to the brokers at the addresses of their nodes.
+external:
+  # Name or address of the load balancer. Empty: no access from outside.
+  host: ""
+  # Of the load balancer and of the nodes. Each node can have one broker.
+  port: 9095
+  # Of the Service, such as those that make a cloud's load balancer internal.
+  annotations: {}
+  sourceRanges: []
+
+schemaRegistry:
+  enabled: false
+
+# Further settings, such as LOCKGATE_CLUSTER__ACKNOWLEDGE: journal. They override those of the chart.
+env: {}
+# For files that settings name.
+volumes: []
+volumeMounts: []
+
+resources:
+  requests:
+    cpu: 250m
+    memory: 1Gi
+nodeSelector: {}
+tolerations: []

@@ -1,0 +1,164 @@
+---
+# Source: lockgate/templates/disruption-budget.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: lockgate
+  labels:
+    app.kubernetes.io/name: lockgate
+    app.kubernetes.io/instance: "lockgate"
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: lockgate
+      app.kubernetes.io/instance: "lockgate"
+
+---
+# Source: lockgate/templates/service-account.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: lockgate
+  labels:
+    app.kubernetes.io/name: lockgate
+    app.kubernetes.io/instance: "lockgate"
+  annotations: {}
+
+---
+# Source: lockgate/templates/services.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: lockgate
+  labels:
+    app.kubernetes.io/name: lockgate
+    app.kubernetes.io/instance: "lockgate"
+spec:
+  selector:
+    app.kubernetes.io/name: lockgate
+    app.kubernetes.io/instance: "lockgate"
+  ports:
+    - { name: clients, port: 9093 }
+    - { name: operations, port: 9644 }
+
+---
+# Source: lockgate/templates/deployment.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: lockgate
+  labels:
+    app.kubernetes.io/name: lockgate
+    app.kubernetes.io/instance: "lockgate"
+spec:
+  replicas: 3
+  minReadySeconds: 5
+  strategy:
+    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: lockgate
+      app.kubernetes.io/instance: "lockgate"
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: lockgate
+        app.kubernetes.io/instance: "lockgate"
+      annotations: {}
+    spec:
+      serviceAccountName: lockgate
+      automountServiceAccountToken: false
+      # The variables of a Service named lockgate would look like settings.
+      enableServiceLinks: false
+      # At SIGTERM a broker hands over its shards and finishes its requests.
+      terminationGracePeriodSeconds: 180
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 65532
+        seccompProfile: { type: RuntimeDefault }
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          matchLabelKeys: [pod-template-hash]
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: lockgate
+              app.kubernetes.io/instance: "lockgate"
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          matchLabelKeys: [pod-template-hash]
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: lockgate
+              app.kubernetes.io/instance: "lockgate"
+      nodeSelector: {}
+      tolerations: []
+      imagePullSecrets: []
+      volumes: []
+      containers:
+        - name: broker
+          image: localhost/lockgate:0.1.0
+          env:
+            - name: POD_IP
+              valueFrom: { fieldRef: { fieldPath: status.podIP } }
+            - name: NODE_IP
+              valueFrom: { fieldRef: { fieldPath: status.hostIP } }
+            - name: POD_NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            - name: POD_ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            - name: LOCKGATE_CLUSTER
+              value: "s3://my-bucket/kafka"
+            - name: LOCKGATE_CLUSTER__ADVERTISED
+              value: "$(POD_IP):9094"
+            - name: LOCKGATE_CLUSTER__BIND
+              value: "0.0.0.0:9094"
+            - name: LOCKGATE_CLUSTER__BOOTSTRAP_SERVERS
+              value: "lockgate.$(POD_NAMESPACE).svc:9093"
+            - name: LOCKGATE_CLUSTER__SHARDS
+              value: "4"
+            - name: LOCKGATE_CLUSTER__URL
+              value: "s3://my-bucket/kafka"
+            - name: LOCKGATE_CLUSTER__ZONE
+              value: "$(POD_ZONE)"
+            - name: LOCKGATE_HTTP__BIND
+              value: "0.0.0.0:9644"
+            - name: LOCKGATE_HTTP__TLS
+              value: "true"
+            - name: LOCKGATE_LISTENERS__0__ADVERTISED
+              value: "$(POD_IP):9093"
+            - name: LOCKGATE_LOG__FORMAT
+              value: "json"
+          ports:
+            - { name: clients, containerPort: 9093 }
+            - { name: brokers, containerPort: 9094 }
+            - { name: operations, containerPort: 9644 }
+          startupProbe:
+            httpGet: { scheme: HTTPS, port: operations, path: /healthz }
+            periodSeconds: 2
+            failureThreshold: 150
+          livenessProbe:
+            httpGet: { scheme: HTTPS, port: operations, path: /healthz }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { scheme: HTTPS, port: operations, path: /readyz }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          lifecycle:
+            # Time for the Services to stop sending new connections here.
+            preStop: { sleep: { seconds: 5 } }
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          resources:
+            requests:
+              cpu: 250m
+              memory: 1Gi
+          volumeMounts: []
