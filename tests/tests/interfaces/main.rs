@@ -27,6 +27,20 @@ fn ansible_collection_keeps_variables_and_playbooks() -> Result<()> {
 }
 
 #[test]
+fn helm_chart_keeps_its_values() -> Result<()> {
+    let text = std::fs::read_to_string(workspace().join("kubernetes/chart/values.yaml"))?;
+    let keys = text.lines().filter(|line| !line.trim_start().starts_with('#')).filter_map(|line| line.split_once(':'));
+    let mut path = Vec::new();
+    let names = keys.map(|(key, _)| {
+        path.truncate(key.matches("  ").count());
+        path.push(key.trim_start());
+        path.join(".")
+    });
+    check("helm", names);
+    Ok(())
+}
+
+#[test]
 fn running_broker_keeps_json_fields_routes_and_files() -> Result<()> {
     let (json, running) = running::entries()?;
     check("json", json);
