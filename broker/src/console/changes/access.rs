@@ -277,11 +277,14 @@ async fn set_quota(visit: &Visit) -> Result<Plan<'_>, PageError> {
         .flatten()
         .map(|(field, name)| (field, text(name)))
         .chain(values.iter().map(|(key, value)| (key.as_str(), bare(value))));
-    let note = if values.is_empty() { "# Remove this resource.\n" } else { "" };
+    let terraform = match values.is_empty() {
+        true => "# Remove the resource lockgate_quota of this entity.".to_owned(),
+        false => resource("lockgate_quota", &entity.to_string(), attributes.collect()),
+    };
     Ok(Plan {
         summary,
         command,
-        terraform: note.to_owned() + &resource("lockgate_quota", &entity.to_string(), attributes.collect()),
+        terraform,
         details: json!({}),
         next: link("quotas", []),
         apply: async move { all(visit.admin.alter_quotas(&alteration, false).await?).map(drop) }.boxed(),
