@@ -70,6 +70,28 @@ fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn consume_waits_for_a_failover() -> Result<()> {
+    let mut cluster = Cluster::start(3, &Options::default())?;
+    cluster.settled()?;
+    made_topic(&cluster, 0)?;
+    let url = format!("file://{}", cluster.bucket().display());
+    let lockgate = |args: &[&str]| {
+        Command::new(binary("lockgate")?).args(["--cluster", &url]).args(args).output().context("no process")
+    };
+    let lines = tempfile::NamedTempFile::new()?;
+    std::fs::write(&lines, "one\n")?;
+    for partition in (0..PARTITIONS).map(|index| index.to_string()) {
+        let sent = lockgate(&["produce", TOPIC, "--partition", &partition, "--file", &lines.path().to_string_lossy()])?;
+        ensure!(sent.status.success(), "{sent:?}");
+    }
+    let killed = (cluster.controller()? + 1) % 3;
+    cluster.brokers[killed].kill()?;
+    let read = lockgate(&["consume", TOPIC, "--from-beginning", "--exit-at-end"])?;
+    ensure!(read.status.success() && read.stdout == "one\n".repeat(PARTITIONS as usize).as_bytes(), "{read:?}");
+    Ok(())
+}
+
 /// As in a script, it only waits for `/readyz`.
 #[test]
 fn commands_work_as_soon_as_brokers_are_ready() -> Result<()> {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use krafka::consumer::{AutoOffsetReset, Consumer};
+use krafka::error::ErrorCode;
 use krafka::{ConsumerRecord, KrafkaError};
 use lockgate_client::admin::{OffsetSpec, TopicPartition};
-use lockgate_client::{Admin, IsolationLevel};
+use lockgate_client::{Admin, Error, IsolationLevel};
 use rustix::event::{PollFd, PollFlags, Timespec};
 
 use super::connection::ConnectionArgs;
@@ -21,6 +22,8 @@ use super::unreadable::ReadCheck;
 
 /// Time that one poll waits for records.
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time to wait for a new leader. A failover takes about ten seconds with default settings.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub(super) struct ConsumeArgs {
@@ -127,21 +130,42 @@ pub(super) async fn partitions(admin: &Admin, topics: &[String], only: &[i32]) -
     Ok(partitions)
 }
 
-/// An offset of each partition. Fails if one of them is not available.
+/// An offset of each partition. Waits for a failover, and fails if an offset is still not available.
 pub(super) async fn offsets(
     admin: &Admin,
     partitions: &[TopicPartition],
     spec: OffsetSpec,
 ) -> CliResult<BTreeMap<TopicPartition, i64>> {
+    let began = Instant::now();
+    let mut is_reported = false;
+    let listed = loop {
+        let listed = admin.list_offsets(partitions, spec).await;
+        let cause = match &listed {
+            Ok(offsets) => offsets.values().filter_map(|offset| offset.as_ref().err()).find(|error| is_failover(error)),
+            Err(error) => Some(error).filter(|error| is_failover(error)),
+        };
+        let Some(cause) = cause.filter(|_| began.elapsed() < FAILOVER_TIMEOUT) else { break listed? };
+        if !std::mem::replace(&mut is_reported, true) {
+            eprintln!("lockgate: waiting for the leader of a partition: {cause}");
+        }
+        tokio::time::sleep(POLL_TIMEOUT).await;
+    };
     let mut failures = ItemErrors::default();
     let mut offsets = BTreeMap::new();
-    for (partition, offset) in admin.list_offsets(partitions, spec).await? {
+    for (partition, offset) in listed {
         if let Some(offset) = failures.collect(&partition.to_string(), offset) {
             offsets.insert(partition, offset);
         }
     }
     failures.into_result()?;
     Ok(offsets)
+}
+
+/// Whether a broker has failed or a partition moves, which the cluster resolves by itself.
+fn is_failover(error: &Error) -> bool {
+    use ErrorCode::{BrokerNotAvailable, LeaderNotAvailable, NotLeaderForPartition};
+    matches!(error, Error::Connection { .. } | Error::Unreachable { .. })
+        || matches!(error.code(), Some(BrokerNotAvailable | LeaderNotAvailable | NotLeaderForPartition))
 }
 
 async fn start(
