@@ -43,7 +43,7 @@ test: ## Run everything that CI checks
 	@$(MAKE) --no-print-directory -j2 build foreign
 	scripts/test-programs "$(TESTS)" "$(UNIT_TESTS)"
 	@$(MAKE) --no-print-directory -j2 --output-sync test-aws lint-ansible lint-packer test-up test-container test-azure test-s3 \
-		lint-shell lint-python
+		lint-shell lint-python lint-terraform
 
 # One after the other, in parallel to the build, because the caches of Maven and npm do not support concurrent use. Code of other
 # projects is not linted.
@@ -55,6 +55,11 @@ foreign:
 .PHONY: lint-shell
 lint-shell: ## Lint all shell scripts
 	grep -rIlE --exclude-dir=target --exclude-dir='.?*' '^#!.*(bash|sh)$$' . | xargs shellcheck --severity=warning
+
+.PHONY: lint-terraform
+lint-terraform: requirements-terraform ## Check the format of the Terraform modules, and that they know all settings of the broker
+	terraform fmt -recursive -check terraform
+	scripts/module-tables --check
 
 .PHONY: check
 check: ## Types and lints of all Rust code, without building it: the first thing to run after a change

@@ -42,6 +42,7 @@ module "user_data" {
 
   cluster_url       = local.cluster_url
   bootstrap_servers = local.bootstrap_servers
+  schema_registry   = var.schema_registry
   settings          = merge(var.settings, { "cluster.auto_scaling_group" = var.name })
 
   # The group could replace machines that the load balancer reports as unhealthy. But the load balancer checks whether brokers are

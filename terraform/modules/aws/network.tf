@@ -1,18 +1,22 @@
 # Security groups, and the load balancer for the first connection of clients. All other connections are refused.
 
 locals {
-  ports = { clients = 9093, brokers = 9094, operations = 9644, machine = 9100 }
+  ports = { clients = 9093, registry = 8081, brokers = 9094, operations = 9644, machine = 9100 }
+
+  client_ports   = var.schema_registry ? ["clients", "registry"] : ["clients"]
+  balanced_ports = concat(local.client_ports, ["operations"])
+  clients_in     = { for pair in setproduct(local.client_ports, var.client_cidrs) : "${pair[0]} from ${pair[1]}" => { port = pair[0], cidr = pair[1] } }
 
   brokers_in = merge(
-    { for port in ["clients", "operations"] : "${port} from the load balancer" => { port = port, group = aws_security_group.load_balancer.id } },
+    { for port in local.balanced_ports : "${port} from the load balancer" => { port = port, group = aws_security_group.load_balancer.id } },
     { for port in ["clients", "brokers"] : "${port} from brokers" => { port = port, group = aws_security_group.brokers.id } },
     # Clients connect to the load balancer first, and then to each broker directly.
-    { for cidr in var.client_cidrs : "clients from ${cidr}" => { port = "clients", cidr = cidr } },
+    local.clients_in,
     { for cidr in var.monitoring_cidrs : "operations from ${cidr}" => { port = "operations", cidr = cidr } },
     { for cidr in var.monitoring_cidrs : "machine from ${cidr}" => { port = "machine", cidr = cidr } },
   )
   load_balancer_in = merge(
-    { for cidr in var.client_cidrs : "clients from ${cidr}" => { port = "clients", cidr = cidr } },
+    local.clients_in,
     { for cidr in var.monitoring_cidrs : "operations from ${cidr}" => { port = "operations", cidr = cidr } },
   )
 }
@@ -74,7 +78,7 @@ resource "aws_vpc_security_group_ingress_rule" "load_balancer" {
 }
 
 resource "aws_vpc_security_group_egress_rule" "load_balancer" {
-  for_each = toset(["clients", "operations"])
+  for_each = toset(local.balanced_ports)
 
   security_group_id            = aws_security_group.load_balancer.id
   description                  = "${each.key} of brokers"
@@ -100,7 +104,7 @@ resource "aws_lb" "this" {
 
 # For clients, and for Prometheus, which finds all brokers through any of them.
 resource "aws_lb_target_group" "this" {
-  for_each = toset(["clients", "operations"])
+  for_each = toset(local.balanced_ports)
 
   name     = "${var.name}-${each.key}"
   vpc_id   = var.network_id

@@ -28,6 +28,11 @@ output "bootstrap_servers" {
   value       = local.bootstrap_servers
 }
 
+output "schema_registry_url" {
+  description = "URL of the schema registry, or null."
+  value       = var.schema_registry ? "https://${var.dns == null ? aws_lb.this.dns_name : var.dns.name}:${local.ports.registry}" : null
+}
+
 output "ca_certificate" {
   description = "URL of the CA certificate that clients have to trust."
   value       = "s3://${local.bucket.name}/${var.name}/public/ca.pem"

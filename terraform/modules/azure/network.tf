@@ -3,7 +3,10 @@
 
 locals {
   # The port of the health service accepts connections from the machine itself only.
-  ports = { clients = 9093, brokers = 9094, operations = 9644, machine = 9100, health = 9645, shells = 22 }
+  ports = { clients = 9093, registry = 8081, brokers = 9094, operations = 9644, machine = 9100, health = 9645, shells = 22 }
+
+  client_ports   = var.schema_registry ? ["clients", "registry"] : ["clients"]
+  balanced_ports = concat(local.client_ports, ["operations"])
 
   allowed_cidrs = { clients = var.client_cidrs, prometheus = var.monitoring_cidrs, jump_host = try(var.jump_host.cidrs, []) }
   # Azure refuses a rule whose networks contain each other.
@@ -20,7 +23,7 @@ locals {
     brokers       = { priority = 100, ports = ["clients", "brokers"], from = [], groups = [azurerm_application_security_group.brokers.id] }
     load-balancer = { priority = 110, ports = ["operations"], from = ["AzureLoadBalancer"], groups = [] }
     # Clients connect to the load balancer first, which keeps their addresses, and then to each broker directly.
-    clients    = { priority = 120, ports = ["clients"], from = local.networks.clients, groups = [] }
+    clients    = { priority = 120, ports = local.client_ports, from = local.networks.clients, groups = [] }
     prometheus = { priority = 130, ports = ["operations", "machine"], from = local.networks.prometheus, groups = [] }
     monitoring = { priority = 140, ports = ["operations", "machine"], from = [], groups = module.monitoring[*].group_id }
     shells     = { priority = 150, ports = ["shells"], from = var.shell_access ? ["VirtualNetwork"] : [], groups = [] }
@@ -140,7 +143,7 @@ resource "azurerm_lb_probe" "this" {
 
 # For clients, and for Prometheus, which finds all brokers through any of them.
 resource "azurerm_lb_rule" "this" {
-  for_each = toset(["clients", "operations"])
+  for_each = toset(local.balanced_ports)
 
   name                           = each.key
   loadbalancer_id                = azurerm_lb.this.id

@@ -18,6 +18,11 @@ output "bootstrap_servers" {
   value       = var.dns == null ? local.bootstrap_servers : ["${var.dns.name}:${local.ports.clients}"]
 }
 
+output "schema_registry_url" {
+  description = "URL of the schema registry, or null."
+  value       = var.schema_registry ? "https://${var.dns == null ? azurerm_lb.this.private_ip_address : var.dns.name}:${local.ports.registry}" : null
+}
+
 output "ssh_host" {
   description = "User and address of the jump host, for `lockgate --ssh` and the provider's `ssh`, or null."
   value       = one([for address in module.jump_host[*].address : "jump@${address}"])

@@ -154,6 +154,13 @@ variable "operator_cidrs" {
   default     = []
 }
 
+variable "schema_registry" {
+  description = "Whether the brokers serve the schema registry to client_cidrs, on port 8081 of the load balancer."
+  type        = bool
+  default     = false
+  nullable    = false
+}
+
 variable "settings" {
   description = "Additional settings of the brokers, by the names in docs/configuration.md: { \"cluster.shards\" = 8 }."
   type        = any

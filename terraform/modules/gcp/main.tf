@@ -50,6 +50,7 @@ module "user_data" {
 
   cluster_url       = local.cluster_url
   bootstrap_servers = local.bootstrap_servers
+  schema_registry   = var.schema_registry
   settings          = var.settings
   package           = local.package
 

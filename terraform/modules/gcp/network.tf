@@ -1,18 +1,19 @@
 # Security groups, and the load balancer for the first connection of clients. All other connections are refused.
 
 locals {
-  ports  = { clients = 9093, brokers = 9094, operations = 9644, machine = 9100 }
+  ports  = { clients = 9093, registry = 8081, brokers = 9094, operations = 9644, machine = 9100 }
   subnet = regex("projects/(?P<project>[^/]+)/regions/(?P<region>[^/]+)/subnetworks/(?P<name>[^/]+)$", var.subnet_id)
 
   broker    = google_service_account.this["broker"].email
   monitor   = [for name, account in google_service_account.this : account.email if name == "monitor"]
   jump_host = [for name, account in google_service_account.this : account.email if name == "jump"]
 
+  clients   = concat([local.ports.clients], var.schema_registry ? [local.ports.registry] : [])
   metrics   = [local.ports.operations, local.ports.machine]
   forwarded = [local.ports.clients, local.ports.operations]
   # Sources are networks or service accounts.
   inbound = {
-    clients  = { networks = var.client_cidrs, accounts = [], to = [local.broker], ports = [local.ports.clients] }
+    clients  = { networks = var.client_cidrs, accounts = [], to = [local.broker], ports = local.clients }
     brokers  = { networks = [], accounts = [local.broker], to = [local.broker], ports = [local.ports.clients, local.ports.brokers] }
     monitor  = { networks = [], accounts = local.monitor, to = [local.broker], ports = local.metrics }
     jump     = { networks = [], accounts = local.jump_host, to = [local.broker], ports = local.forwarded }
@@ -144,7 +145,7 @@ resource "google_compute_forwarding_rule" "this" {
   subnetwork            = var.subnet_id
   ip_address            = google_compute_address.this.address
   ip_protocol           = "TCP"
-  ports                 = [local.ports.clients, local.ports.operations]
+  ports                 = concat(local.clients, [local.ports.operations])
   backend_service       = google_compute_region_backend_service.this.id
   deletion_policy       = var.deletion_protection ? "PREVENT" : "DELETE"
   labels                = var.tags

@@ -20,6 +20,11 @@ output "bootstrap_servers" {
   value       = var.dns == null ? local.bootstrap_servers : ["${var.dns.name}:${local.ports.clients}"]
 }
 
+output "schema_registry_url" {
+  description = "URL of the schema registry, or null."
+  value       = var.schema_registry ? "https://${var.dns == null ? google_compute_address.this.address : var.dns.name}:${local.ports.registry}" : null
+}
+
 output "ssh_host" {
   description = "User and address of the jump host, for `lockgate --ssh` and the provider's `ssh`, or null."
   value       = one([for address in google_compute_address.jump_host : "jump@${address.address}"])

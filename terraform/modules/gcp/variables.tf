@@ -143,6 +143,13 @@ variable "jump_host" {
   }
 }
 
+variable "schema_registry" {
+  description = "Whether the brokers serve the schema registry to client_cidrs, on port 8081 of the load balancer. Changing this replaces the forwarding rule, for which deletion_protection has to be off."
+  type        = bool
+  default     = false
+  nullable    = false
+}
+
 variable "settings" {
   description = "Additional settings of the brokers, by the names in docs/configuration.md: { \"cluster.shards\" = 8 }."
   type        = any

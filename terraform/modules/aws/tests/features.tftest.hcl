@@ -12,6 +12,36 @@ variables {
   subnet_ids = ["subnet-a"]
 }
 
+run "a_schema_registry" {
+  command = plan
+
+  variables {
+    schema_registry = true
+    client_cidrs    = ["10.1.0.0/16"]
+  }
+
+  assert {
+    condition = alltrue([
+      for rules in [aws_vpc_security_group_ingress_rule.brokers, aws_vpc_security_group_ingress_rule.load_balancer] :
+      [for rule in rules : rule.from_port if rule.cidr_ipv4 == "10.1.0.0/16"] == [9093, 8081]
+    ])
+    error_message = "Clients cannot reach the registry."
+  }
+
+  assert {
+    condition = (
+      aws_lb_listener.this["registry"].port == 8081 && aws_vpc_security_group_egress_rule.load_balancer["registry"].to_port == 8081 &&
+      aws_vpc_security_group_ingress_rule.brokers["registry from the load balancer"].to_port == 8081
+    )
+    error_message = "The load balancer does not forward the registry's port."
+  }
+
+  assert {
+    condition     = strcontains(module.user_data.config, "schema_registry.enabled = true") && output.schema_registry_url == "https://${aws_lb.this.dns_name}:8081"
+    error_message = "The brokers serve no registry at the URL of the output."
+  }
+}
+
 run "clients" {
   command = plan
 

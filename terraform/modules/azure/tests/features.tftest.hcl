@@ -13,6 +13,30 @@ variables {
   subnet_id      = "/subscriptions/acme/virtualNetworks/acme/subnets/brokers"
 }
 
+run "a_schema_registry" {
+  command = plan
+
+  variables {
+    schema_registry = true
+    client_cidrs    = ["10.1.0.0/16"]
+  }
+
+  assert {
+    condition     = toset(azurerm_network_security_rule.inbound["clients"].destination_port_ranges) == toset(["9093", "8081"])
+    error_message = "Clients cannot reach the registry."
+  }
+
+  assert {
+    condition     = azurerm_lb_rule.this["registry"].frontend_port == 8081 && azurerm_lb_rule.this["registry"].backend_port == 8081
+    error_message = "The load balancer does not forward the registry's port."
+  }
+
+  assert {
+    condition     = strcontains(module.user_data.config, "schema_registry.enabled = true") && output.schema_registry_url == "https://${azurerm_lb.this.private_ip_address}:8081"
+    error_message = "The brokers serve no registry at the URL of the output."
+  }
+}
+
 run "clients" {
   command = plan
 

@@ -11,6 +11,30 @@ variables {
   subnet_id = "projects/acme/regions/europe-west3/subnetworks/private"
 }
 
+run "a_schema_registry" {
+  command = plan
+
+  variables {
+    schema_registry = true
+    client_cidrs    = ["10.1.0.0/16"]
+  }
+
+  assert {
+    condition     = toset(one(google_compute_firewall.in["clients"].allow).ports) == toset(["9093", "8081"])
+    error_message = "Clients cannot reach the registry."
+  }
+
+  assert {
+    condition     = contains(google_compute_forwarding_rule.this.ports, "8081")
+    error_message = "The load balancer does not forward the registry's port."
+  }
+
+  assert {
+    condition     = strcontains(module.user_data.config, "schema_registry.enabled = true") && output.schema_registry_url == "https://${google_compute_address.this.address}:8081"
+    error_message = "The brokers serve no registry at the URL of the output."
+  }
+}
+
 run "clients" {
   command = plan
 

@@ -2,7 +2,8 @@
 # finds its own address and zone, so adding one does not change the others. It contains no secrets; these are in the bucket.
 
 locals {
-  settings = merge(var.settings, {
+  registry = { "schema_registry.enabled" = true, "schema_registry.bind" = "0.0.0.0:8081" }
+  settings = merge(var.settings, var.schema_registry ? local.registry : null, {
     "cluster.url"               = var.cluster_url
     "cluster.bind"              = "0.0.0.0:9094"
     "cluster.advertised"        = "auto"

@@ -8,6 +8,12 @@ variable "bootstrap_servers" {
   type        = list(string)
 }
 
+variable "schema_registry" {
+  description = "Whether the broker serves the schema registry on port 8081."
+  type        = bool
+  default     = false
+}
+
 variable "settings" {
   description = "Additional settings of the brokers, by the names in docs/configuration.md."
   type        = any
@@ -27,6 +33,11 @@ variable "settings" {
       !can(regex("^(data$|listeners|http\\.|cluster\\.(url|bind|advertised|bootstrap_servers|zone)$)", key))
     ])
     error_message = "settings cannot contain data, listeners, http.* or cluster.url, .bind, .advertised, .bootstrap_servers and .zone."
+  }
+
+  validation {
+    condition     = length(setintersection(keys(var.settings), ["schema_registry.enabled", "schema_registry.bind"])) == 0
+    error_message = "settings cannot contain schema_registry.enabled and .bind. Set the variable schema_registry, which also opens the port."
   }
 
   # A broker refuses to start with a name that it does not know, and its machine would be replaced again and again.

@@ -55,3 +55,27 @@ run "a_package_to_install" {
     error_message = "The machine does not install the package, or does not check it."
   }
 }
+
+run "a_registry_behind_a_closed_port" {
+  command = plan
+
+  variables {
+    settings = { "schema_registry.enabled" = true }
+  }
+
+  expect_failures = [var.settings]
+}
+
+run "a_registry" {
+  command = plan
+
+  variables {
+    schema_registry = true
+    settings        = { "schema_registry.mechanisms" = ["OAUTHBEARER"] }
+  }
+
+  assert {
+    condition     = strcontains(output.config, "schema_registry.bind = \"0.0.0.0:8081\"\nschema_registry.enabled = true\nschema_registry.mechanisms = [")
+    error_message = "The broker does not serve the registry to other machines."
+  }
+}
