@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, RwLock};
 
 use anyhow::Result;
-use regex::Regex;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
@@ -113,13 +113,35 @@ impl Shared {
     }
 }
 
-/// The inode of the client's socket of an open connection on 127.0.0.1. The list may be long, because closed
-/// connections stay in it for a while.
-fn inode_of(client: u16, server: u16) -> Option<String> {
-    // Fields: number, addresses, state, queues, timer, retransmits, user, timeout, inode.
-    let open = format!(r"0100007F:{client:04X} 0100007F:{server:04X} 01 \S+ \S+ \S+ +\d+ +\d+ (\d+)");
-    let sockets = std::fs::read_to_string("/proc/net/tcp").ok()?;
-    Some(Regex::new(&open).ok()?.captures(&sockets)?[1].to_owned())
+/// The inode of the client's socket of an open connection on 127.0.0.1, as in sock_diag(7). Reading `/proc/net/tcp` instead
+/// takes so long with thousands of closed connections that brokers give up, and open even more.
+fn inode_of(client: u16, server: u16) -> Option<u32> {
+    const SOCK_DIAG_BY_FAMILY: u16 = 20;
+    const TCP_ESTABLISHED: u8 = 1;
+    let loopback = [&Ipv4Addr::LOCALHOST.octets()[..], &[0; 12]].concat();
+    let request = [
+        // nlmsghdr: length, type, flags, sequence number and sender.
+        &72_u32.to_ne_bytes()[..],
+        &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
+        &(libc::NLM_F_REQUEST as u16).to_ne_bytes(),
+        &[0; 8],
+        // inet_diag_req_v2: protocol, all states, ports, addresses, any interface, no cookie.
+        &[libc::AF_INET as u8, libc::IPPROTO_TCP as u8, 0, 0],
+        &[0xff; 4],
+        &client.to_be_bytes(),
+        &server.to_be_bytes(),
+        &loopback,
+        &loopback,
+        &[0; 4],
+        &[0xff; 8],
+    ];
+    let kernel = socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, Some(netlink::SOCK_DIAG));
+    let (kernel, mut response) = (kernel.expect("the kernel has sock_diag"), [0; 512]);
+    rustix::io::write(&kernel, &request.concat()).and_then(|_| rustix::io::read(&kernel, &mut response)).ok()?;
+    // inet_diag_msg follows the header, with the state at byte 1 and the inode at byte 68.
+    let (header, message) = response.split_at(16);
+    let is_open = header[4..6] == SOCK_DIAG_BY_FAMILY.to_ne_bytes() && message[1] == TCP_ESTABLISHED;
+    message[68..].first_chunk().filter(|_| is_open).map(|inode| u32::from_ne_bytes(*inode))
 }
 
 fn has_open(process: u32, socket: &str) -> bool {
