@@ -7,6 +7,7 @@ const { HOSTILE, PASSWORD, shell } = require("./data");
 
 const NAME = `${HOSTILE} changed`;
 const ACL = { principal: NAME, permission: "Deny", operation: "Read", type: "Group", name: NAME, pattern: "Prefixed" };
+const QUOTA = { user: "<default>", client_id: NAME };
 // Kind, fields, and a command whose output changes.
 const CHANGES = [
   ["create-topic", { topic: "invoices", partitions: "6" }, "topic list"],
@@ -18,8 +19,10 @@ const CHANGES = [
   ["delete-user", { user: NAME }, "user list"],
   ["create-acl", ACL, "acl list"],
   ["delete-acl", ACL, "acl list"],
-  ["set-quota", { user: "<default>", client_id: NAME, value: "1000" }, "quota list"],
-  ["set-quota", { user: "<default>", client_id: NAME }, "quota list"],
+  ["set-quota", { ...QUOTA, key: "controller_mutation_rate", value: "5" }, "quota list"],
+  ["set-quota", { ...QUOTA, value: "1000" }, "quota list"],
+  ["set-quota", QUOTA, "quota list"],
+  ["set-quota", { ...QUOTA, key: "controller_mutation_rate" }, "quota list"],
 ];
 
 module.exports = {
