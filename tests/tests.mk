@@ -51,11 +51,11 @@ bench-console: ## Measure the console's pages with 10,000 topics
 	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
 	$(CARGO) test $(PROFILE) $(WORKSPACE) --test console -- --ignored --nocapture
 
-# Confluent's serializers.
+# Serializers that use the schema registry.
 SERIALIZERS := $(TEST_CACHE)/serializers
 
 .PHONY: serializer-deps
-serializer-deps: $(SERIALIZERS)/python.done $(SERIALIZERS)/node.done $(SERIALIZERS)/go
+serializer-deps: $(SERIALIZERS)/python.done $(SERIALIZERS)/node.done $(SERIALIZERS)/go $(SERIALIZERS)/java.done
 
 $(SERIALIZERS)/python.done: $(CLIENTS)/serializers/python/requirements.txt | requirements-python
 	$(PYTHON) -m venv $(SERIALIZERS)/python
@@ -71,6 +71,12 @@ $(SERIALIZERS)/node.done: $(wildcard $(CLIENTS)/serializers/node/*) | requiremen
 $(SERIALIZERS)/go: $(wildcard $(CLIENTS)/serializers/go/*) | requirements-go
 	@mkdir -p $(@D)
 	cd $(CLIENTS)/serializers/go && go build -o $(CURDIR)/$@ .
+
+$(SERIALIZERS)/java.done: $(wildcard $(CLIENTS)/serializers/java/*) | requirements-java
+	mvn --quiet --batch-mode --file $(CLIENTS)/serializers/java/pom.xml dependency:copy-dependencies \
+		-DoutputDirectory=$(CURDIR)/$(SERIALIZERS)/java/lib
+	javac -nowarn --release 17 -cp '$(SERIALIZERS)/java/lib/*' -d $(SERIALIZERS)/java/classes $(CLIENTS)/serializers/java/*.java
+	@touch $@
 
 .PHONY: lint-python
 lint-python: $(SERIALIZERS)/python.done ## Lint the Python programs of the tests

@@ -1,9 +1,10 @@
-//! Confluent's serializers for Python, JavaScript and Go, while the broker that answers them is killed.
+//! Confluent's serializers for Python, JavaScript and Go, and Flink's for Java, while the broker that answers them is killed.
 //!
-//! Each program runs rounds until it is killed. In a round it encodes and decodes a record in each format, for new topics and with
-//! new clients, so that nothing comes from a cache. It prints the field `name` and the `bytes` of each record as a line of JSON.
+//! Each program runs rounds until it is killed. In a round it encodes and decodes a record in each of its formats, for new topics and
+//! with new clients, so that nothing comes from a cache. It prints the field `name` and the `bytes` of each record as a line of JSON.
 
 use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
@@ -59,6 +60,8 @@ fn serializers_go_on_when_their_broker_is_killed() -> Result<()> {
     let leader = fixture.leader()?;
     let mut urls = fixture.urls.clone();
     urls.rotate_left(leader);
+    let classes = installed("serializers/java")?;
+    let classes = format!("{0}/classes:{0}/lib/*", classes.display());
     let commands = [
         vec![
             installed("serializers/python/bin/python")?,
@@ -66,6 +69,7 @@ fn serializers_go_on_when_their_broker_is_killed() -> Result<()> {
         ],
         vec!["node".into(), installed("serializers/node/rounds.js")?],
         vec![installed("serializers/go")?],
+        ["java", "-Xmx128m", "-XX:TieredStopAtLevel=1", "-cp", &classes, "Rounds"].map(PathBuf::from).into(),
     ];
     let ca = fixture.cluster.brokers[0].ca_path();
     let programs = commands.iter().map(|words| {
