@@ -73,6 +73,8 @@ pub struct Usage {
     pub resident_bytes: u64,
     /// The part of it that is not the program's file. It depends little on the build.
     pub anonymous_bytes: u64,
+    /// The largest resident memory since the start.
+    pub peak_bytes: u64,
     pub cpu_seconds: f64,
 }
 
@@ -335,7 +337,12 @@ pub fn usage_of(pid: u32) -> Result<Usage> {
         let value = status.lines().find_map(|line| line.strip_prefix(name)).with_context(|| format!("no {name}"))?;
         Ok(value.trim().trim_end_matches(" kB").parse::<u64>()? << 10)
     };
-    Ok(Usage { resident_bytes: bytes("VmRSS:")?, anonymous_bytes: bytes("RssAnon:")?, cpu_seconds: cpu_seconds(pid)? })
+    Ok(Usage {
+        resident_bytes: bytes("VmRSS:")?,
+        anonymous_bytes: bytes("RssAnon:")?,
+        peak_bytes: bytes("VmHWM:")?,
+        cpu_seconds: cpu_seconds(pid)?,
+    })
 }
 
 /// Processor time of all threads that a process has had. `/proc` counts in ticks of 10 ms, which is too coarse for a

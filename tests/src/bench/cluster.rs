@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use lockgate_client::admin::NewTopic;
 use serde::Deserialize;
 
 use super::measure::{Latency, fill_page_cache, median, mib};
 use crate::batch::Batch;
 use crate::bench_kafka::clients::librdkafka_produces;
 use crate::bench_kafka::fixture::Access;
+use crate::bench_kafka::report::Spread;
 use crate::broker::{Broker, Options, Usage, free_ports};
 use crate::cluster::Cluster;
 use crate::kafka::{Kafka, KafkaNode, KafkaOptions, new_cluster_id};
@@ -27,6 +29,7 @@ use crate::wire::{Connection, Login};
 pub const MIB: usize = 512;
 const TOPIC: &str = "bench-cluster";
 const PARTITIONS: i32 = 6;
+const REPLICAS: usize = 3;
 const RECORD: usize = 1024;
 const ROUNDS: usize = 3;
 const RECORDS: usize = 300;
@@ -66,9 +69,9 @@ pub fn run(mib_wanted: usize) -> Result<()> {
         ("Lockgate, bucket", Side::lockgate("bucket")?),
     ];
     let mut rounds: [Vec<Figures>; 3] = Default::default();
-    fill_page_cache(folder.path())?;
     for round in 0..=ROUNDS {
         for ((_, side), rounds) in sides.iter().zip(&mut rounds) {
+            fill_page_cache(folder.path())?;
             let figures = side.measure(mib_wanted)?;
             // The first round warms the JVMs up.
             if round > 0 {
@@ -77,20 +80,21 @@ pub fn run(mib_wanted: usize) -> Result<()> {
         }
     }
     println!(
-        "{:<26} {:>8} {:>8} {:>10} {:>8} {:>10} {:>8} {:>12} {:>10}",
-        "three brokers, 1 KiB", "p50 ms", "p99 ms", "commit p50", "p99", "CPU s/GiB", "MiB/s", "resident MiB", "PUT/s"
+        "{:<26} {:>8} {:>20} {:>10} {:>8} {:>20} {:>8} {:>12} {:>10}",
+        "three brokers, 1 KiB", "p50 ms", "p99 ms", "commit p50", "p99", "CPU s/GiB", "MiB/s", "peak MiB", "PUT/s"
     );
     for ((name, side), rounds) in sides.iter().zip(rounds) {
         let middle = |figure: fn(&Figures) -> f64| median(rounds.iter().map(figure).collect(), |value: &f64| *value);
+        let spread = |figure: fn(&Figures) -> f64| Spread::of(rounds.iter().map(figure).collect()).to_string();
         println!(
-            "{name:<26} {:>8.1} {:>8.1} {:>10.1} {:>8.1} {:>10.2} {:>8.0} {:>12.0} {:>10}",
+            "{name:<26} {:>8.2} {:>20} {:>10.1} {:>8.1} {:>20} {:>8.0} {:>12.0} {:>10}",
             middle(|figures| figures.produced.p50),
-            middle(|figures| figures.produced.p99),
+            spread(|figures| figures.produced.p99),
             middle(|figures| figures.committed.p50),
             middle(|figures| figures.committed.p99),
-            middle(|figures| figures.cpu_per_gib),
+            spread(|figures| figures.cpu_per_gib),
             middle(|figures| figures.mib_per_second),
-            side.usage()?.iter().map(|usage| mib(usage.resident_bytes)).fold(0.0, f64::max),
+            side.usage()?.iter().map(|usage| mib(usage.peak_bytes)).fold(0.0, f64::max),
             side.puts_at_steady_load()?.map_or("-".to_owned(), |puts| format!("{puts:.1}")),
         );
     }
@@ -109,9 +113,17 @@ impl Side {
             let node = KafkaNode { id, cluster_id, controller_port, certificate };
             Kafka::start(&KafkaOptions { heap: "1G", node: Some(node), ..KafkaOptions::default() })
         };
-        let nodes = (1..=3).map(node).collect::<Result<Vec<_>>>()?;
+        let nodes = (1..=REPLICAS).map(node).collect::<Result<Vec<_>>>()?;
         let operator = Operator::plain(nodes[0].plaintext_address())?;
-        until(PATIENCE, "the topic is made", || operator.topic(TOPIC, PARTITIONS, &[]).ok())?;
+        let topic = [NewTopic {
+            name: TOPIC.to_owned(),
+            partitions: Some(PARTITIONS),
+            replication_factor: Some(REPLICAS as i16),
+            configs: Default::default(),
+        }];
+        until(PATIENCE, "the topic is made", || {
+            operator.wait(operator.admin().create_topics(&topic, false)).ok()?.remove(TOPIC)?.ok()
+        })?;
         Ok(Self::Kafka(nodes))
     }
 

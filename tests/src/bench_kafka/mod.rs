@@ -4,7 +4,7 @@
 mod chart;
 pub(crate) mod clients;
 pub(crate) mod fixture;
-mod report;
+pub(crate) mod report;
 mod workloads;
 
 use std::path::Path;

@@ -45,7 +45,7 @@ pub(super) enum Measure {
 
 /// Several runs of the same workload.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Spread {
+pub(crate) struct Spread {
     pub(super) least: f64,
     pub(super) median: f64,
     pub(super) most: f64,
@@ -53,7 +53,7 @@ pub(super) struct Spread {
 
 impl Spread {
     /// `runs`: at least one.
-    pub(super) fn of(mut runs: Vec<f64>) -> Self {
+    pub(crate) fn of(mut runs: Vec<f64>) -> Self {
         runs.sort_by(f64::total_cmp);
         Self { least: runs[0], median: runs[runs.len() / 2], most: runs[runs.len() - 1] }
     }

@@ -38,6 +38,8 @@ pub(super) struct Workload {
     flushed: bool,
     /// The measure, and the target for its ratio to Kafka's.
     measures: &'static [(Measure, Option<f64>)],
+    /// Targets for Lockgate with flushes, beside Kafka without them.
+    fsync_targets: &'static [(Measure, f64)],
 }
 
 use Measure::{Cpu, P50, P99, Throughput};
@@ -51,6 +53,7 @@ static WORKLOADS: [Workload; 9] = [
         tls: false,
         flushed: false,
         measures: &[(Cpu, Some(0.33)), (Throughput, None)],
+        fsync_targets: &[(Cpu, 0.32)],
     },
     Workload {
         name: "consume-1k",
@@ -60,6 +63,7 @@ static WORKLOADS: [Workload; 9] = [
         tls: false,
         flushed: false,
         measures: &[(Cpu, Some(0.5)), (Throughput, None)],
+        fsync_targets: &[],
     },
     Workload {
         name: "produce-100",
@@ -68,7 +72,8 @@ static WORKLOADS: [Workload; 9] = [
         record: 100,
         tls: false,
         flushed: false,
-        measures: &[(Cpu, Some(0.33)), (Throughput, None)],
+        measures: &[(Cpu, Some(0.3)), (Throughput, None)],
+        fsync_targets: &[],
     },
     Workload {
         name: "consume-100",
@@ -78,6 +83,7 @@ static WORKLOADS: [Workload; 9] = [
         tls: false,
         flushed: false,
         measures: &[(Cpu, Some(0.5)), (Throughput, None)],
+        fsync_targets: &[],
     },
     Workload {
         name: "produce-tls",
@@ -87,6 +93,7 @@ static WORKLOADS: [Workload; 9] = [
         tls: true,
         flushed: false,
         measures: &[(Cpu, Some(0.35)), (Throughput, None)],
+        fsync_targets: &[],
     },
     Workload {
         name: "consume-tls",
@@ -96,6 +103,7 @@ static WORKLOADS: [Workload; 9] = [
         tls: true,
         flushed: false,
         measures: &[(Cpu, Some(0.5)), (Throughput, None)],
+        fsync_targets: &[],
     },
     Workload {
         name: "java-paced",
@@ -105,6 +113,7 @@ static WORKLOADS: [Workload; 9] = [
         tls: false,
         flushed: false,
         measures: &[(Cpu, Some(0.25)), (P50, None), (P99, Some(0.5))],
+        fsync_targets: &[(Cpu, 0.5), (P99, 1.0)],
     },
     Workload {
         name: "java",
@@ -114,6 +123,7 @@ static WORKLOADS: [Workload; 9] = [
         tls: false,
         flushed: false,
         measures: &[(Cpu, None), (Throughput, None)],
+        fsync_targets: &[(Throughput, 1.2)],
     },
     Workload {
         name: "java-flushed",
@@ -122,7 +132,8 @@ static WORKLOADS: [Workload; 9] = [
         record: 1024,
         tls: false,
         flushed: true,
-        measures: &[(Cpu, None), (Throughput, Some(3.0))],
+        measures: &[(Cpu, None), (Throughput, Some(8.0))],
+        fsync_targets: &[],
     },
 ];
 
@@ -227,13 +238,13 @@ impl Workload {
                 let spread = |samples: &[Sample]| -> Result<Spread> {
                     Ok(Spread::of(samples.iter().map(|sample| sample.of(*measure)).collect::<Result<_>>()?))
                 };
+                let fsync_target = self.fsync_targets.iter().find(|(targeted, _)| targeted == measure);
                 rows.push(Row {
                     workload: format!("{}{note}", self.title),
                     measure: *measure,
                     kafka: spread(kafka)?,
                     lockgate: spread(lockgate)?,
-                    // Kafka is measured without a flush.
-                    goal: if note.is_empty() { *goal } else { None },
+                    goal: if note.is_empty() { *goal } else { fsync_target.map(|(_, target)| *target) },
                 });
             }
         }
