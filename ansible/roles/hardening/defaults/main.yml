@@ -3,6 +3,7 @@
 hardening_ssh_port: "{{ ansible_port | default(22, true) }}"
 hardening_ssh_sources: ["0.0.0.0/0", "::/0"]
 hardening_client_sources: []
+hardening_extra_client_ports: []
 hardening_monitoring_sources: "{{ groups['lockgate_monitoring'] | default([]) | map('extract', hostvars) | map(attribute='ansible_host', default='') | list }}"
 hardening_probe_sources: []
 hardening_broker_sources: >-

@@ -24,6 +24,11 @@ argument_specs:
         type: list
         elements: str
         default: []
+      hardening_extra_client_ports:
+        description: More ports for clients and load balancers, such as 8081 for the schema registry.
+        type: list
+        elements: int
+        default: []
       hardening_monitoring_sources:
         description: Sources that may read metrics. By default the C(ansible_host) of each host in the group C(lockgate_monitoring).
         type: list
