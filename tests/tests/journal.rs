@@ -39,9 +39,21 @@ fn leader(cluster: &Cluster) -> Option<usize> {
     cluster.brokers.iter().position(|broker| broker.plaintext_address().port() == port)
 }
 
+/// Sends 48 batches of almost 1 MiB without waiting in between, and returns their number.
+fn send_burst(cluster: &Cluster, leader: usize) -> Result<usize> {
+    let (address, batch) = (cluster.brokers[leader].plaintext_address(), Batch::of([vec![b'x'; 1_000_000]]));
+    let batch = batch.encode().freeze();
+    let send = || produce(&mut Connection::plain(address)?, TOPIC, 0, batch.clone());
+    thread::scope(|scope| {
+        let sending: Vec<_> = (0..48).map(|_| scope.spawn(send)).collect();
+        sending.into_iter().try_fold(0, |sent, one| one.join().expect("no panic").map(|_| sent + 1))
+    })
+}
+
 #[test]
 fn records_that_only_brokers_have_survive_the_loss_of_their_leader() -> Result<()> {
     let mut cluster = Cluster::start_far_away(3, DISTANCE, &options())?;
+    cluster.settled()?;
     Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
     let owner = until(PATIENCE, "the partition has a leader", || leader(&cluster))?;
     let mut connection = Connection::plain(cluster.brokers[owner].plaintext_address())?;
@@ -53,6 +65,9 @@ fn records_that_only_brokers_have_survive_the_loss_of_their_leader() -> Result<(
         Ok(began.elapsed())
     };
     until(PATIENCE, "the journal acknowledges", || send(&mut connection).ok().filter(|took| *took < DISTANCE))?;
+    // The members do not get all of it, and have to acknowledge again after the gap.
+    let burst = send_burst(&cluster, owner)?;
+    until(PATIENCE, "the journal acknowledges again", || send(&mut connection).ok().filter(|took| *took < DISTANCE))?;
     let mut waited = (0..100).map(|_| send(&mut connection)).collect::<Result<Vec<_>>>()?;
     waited.sort();
     println!("acknowledged after {:?}, 99th percentile {:?}", waited[50], waited[98]);
@@ -67,6 +82,7 @@ fn records_that_only_brokers_have_survive_the_loss_of_their_leader() -> Result<(
     cluster.brokers[owner].kill()?;
     until(PATIENCE, "another broker leads the partition", || leader(&cluster).filter(|now| *now != owner))?;
     let stored = until(PATIENCE, "the partition can be read", || cluster.batches(TOPIC, 0).ok())?;
+    let sent = sent + burst;
     let expected = sent..=sent + 1;
     ensure!(expected.contains(&stored.len()), "{sent} records were acknowledged, and {} are stored", stored.len());
     let recovered = cluster.brokers.iter().any(|broker| broker.log_text().contains("journal recovered"));

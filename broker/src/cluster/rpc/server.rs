@@ -21,6 +21,7 @@ use lockgate_coordinator::txn::{
 };
 use lockgate_storage::store::{Offset, PartitionId};
 use rustls::ServerConfig;
+use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -47,6 +48,10 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the last responses when the broker stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Without a buffer, rustls reads the writes of journals 4 KiB at a time.
+const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
+
+type PeerStream = TlsStream<BufReader<TcpStream>>;
 
 /// Handles requests of other brokers. TLS has authenticated the sender, and the message is well-formed; the handler
 /// has to check everything else.
@@ -140,9 +145,10 @@ pub async fn serve(
 }
 
 /// Logs failures, because a refused broker has to be visible in the log.
-async fn handshake(stream: TcpStream, config: Arc<ServerConfig>) -> io::Result<TlsStream<TcpStream>> {
+async fn handshake(stream: TcpStream, config: Arc<ServerConfig>) -> io::Result<PeerStream> {
     let peer = stream.peer_addr()?;
     stream.set_nodelay(true)?;
+    let stream = BufReader::with_capacity(RECEIVE_BUFFER_BYTES, stream);
     let handshake_result = match timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await {
         Ok(handshake_result) => handshake_result,
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
@@ -151,7 +157,7 @@ async fn handshake(stream: TcpStream, config: Arc<ServerConfig>) -> io::Result<T
 }
 
 async fn serve_connection(
-    stream: TlsStream<TcpStream>,
+    stream: PeerStream,
     service: ClusterServer<PeerService>,
     stop: CancellationToken,
     _permit: OwnedSemaphorePermit,

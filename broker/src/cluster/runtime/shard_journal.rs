@@ -53,8 +53,9 @@ struct JournalState {
     proposed: Option<Vec<JournalMember>>,
     followers: Vec<Follower>,
     last: Sequence,
-    /// The newest write that is too large for the members. They get what follows when the bucket has it.
-    oversized: Sequence,
+    /// The newest write that the members do not get, because it or the bucket's backlog is too large. They get what follows
+    /// when the bucket has it.
+    skipped: Sequence,
     deferred: Vec<(Sequence, Bytes)>,
     /// A write that is not acknowledged yet, and since when.
     unacknowledged: Option<(Sequence, Instant)>,
@@ -78,7 +79,7 @@ impl OwnedJournal {
             proposed: None,
             followers: Vec::new(),
             last: 0,
-            oversized: 0,
+            skipped: 0,
             deferred: Vec::new(),
             unacknowledged: None,
             resting: Vec::new(),
@@ -152,6 +153,9 @@ impl OwnedJournal {
     /// Gives up the members that lack a write. Returns whether there are any.
     fn fail_lagging(&self, sequence: Sequence) -> bool {
         let mut state = self.state.lock();
+        if state.is_deferring() {
+            return false;
+        }
         let lagging = state.owner.lagging(sequence);
         for (member, joined) in &lagging {
             if let Some(follower) = state.followers.iter().find(|follower| follower.member == *member) {
@@ -241,6 +245,11 @@ impl JournalState {
         acknowledged
     }
 
+    /// Whether the members get nothing until the bucket has a write that they lack.
+    fn is_deferring(&self) -> bool {
+        self.owner.durable_sequence() < self.skipped
+    }
+
     fn is_following(&self, member: Incarnation, joined: Sequence) -> bool {
         self.followers.iter().any(|follower| (follower.member, follower.joined) == (member, joined))
     }
@@ -266,11 +275,13 @@ impl ShardJournal for OwnedJournal {
         }
         if !state.followers.is_empty() {
             match write {
-                Some(write) if state.owner.durable_sequence() < state.oversized => {
-                    state.deferred.push((sequence, write))
-                }
+                Some(write) if state.is_deferring() => state.deferred.push((sequence, write)),
                 Some(write) => state.send(&[(sequence, write)]),
-                None => state.oversized = sequence,
+                None => {
+                    state.skipped = sequence;
+                    // The bucket has these before the members could get them.
+                    state.deferred.clear();
+                }
             }
             if state.unacknowledged.is_none() {
                 state.unacknowledged = Some((sequence, Instant::now()));
@@ -302,7 +313,11 @@ impl ShardJournal for OwnedJournal {
             state.owner.durable(sequence);
             let (owner, followers) = (&state.owner, &mut state.followers);
             followers.retain(|follower| owner.is_follower(follower.member, follower.joined));
-            let deferred = if sequence >= state.oversized { std::mem::take(&mut state.deferred) } else { Vec::new() };
+            let deferred = if state.is_deferring() { Vec::new() } else { std::mem::take(&mut state.deferred) };
+            if !deferred.is_empty() {
+                // The members' time to answer begins now.
+                state.unacknowledged = Some((state.last, Instant::now()));
+            }
             // Members forget what the bucket has, also without new writes.
             state.send(&deferred);
             if was_changing && state.owner.may_change() {
@@ -315,7 +330,7 @@ impl ShardJournal for OwnedJournal {
 
     fn acknowledges(&self) -> bool {
         let state = self.state.lock();
-        state.owner.acknowledges() && state.deferred.is_empty() && state.owner.durable_sequence() >= state.oversized
+        state.owner.acknowledges() && !state.is_deferring()
     }
 
     fn close(&self) {

@@ -41,9 +41,11 @@ pub(super) async fn run_acknowledger(
             journal.durable(durable);
         }
         journaled.mark_unchanged();
-        let ends = queue.acknowledge(shard.acknowledged(durable));
+        let mut ends = queue.acknowledge(durable);
         // Memory is released first: a notified producer may send its next batch at once.
         let callers = queue.release(&shard, durable);
+        // After the release, because the journal counts only while the oldest remaining write is young.
+        ends.extend(queue.acknowledge(shard.acknowledged(durable)));
         ends.into_iter().for_each(|(partition, end)| partition.advance_durable_end(end));
         callers.into_iter().for_each(|caller| _ = caller.send(()));
         if let Some(reason) = close_reason {

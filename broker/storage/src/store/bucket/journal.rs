@@ -35,7 +35,7 @@ pub trait ShardJournal: Send + Sync + 'static {
 
     /// Takes the write `sequence` after SlateDB has it. Called in the order of the writes. Must not block.
     ///
-    /// `names_members`: the write contains the row of [`Shard::name_journal_members`].
+    /// Without `write`, only the bucket can acknowledge it. `names_members`: the write contains the row of [`Shard::name_journal_members`].
     fn written(&self, sequence: u64, write: Option<Bytes>, names_members: bool);
 
     /// The bucket has all writes up to this one.

@@ -39,6 +39,9 @@ pub struct BucketSettings {
     pub journal_flush_interval: Duration,
     /// Memory for records of a shard that are not durable yet (bytes). More records are refused.
     pub max_undurable_bytes: usize,
+    /// While the bucket lacks more records of a shard (bytes), journal members get none. The bucket limits the throughput then,
+    /// and copies would only fill the members.
+    pub max_journal_backlog_bytes: usize,
     /// Memory for durable records of a shard, for consumers at the end of logs (bytes).
     pub recent_bytes: usize,
     /// Unflushed data at which SlateDB makes writes wait (bytes). The limit is per shard; SlateDB's default is 1 GiB.
@@ -67,6 +70,7 @@ impl Default for BucketSettings {
             linger: Duration::from_millis(2),
             journal_flush_interval: Duration::from_secs(1),
             max_undurable_bytes: 64 << 20,
+            max_journal_backlog_bytes: 32 << 20,
             recent_bytes: 32 << 20,
             max_unflushed_bytes: 128 << 20,
             l0_bytes: 32 << 20,

@@ -111,7 +111,9 @@ impl ShardWriter {
         let CombinedWrite { ops, bytes, readable, durable, since, names_members, awaits_bucket } = combined;
         let journal = self.shard.journal();
         if !ops.is_empty() {
-            let copied = journal.is_some_and(|journal| journal.has_followers()) && bytes <= MAX_JOURNALED_BYTES;
+            let fits = bytes <= MAX_JOURNALED_BYTES
+                && self.shard.undurable_bytes() <= self.shard.settings.max_journal_backlog_bytes;
+            let copied = fits && journal.is_some_and(|journal| journal.has_followers());
             let copy = copied.then(|| encode_write(self.shard.clock.now_ms(), &ops));
             // SlateDB delays this while it has too much unflushed data.
             self.last_sequence = self.db.write(batch(ops)).await?.seqnum();

@@ -25,8 +25,9 @@ impl ShardJournal for TestJournal {
     }
 
     fn written(&self, sequence: u64, write: Option<Bytes>, names_members: bool) {
+        let Some(write) = write else { return };
         if !names_members {
-            self.writes.lock().extend(write.map(|write| (sequence, write)));
+            self.writes.lock().push((sequence, write));
         }
         if let Some(shard) = self.shard.upgrade() {
             shard.acknowledge(sequence);
@@ -80,4 +81,31 @@ async fn records_in_the_journal_are_acknowledged_and_recovered() {
     // The members of the old owner are not asked again.
     next.close().await.expect("closed");
     open_with(&bucket, environment(BucketSettings::default())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_get_nothing_while_the_bucket_lacks_too_much() {
+    let records: Vec<_> = (0..4).map(|offset| batch(offset, 1, 7, 20)).collect();
+    let settings = BucketSettings {
+        journal_flush_interval: Duration::from_secs(3_600),
+        max_journal_backlog_bytes: 2 * records[0].len(),
+        ..settings()
+    };
+    let shard = open_with(&in_memory(), environment(settings)).await;
+    let journal = Arc::new(TestJournal { shard: Arc::downgrade(&shard), writes: Mutex::default() });
+    shard.attach_journal(journal.clone());
+    let (id, store) = (new_id(), store_of(shard.clone()));
+    store.create(id, options(1 << 20)).await.expect("created");
+    let (handle, _) = store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+    journal.writes.lock().clear();
+    for (end, (record, copies)) in (1..).zip(records.iter().zip([1, 2, 2, 3])) {
+        append(&*handle, record, FlushTiming::Now).expect("appended");
+        shard.context.write(Vec::new()).await.expect("the writer has taken the record");
+        assert_eq!(journal.writes.lock().len(), copies, "after record {end}");
+        if end == 3 {
+            assert_eq!(handle.durable_end().borrow().end, 2, "neither the journal nor the bucket has it");
+            shard.request_flush();
+        }
+        wait_durable(&*handle, end).await;
+    }
 }
