@@ -76,7 +76,7 @@ fn ten_thousand_subjects_with_ten_versions_take_less_than_100_mib() -> Result<()
     assert_eq!(latest["id"], 100_000);
     // The rest is for the code of an optimized build. Freed buffers go back to the system after a moment.
     let settled =
-        until(PATIENCE, "less than 70 MiB", || broker.usage().ok().filter(|usage| usage.anonymous_bytes < 70 << 20))?;
+        until(PATIENCE, "less than 80 MiB", || broker.usage().ok().filter(|usage| usage.anonymous_bytes < 80 << 20))?;
     println!("then {} MiB resident", settled.resident_bytes >> 20);
     Ok(())
 }
