@@ -74,24 +74,13 @@ struct Follower {
 
 impl OwnedJournal {
     pub(super) fn new(shard: &Arc<Shard>, settings: JournalSettings) -> Arc<Self> {
-        let state = JournalState {
-            owner: JournalOwner::new(0),
-            proposed: None,
-            followers: Vec::new(),
-            last: 0,
-            skipped: 0,
-            deferred: Vec::new(),
-            unacknowledged: None,
-            resting: Vec::new(),
-            closed: false,
-        };
         Arc::new_cyclic(|itself| Self {
             itself: itself.clone(),
             settings,
             shard: Arc::downgrade(shard),
             number: shard.number(),
             epoch: shard.epoch() as Epoch,
-            state: Mutex::new(state),
+            state: Mutex::new(JournalState::new()),
             changed: Notify::new(),
             waiting: Notify::new(),
         })
@@ -228,11 +217,29 @@ async fn next_part(parts: &mut mpsc::UnboundedReceiver<JournalPart>) -> Option<J
 }
 
 impl JournalState {
+    fn new() -> Self {
+        Self {
+            owner: JournalOwner::new(0),
+            proposed: None,
+            followers: Vec::new(),
+            last: 0,
+            skipped: 0,
+            deferred: Vec::new(),
+            unacknowledged: None,
+            resting: Vec::new(),
+            closed: false,
+        }
+    }
+
+    /// Queues each write as a part of its own, because together they may exceed the limit of a message. Without writes, the
+    /// members only learn what the bucket has.
     fn send(&self, writes: &[(Sequence, Bytes)]) {
         let durable = self.owner.durable_sequence();
-        for follower in &self.followers {
-            // A failed member is removed when its task ends.
-            let _ = follower.parts.send(JournalPart { durable, writes: writes.to_vec() });
+        for writes in writes.chunks(1).chain(writes.is_empty().then_some(writes)) {
+            for follower in &self.followers {
+                // A failed member is removed when its task ends.
+                let _ = follower.parts.send(JournalPart { durable, writes: writes.to_vec() });
+            }
         }
     }
 
@@ -339,5 +346,48 @@ impl ShardJournal for OwnedJournal {
         state.owner.close();
         state.followers.clear();
         state.deferred.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits;
+
+    /// The messages that a member gets for these writes.
+    async fn messages(writes: &[(Sequence, Bytes)]) -> Vec<JournalPart> {
+        let (parts, mut receiver) = mpsc::unbounded_channel();
+        let mut state = JournalState::new();
+        state.followers.push(Follower {
+            member: Incarnation(uuid::Uuid::nil()),
+            address: "member:9093".into(),
+            joined: 0,
+            parts,
+        });
+        state.send(writes);
+        drop(state);
+        let mut messages = Vec::new();
+        while let Some(part) = next_part(&mut receiver).await {
+            messages.push(part);
+        }
+        messages
+    }
+
+    #[tokio::test]
+    async fn deferred_writes_are_split_into_messages_that_members_accept() {
+        let large = Bytes::from(vec![0; 7 << 20]);
+        let sizes = [100, 4 << 20, 4 << 20, PART_BYTES - 1, 7 << 20, 100, 100];
+        let writes: Vec<_> = (1..).zip(sizes.map(|size| large.slice(..size))).collect();
+        let messages = messages(&writes).await;
+        for message in &messages {
+            let bytes: usize = message.writes.iter().map(|(_, write)| write.len()).sum();
+            assert!(bytes < limits::PEER_REQUEST_BYTES, "a message of {bytes} bytes");
+        }
+        assert!(messages.into_iter().flat_map(|message| message.writes).eq(writes), "all writes, in order");
+    }
+
+    #[tokio::test]
+    async fn members_get_a_message_also_without_writes() {
+        assert_eq!(messages(&[]).await.len(), 1);
     }
 }
