@@ -193,8 +193,8 @@ $(SEAWEEDFS)/bin/weed:
 	micromamba create --quiet --yes --prefix $(SEAWEEDFS) --channel conda-forge seaweedfs=$(SEAWEEDFS_VERSION)
 
 .PHONY: simulate
-simulate: ## Test the cluster's logic with simulated time and networks, 5,000 seeds
-	LOCKGATE_LONGER=25 $(CARGO) test $(PROFILE) $(WORKSPACE) --lib -- --nocapture simulation
+simulate: ## Test the cluster's logic with simulated time and networks, 10,000 seeds
+	LOCKGATE_LONGER=50 $(CARGO) test $(PROFILE) $(WORKSPACE) --lib -- --nocapture simulation
 
 SEEDS ?= 1-20
 # Number of parallel runs; they mostly wait.
@@ -380,9 +380,9 @@ $(RDKAFKA_PERFORMANCE): $(SUITES)/librdkafka.done
 	$(MAKE) -C $(@D) $(@F) >/dev/null
 
 .PHONY: bench-kafka
-bench-kafka: kafka-deps tools-deps $(RDKAFKA_PERFORMANCE) ## Measure Apache Kafka and the broker; MIB=256 for a short run, and with it WORKLOADS="produce-tls java" for single workloads
+bench-kafka: kafka-deps tools-deps $(RDKAFKA_PERFORMANCE) ## Measure Apache Kafka and the broker; MIB=256 for a short run, and with it WORKLOADS="produce-tls java" for single workloads; BASELINE=path/to/lockgate measures that build instead of Kafka
 	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
-	$(TUNED) target/release/bench-kafka $(MIB) $(WORKLOADS)
+	$(TUNED) target/release/bench-kafka $(if $(BASELINE),--baseline "$(BASELINE)") $(MIB) $(WORKLOADS)
 
 .PHONY: bench-kafka-write
 bench-kafka-write: kafka-deps tools-deps $(RDKAFKA_PERFORMANCE) ## Run all workloads, and update docs/performance.md

@@ -77,7 +77,7 @@ pub(super) enum Pace {
     Paced(usize),
 }
 
-/// Sends records with Kafka's own producer and its defaults. The first tenth is the warm-up.
+/// Sends records with Kafka's own producer and its defaults. The first records are the warm-up.
 pub(super) fn java_produces(
     fixture: &BenchmarkFixture,
     access: &Access,
@@ -90,12 +90,12 @@ pub(super) fn java_produces(
     command.args(["-Xmx256m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp"]).arg(java_tools()?);
     command.args(["org.apache.kafka.tools.ProducerPerformance", "--bootstrap-server", &access.bootstrap]);
     command.args(["--topic", topic, "--record-size", &record.to_string(), "--num-records", &count.to_string()]);
-    command.args(["--warmup-records", &(count / 10).to_string()]);
-    let records_per_second = match pace {
-        Pace::Unthrottled => "-1".to_owned(),
-        Pace::Paced(records) => records.to_string(),
+    let (records_per_second, warm_up) = match pace {
+        Pace::Unthrottled => ("-1".to_owned(), count / 10),
+        // On a slow processor the client's own start delays records for seconds, which would determine the p99.
+        Pace::Paced(records) => (records.to_string(), count / 3),
     };
-    command.args(["--throughput", &records_per_second]);
+    command.args(["--throughput", &records_per_second, "--warmup-records", &warm_up.to_string()]);
     if let Some(ca) = &access.ca {
         let login = format!(
             "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={}\nsasl.mechanism=SCRAM-SHA-256\n\

@@ -17,14 +17,16 @@ use report::Report;
 
 /// MiB of records for each run of the unthrottled workloads.
 const MIB: usize = 1024;
-const USAGE: &str = "usage: bench-kafka [--write] [MIB [WORKLOAD...]]";
+const USAGE: &str = "usage: bench-kafka [--write | --baseline PROGRAM] [MIB [WORKLOAD...]]";
 
 /// Runs everything and prints the table; with `--write` it goes into the docs, with the picture and the figures as JSON.
-/// With names of workloads it runs those, and writes nothing.
+/// With names of workloads it runs those, and writes nothing. With `--baseline`, another build of the broker takes the
+/// place of Kafka.
 pub fn run(args: &[String]) -> Result<()> {
-    let (write, rest) = match args.split_first() {
-        Some((first, rest)) if first == "--write" => (true, rest),
-        _ => (false, args),
+    let (write, baseline, rest) = match args {
+        [first, rest @ ..] if first == "--write" => (true, None, rest),
+        [first, program, rest @ ..] if first == "--baseline" => (false, Some(absolute(program)?), rest),
+        _ => (false, None, args),
     };
     let (mib, only) = match rest {
         [] => (MIB, rest),
@@ -32,13 +34,10 @@ pub fn run(args: &[String]) -> Result<()> {
     };
     ensure!(only.is_empty() || !write, "the docs show all workloads\n{USAGE}");
     let chosen = workloads::choose(only)?;
-    let report = Report {
-        machine: report::machine()?,
-        mib,
-        rows: workloads::measure(&BenchmarkFixture::start()?, mib, &chosen)?,
-    };
-    println!("\n{}", report.markdown());
-    if !only.is_empty() {
+    let fixture = BenchmarkFixture::start(baseline)?;
+    let report = Report { machine: report::machine()?, mib, rows: workloads::measure(&fixture, mib, &chosen)? };
+    println!("\n{}", report.markdown(if fixture.has_baseline() { "baseline" } else { report::KAFKA }));
+    if !only.is_empty() || fixture.has_baseline() {
         return Ok(());
     }
     let folder = if write { workspace().join("docs") } else { workspace().join("target/bench-kafka") };
@@ -49,6 +48,12 @@ pub fn run(args: &[String]) -> Result<()> {
     }
     println!("Written to {}", folder.display());
     Ok(())
+}
+
+fn absolute(program: &str) -> Result<String> {
+    let path =
+        std::fs::canonicalize(program).with_context(|| format!("the baseline {program} is not found\n{USAGE}"))?;
+    Ok(path.display().to_string())
 }
 
 fn write_to(folder: &Path, report: &Report) -> Result<()> {

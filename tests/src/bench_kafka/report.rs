@@ -21,7 +21,9 @@ pub(super) struct Report {
 pub(super) struct Row {
     pub(super) workload: String,
     pub(super) measure: Measure,
-    pub(super) kafka: Spread,
+    /// Apache Kafka, or another build of Lockgate. Only figures of Kafka are published.
+    #[serde(rename = "kafka")]
+    pub(super) reference: Spread,
     pub(super) lockgate: Spread,
     /// The target for the ratio: a maximum, or a minimum where more is better.
     pub(super) goal: Option<f64>,
@@ -95,9 +97,9 @@ impl Display for Measure {
 }
 
 impl Row {
-    /// Lockgate's median divided by Kafka's.
+    /// Lockgate's median divided by that of the reference.
     pub(super) fn ratio(&self) -> f64 {
-        self.lockgate.median / self.kafka.median
+        self.lockgate.median / self.reference.median
     }
 
     /// The goal in words, and whether it is reached.
@@ -115,20 +117,24 @@ impl Row {
 /// A line of the table.
 impl Display for Row {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Self { workload, measure, kafka, lockgate, .. } = self;
+        let Self { workload, measure, reference, lockgate, .. } = self;
         let (ratio, goal) = (self.ratio(), self.goal());
-        write!(f, "| {workload} | {measure} | {kafka} | {lockgate} | {ratio:.2} | {goal} |")
+        write!(f, "| {workload} | {measure} | {reference} | {lockgate} | {ratio:.2} | {goal} |")
     }
 }
+
+pub(super) const KAFKA: &str = "Apache Kafka";
 
 /// The lines before and after the table in a document.
 const BEGIN: &str = "<!-- table: made by `make bench-kafka-write` -->\n";
 const END: &str = "<!-- end of the table -->\n";
 
 impl Report {
-    pub(super) fn markdown(&self) -> String {
+    /// `reference`: the heading of its column.
+    pub(super) fn markdown(&self, reference: &str) -> String {
         let mut text = format!("{}; {} MiB of records in each unthrottled run.\n\n", self.machine, self.mib);
-        text += "| workload | measure | Apache Kafka | Lockgate | ratio | target |\n| --- | --- | --- | --- | --- | --- |\n";
+        text += &format!("| workload | measure | {reference} | Lockgate | ratio | target |\n");
+        text += "| --- | --- | --- | --- | --- | --- |\n";
         for row in &self.rows {
             text += &format!("{row}\n");
         }
@@ -141,7 +147,7 @@ impl Report {
         let place = || format!("{} has no place for the table", path.display());
         let (before, rest) = text.split_once(BEGIN).with_context(place)?;
         let (_, after) = rest.split_once(END).with_context(place)?;
-        Ok(std::fs::write(path, format!("{before}{BEGIN}\n{}\n{END}{after}", self.markdown()))?)
+        Ok(std::fs::write(path, format!("{before}{BEGIN}\n{}\n{END}{after}", self.markdown(KAFKA)))?)
     }
 }
 

@@ -3,17 +3,19 @@
 use anyhow::{Context, Result, ensure};
 
 use super::clients::{Pace, Run, java_produces, librdkafka_consumes, librdkafka_produces};
-use super::fixture::{BenchmarkFixture, Side, start_up};
+use super::fixture::{BenchmarkFixture, Durability, Side};
 use super::report::{Measure, Row, Spread};
 use crate::bench::{fill_page_cache, mib};
 
 /// Runs of each workload on each broker, alternating. The median counts.
 pub(super) const RUNS: usize = 3;
+/// The same beside another build of Lockgate, where the differences are smaller.
+const BASELINE_RUNS: usize = 7;
 /// Partitions of every topic.
 const PARTITIONS: i32 = 6;
-/// Records a second of the producer with a fixed rate, and their number (a run of ten seconds).
+/// Records a second of the producer with a fixed rate, and their number (a run of fifteen seconds).
 const PACE: usize = 10_000;
-const PACED: usize = 100_000;
+const PACED: usize = 150_000;
 /// Divides the number of records where Kafka flushes, which is much slower. With fewer records, a Java producer would
 /// end before its warm-up.
 const FLUSHED: usize = 4;
@@ -185,15 +187,16 @@ pub(super) fn measure(fixture: &BenchmarkFixture, mib: usize, workloads: &[&Work
             if measure == Measure::Memory {
                 return Ok(Spread::of(vec![self::mib(fixture.usage(side)?.resident_bytes)]));
             }
-            let times = (0..RUNS).map(|_| Ok(start_up(side)?.as_secs_f64() * 1e3)).collect::<Result<_>>()?;
+            let times =
+                (0..runs(fixture)).map(|_| Ok(fixture.start_up(side)?.as_secs_f64() * 1e3)).collect::<Result<_>>()?;
             Ok(Spread::of(times))
         };
         let row = Row {
             workload: title.to_owned(),
             measure,
-            kafka: of(Side::Kafka)?,
-            lockgate: of(Side::PageCache)?,
-            goal: Some(goal),
+            reference: of(fixture.reference(Durability::PageCache))?,
+            lockgate: of(Side::Lockgate(Durability::PageCache))?,
+            goal: (!fixture.has_baseline()).then_some(goal),
         };
         println!("{row}");
         rows.push(row);
@@ -201,50 +204,56 @@ pub(super) fn measure(fixture: &BenchmarkFixture, mib: usize, workloads: &[&Work
     Ok(rows)
 }
 
+fn runs(fixture: &BenchmarkFixture) -> usize {
+    if fixture.has_baseline() { BASELINE_RUNS } else { RUNS }
+}
+
 impl Workload {
     /// Runs the workload on all brokers, alternating. A run with a third of the load comes first and does not count,
     /// because a JVM must warm up.
     fn compare(&self, fixture: &BenchmarkFixture, mib: usize) -> Result<Vec<Row>> {
-        let sides: &[Side] = match (self.flushed, self.work) {
-            (true, _) => &[Side::Kafka, Side::Durable],
-            (false, Work::Consume(_)) => &[Side::Kafka, Side::PageCache],
-            (false, _) => &Side::ALL,
+        let durabilities: &[Durability] = match (self.flushed, self.work) {
+            (true, _) => &[Durability::Fsync],
+            (false, Work::Consume(_)) => &[Durability::PageCache],
+            (false, _) => &[Durability::PageCache, Durability::Fsync],
         };
+        let sides = fixture.sides(durabilities);
         let count = match self.work {
             Work::JavaProduce(Pace::Paced(_)) => PACED,
             _ => (mib << 20) / self.record / if self.flushed { FLUSHED } else { 1 },
         };
-        for &side in sides {
+        for &side in &sides {
             if !matches!(self.work, Work::Consume(_)) {
                 let configs: &[_] = if self.flushed && side == Side::Kafka { &[("flush.messages", "1")] } else { &[] };
                 fixture.topic(side, &BenchmarkFixture::named(self.name), PARTITIONS, configs)?;
             }
             self.run(fixture, side, count / 3, "warm")?;
         }
-        let mut samples = [Vec::new(), Vec::new(), Vec::new()];
-        for run in 0..RUNS {
-            for &side in sides {
+        let mut samples = Vec::new();
+        for run in 0..runs(fixture) {
+            for &side in &sides {
+                // Otherwise this run would share the disk with the records that the previous broker has left in memory.
+                rustix::fs::sync();
                 fill_page_cache(fixture.folder())?;
-                samples[side as usize].push(self.run(fixture, side, count, &run.to_string())?);
+                samples.push((side, self.run(fixture, side, count, &run.to_string())?));
             }
         }
-        let [kafka, page_cache, durable] = &samples;
         let mut rows = Vec::new();
-        for (lockgate, note) in [(page_cache, ""), (durable, if self.flushed { "" } else { ", fsync" })] {
-            if lockgate.is_empty() {
-                continue;
-            }
+        for &durability in durabilities {
+            let note = if durability == Durability::Fsync && !self.flushed { ", fsync" } else { "" };
             for (measure, goal) in self.measures {
-                let spread = |samples: &[Sample]| -> Result<Spread> {
-                    Ok(Spread::of(samples.iter().map(|sample| sample.of(*measure)).collect::<Result<_>>()?))
+                let spread = |side: Side| -> Result<Spread> {
+                    let runs = samples.iter().filter(|(measured, _)| *measured == side);
+                    Ok(Spread::of(runs.map(|(_, sample)| sample.of(*measure)).collect::<Result<_>>()?))
                 };
                 let fsync_target = self.fsync_targets.iter().find(|(targeted, _)| targeted == measure);
+                let goal = if note.is_empty() { *goal } else { fsync_target.map(|(_, target)| *target) };
                 rows.push(Row {
                     workload: format!("{}{note}", self.title),
                     measure: *measure,
-                    kafka: spread(kafka)?,
-                    lockgate: spread(lockgate)?,
-                    goal: if note.is_empty() { *goal } else { fsync_target.map(|(_, target)| *target) },
+                    reference: spread(fixture.reference(durability))?,
+                    lockgate: spread(Side::Lockgate(durability))?,
+                    goal: goal.filter(|_| !fixture.has_baseline()),
                 });
             }
         }
