@@ -1,7 +1,9 @@
 # Start with `make up` and `make test`. All targets use one cargo profile, so that nothing is compiled twice.
 
 CARGO := cargo
-PROFILE := --release --locked
+# Crates to compile without optimization; .ci/run sets this.
+UNOPTIMIZED ?=
+PROFILE := --release --locked $(UNOPTIMIZED:%=--config profile.release.package.%.opt-level=0)
 # Always all members: with a selection, shared crates would get other features and be compiled again.
 WORKSPACE := --workspace
 
@@ -77,12 +79,15 @@ docs: ## Write the pages that are made from the code
 .PHONY: lint
 lint: check lint-ansible lint-packer ## Lint all code; warnings are errors
 
-DENY := $(TEST_CACHE)/cargo/bin/cargo-deny
-DENY_VERSION := 0.20.2
+DENY_VERSION := 0.19.0
+DENY_ROOT := $(TEST_CACHE)/cargo-deny-$(DENY_VERSION)
+DENY := $(DENY_ROOT)/bin/cargo-deny
 
-# Without optimization and debug information: this compiles much faster, and the program runs for only a second.
+# Compiling it takes minutes even without optimization, so conda-forge's build is tried first.
 $(DENY):
-	CARGO_PROFILE_DEV_DEBUG=0 $(CARGO) install --quiet --root $(TEST_CACHE)/cargo --debug --locked --version $(DENY_VERSION) cargo-deny
+	{ command -v micromamba >/dev/null && \
+		micromamba create --quiet --yes --prefix $(CURDIR)/$(DENY_ROOT) --channel conda-forge cargo-deny=$(DENY_VERSION); } || \
+		CARGO_PROFILE_DEV_DEBUG=0 $(CARGO) install --quiet --root $(DENY_ROOT) --debug --locked --version $(DENY_VERSION) cargo-deny
 
 .PHONY: deny
 deny: $(DENY) ## Check licences, sources and banned crates

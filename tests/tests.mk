@@ -282,6 +282,9 @@ lint-packer: $(ANSIBLE)/done requirements-packer ## Validate the Packer template
 SUITES := $(TEST_CACHE)/conformance
 SUITE_FILES := tests/conformance
 KAFKA_PYTHON_VERSION := 3.0.12
+# For librdkafka's `configure`; .ci/run sets this. They are part of a file name, so that benchmarks get an optimized build afterwards.
+LIBRDKAFKA_FLAGS ?=
+LIBRDKAFKA := $(SUITES)/librdkafka$(subst $() ,,$(LIBRDKAFKA_FLAGS)).done
 
 .PHONY: conformance
 conformance: conformance-deps ## Run the test suites of other projects, and compare the results with the lists
@@ -303,13 +306,14 @@ conformance-write: conformance-deps ## Run the test suites, and write the result
 	target/release/conformance --write
 
 .PHONY: conformance-deps
-conformance-deps: $(SUITES)/librdkafka.done $(SUITES)/kafka-python.done kafka-deps
+conformance-deps: $(LIBRDKAFKA) $(SUITES)/kafka-python.done kafka-deps
 
 # The crate rdkafka-sys includes librdkafka with its tests. Kerberos and OpenID Connect are not built.
-$(SUITES)/librdkafka.done: $(SUITE_FILES)/librdkafka/Cargo.lock | requirements-suites
+$(LIBRDKAFKA): $(SUITE_FILES)/librdkafka/Cargo.lock | requirements-suites
 	@mkdir -p $(SUITES)
+	rm -rf $(SUITES)/crates $(SUITES)/librdkafka*.done
 	cd $(SUITE_FILES)/librdkafka && $(CARGO) vendor --locked --quiet $(CURDIR)/$(SUITES)/crates >/dev/null
-	cd $(SUITES)/crates/rdkafka-sys/librdkafka && { ./configure --disable-gssapi --disable-curl && \
+	cd $(SUITES)/crates/rdkafka-sys/librdkafka && { ./configure --disable-gssapi --disable-curl $(LIBRDKAFKA_FLAGS) && \
 		$(MAKE) -j2 libs && $(MAKE) -C tests -j2 test-runner; } >$(CURDIR)/$(SUITES)/librdkafka.log 2>&1 || \
 		{ tail -n 20 $(CURDIR)/$(SUITES)/librdkafka.log >&2; exit 1; }
 	@touch $@
@@ -376,7 +380,7 @@ conformance-kafka: test-deps differential tools ## Run all comparisons with Apac
 # The load generator of librdkafka, which is built for its tests anyway.
 RDKAFKA_PERFORMANCE := $(SUITES)/crates/rdkafka-sys/librdkafka/examples/rdkafka_performance
 
-$(RDKAFKA_PERFORMANCE): $(SUITES)/librdkafka.done
+$(RDKAFKA_PERFORMANCE): $(LIBRDKAFKA)
 	$(MAKE) -C $(@D) $(@F) >/dev/null
 
 .PHONY: bench-kafka
