@@ -8,8 +8,9 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 
+use super::super::testing::{ConditionalWrites, TestStore};
 use super::super::{BucketSettings, JournalReader, Shard, ShardEnvironment, ShardJournal};
-use super::{environment, in_memory, open_with, settings, store_of};
+use super::{bucket_on, environment, open_with, settings, store_of};
 use crate::store::conformance::{append, batch, new_id, options, read_all, wait_durable};
 use crate::store::{FlushTiming, Store, StoreError};
 
@@ -53,7 +54,8 @@ impl JournalReader for TestJournal {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_in_the_journal_are_acknowledged_and_recovered() {
-    let bucket = in_memory();
+    let test_store = TestStore::new(ConditionalWrites::Honored);
+    let bucket = bucket_on(test_store.clone());
     let settings = BucketSettings { journal_flush_interval: Duration::from_secs(3_600), ..settings() };
     let shard = open_with(&bucket, environment(settings.clone())).await;
     let journal = Arc::new(TestJournal { shard: Arc::downgrade(&shard), writes: Mutex::default() });
@@ -64,12 +66,15 @@ async fn records_in_the_journal_are_acknowledged_and_recovered() {
     store.create(id, options(1 << 20)).await.expect("created");
     let (handle, _) = store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
     let records: Vec<_> = (0..5).map(|offset| batch(offset, 1, 7, 20)).collect();
+    // The creation may have requested one more flush.
+    test_store.hold(true);
     for record in &records {
         append(&*handle, record, FlushTiming::Now).expect("appended");
     }
     wait_durable(&*handle, 5).await;
     assert!(shard.undurable_bytes() > 0, "the bucket has them, too");
     shard.abort();
+    test_store.hold(false);
 
     let without_reader = Shard::open(&bucket, 0, None, environment(settings.clone())).await.err();
     assert!(without_reader.is_some_and(|error| error.to_string().contains("journal members")));
@@ -91,19 +96,23 @@ async fn members_get_nothing_while_the_bucket_lacks_too_much() {
         max_journal_backlog_bytes: 2 * records[0].len(),
         ..settings()
     };
-    let shard = open_with(&in_memory(), environment(settings)).await;
+    let test_store = TestStore::new(ConditionalWrites::Honored);
+    let shard = open_with(&bucket_on(test_store.clone()), environment(settings)).await;
     let journal = Arc::new(TestJournal { shard: Arc::downgrade(&shard), writes: Mutex::default() });
     shard.attach_journal(journal.clone());
     let (id, store) = (new_id(), store_of(shard.clone()));
     store.create(id, options(1 << 20)).await.expect("created");
     let (handle, _) = store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
     journal.writes.lock().clear();
+    // The creation may have requested one more flush.
+    test_store.hold(true);
     for (end, (record, copies)) in (1..).zip(records.iter().zip([1, 2, 2, 3])) {
         append(&*handle, record, FlushTiming::Now).expect("appended");
         shard.context.write(Vec::new()).await.expect("the writer has taken the record");
         assert_eq!(journal.writes.lock().len(), copies, "after record {end}");
         if end == 3 {
             assert_eq!(handle.durable_end().borrow().end, 2, "neither the journal nor the bucket has it");
+            test_store.hold(false);
             shard.request_flush();
         }
         wait_durable(&*handle, end).await;
