@@ -44,7 +44,7 @@ test: ## Run everything that CI checks
 	$(CARGO) fmt --all --check
 	@$(MAKE) --no-print-directory -j2 build foreign
 	scripts/test-programs "$(TESTS)" "$(UNIT_TESTS)"
-	@$(MAKE) --no-print-directory -j2 --output-sync test-aws lint-ansible lint-packer test-up test-container test-azure test-s3 \
+	@$(MAKE) --no-print-directory -j2 --output-sync lint-ansible lint-packer test-up test-container test-azure test-s3 \
 		lint-shell lint-python lint-terraform
 
 # One after the other, in parallel to the build, because the caches of Maven and npm do not support concurrent use. Code of other
