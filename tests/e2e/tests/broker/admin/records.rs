@@ -1,0 +1,202 @@
+//! `lockgate produce` and `lockgate consume`: round trips, and errors of the broker.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, Command, Output, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::batch::Batch;
+use lockgate_harness::broker::{Broker, Options, binary};
+use lockgate_harness::operator::{Operator, admin_login};
+use lockgate_harness::requests::{
+    add_to_transaction, end_transaction, init_transactions, produce, produce_request, produced, transactional_id,
+    when_loaded,
+};
+use lockgate_harness::wire::{Connection, check, tls_config};
+
+use super::{Fixture, PASSWORD};
+
+/// Far less than the time that a command would wait for records.
+const SOON: Duration = Duration::from_secs(20);
+
+fn as_admin(broker: &Broker, arguments: &[&str]) -> Result<Command> {
+    let mut command = Command::new(binary("lockgate")?);
+    command.args(["--cluster", &format!("file://{}", broker.data().display())]).args(arguments);
+    Ok(command)
+}
+
+fn as_guest(broker: &Broker, arguments: &[&str]) -> Result<Command> {
+    let mut command = Command::new(binary("lockgate")?);
+    command.args(["--bootstrap-servers", &broker.bootstrap(), "--sasl-username", "guest", "--tls-ca-file"]);
+    command.arg(broker.ca_path()).args(arguments).env("LOCKGATE_SASL_PASSWORD", PASSWORD);
+    Ok(command)
+}
+
+fn start(mut command: Command, input: &[u8]) -> Result<Child> {
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let mut stdin = child.stdin.take().context("piped")?;
+    let input = input.to_owned();
+    // A command that stops early closes its standard input.
+    thread::spawn(move || stdin.write_all(&input));
+    Ok(child)
+}
+
+/// The output of a command that must end by itself.
+fn end(mut child: Child) -> Result<Output> {
+    let began = Instant::now();
+    while child.try_wait()?.is_none() {
+        if began.elapsed() > SOON {
+            child.kill()?;
+            anyhow::bail!("the command goes on: {:?}", child.wait_with_output()?);
+        }
+        thread::sleep(Duration::from_millis(20));
+    }
+    Ok(child.wait_with_output()?)
+}
+
+/// The standard output and the warnings of a successful command.
+fn succeeds(command: Command, input: &[u8]) -> Result<(String, String)> {
+    let output = end(start(command, input)?)?;
+    ensure!(output.status.success(), "{output:?}");
+    Ok((String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?))
+}
+
+fn fails(child: Child, because: &[&str]) -> Result<()> {
+    let output = end(child)?;
+    let complaint = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.code() == Some(1), "{output:?}");
+    for part in because {
+        ensure!(complaint.contains(part), "{part} is not in: {complaint}");
+    }
+    Ok(())
+}
+
+#[test]
+fn produce_restores_output_of_consume() -> Result<()> {
+    let fixture = Fixture::start()?;
+    let admin = |arguments: &[&str]| as_admin(&fixture.broker, arguments);
+    let lines = "a\t1\r\nb\tNULL\nNULL\t\nno separator\n";
+    let written = admin(&["produce", "open-b", "-K", r"\t", "--null-marker", "NULL", "-H", "trace=7"])?;
+    let (_, stderr) = succeeds(written, lines.as_bytes())?;
+    ensure!(stderr.contains("Wrote 4 records") && stderr.contains("1 of them have no key"), "{stderr}");
+    let text = ["--from-beginning", "--exit-at-end", "-f", r"%k\t%v\t%h\n", "--null-marker", "NULL"];
+    let consume = |topic: &'static str, more: &[&str]| -> Result<String> {
+        Ok(succeeds(admin(&[&["consume", topic][..], more].concat())?, b"")?.0)
+    };
+    let expected = "a\t1\ttrace=7\nb\tNULL\ttrace=7\nNULL\t\ttrace=7\nNULL\tno separator\ttrace=7\n";
+    let found = consume("open-b", &text)?;
+    ensure!(found == expected, "{found:?}");
+
+    let json = consume("open-b", &["--from-beginning", "--exit-at-end", "--json"])?;
+    succeeds(admin(&["produce", "open-a", "--partition", "1", "--json-lines"])?, json.as_bytes())?;
+    let found = consume("open-a", &text)?;
+    ensure!(found == expected, "{found:?}");
+    let again = consume("open-a", &["--from-beginning", "--exit-at-end", "--json"])?;
+    let timestamps = |json: &str| -> Vec<String> {
+        json.split(',').filter(|part| part.starts_with("\"timestamp\"")).map(str::to_owned).collect()
+    };
+    ensure!(timestamps(&json).len() == 4 && timestamps(&json) == timestamps(&again), "{json}\n{again}");
+
+    let strict = admin(&["produce", "open-b", "-K", r"\t", "--require-key"])?;
+    fails(start(strict, b"a\t1\nno separator\n")?, &["Wrote 1 records", "Line 2 has no key"])
+}
+
+#[test]
+fn denied_user_gets_error_at_once() -> Result<()> {
+    let fixture = Fixture::start()?;
+    for arguments in
+        [&["consume", "open-b"][..], &["consume", "open-b", "--group", "g"], &["bench", "consume", "open-b"]]
+    {
+        let denied = start(as_guest(&fixture.broker, arguments)?, b"")?;
+        fails(denied, &["topic open-b: TOPIC_AUTHORIZATION_FAILED"]).with_context(|| format!("{arguments:?}"))?;
+    }
+    fails(start(as_guest(&fixture.broker, &["produce", "open-b"])?, b"x")?, &["--operation Write --topic open-b"])?;
+    fixture.operator.allow("guest", AclResourceType::Topic, "open-", &[AclOperation::Read])?;
+    let denied = start(as_guest(&fixture.broker, &["consume", "open-b", "--group", "g"])?, b"")?;
+    fails(denied, &["GROUP_AUTHORIZATION_FAILED"])?;
+
+    let mut reading = start(as_guest(&fixture.broker, &["consume", "open-b", "--from-beginning"])?, b"")?;
+    produce(&mut fixture.admin()?, "open-b", 0, Batch::of(["one"]).encode().freeze())?;
+    let mut line = String::new();
+    BufReader::new(reading.stdout.as_mut().context("piped")?).read_line(&mut line)?;
+    succeeds(as_admin(&fixture.broker, &["topic", "delete", "open-b", "--yes"])?, b"")?;
+    fails(reading, &["topic open-b: UNKNOWN_TOPIC_OR_PARTITION"])
+}
+
+#[test]
+fn read_committed_omits_aborted_records() -> Result<()> {
+    const TRANSACTIONAL: i16 = 0x10;
+    let fixture = Fixture::start()?;
+    let mut connection = fixture.admin()?;
+    let (code, producer) = when_loaded(|| init_transactions(&mut connection, "t"), |answer| answer.0)?;
+    check(code, "InitProducerId")?;
+    for (sequence, (value, commit)) in [("kept", true), ("aborted", false), ("open", true)].into_iter().enumerate() {
+        check(add_to_transaction(&mut connection, "t", producer, "open-b")?, "AddPartitionsToTxn")?;
+        let (producer_id, producer_epoch) = producer;
+        let base_sequence = i32::try_from(sequence)?;
+        let batch =
+            Batch { producer_id, producer_epoch, base_sequence, attributes: TRANSACTIONAL, ..Batch::of([value]) };
+        let request = produce_request("open-b", 0, -1, batch.encode().freeze());
+        let answer = connection.call(&request.with_transactional_id(Some(transactional_id("t"))), 9)?;
+        check(produced(&answer)?.0, "Produce")?;
+        if value != "open" {
+            check(end_transaction(&mut connection, "t", producer, commit)?, "EndTxn")?;
+        }
+    }
+    for (level, expected) in
+        [(&[][..], "kept\naborted\nopen\n"), (&["--isolation-level", "read_committed"][..], "kept\n")]
+    {
+        let arguments = [&["consume", "open-b", "--from-beginning", "--exit-at-end"][..], level].concat();
+        let (found, _) = succeeds(as_admin(&fixture.broker, &arguments)?, b"")?;
+        ensure!(found == expected, "{level:?}: {found:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn error_for_too_large_record_names_limit() -> Result<()> {
+    let limits = vec!["request_bytes = 2000000".to_owned()];
+    let broker = Broker::start(&Options { limits, ..Options::default() })?;
+    Operator::of(&broker)?.topic("small", 1, &[])?;
+    Operator::of(&broker)?.topic("large", 1, &[("max.message.bytes", "9000000")])?;
+    let send = |topic, size| start(as_admin(&broker, &["produce", topic])?, &vec![b'x'; size]);
+    fails(send("small", 1_500_000)?, &["line 1 has 1500000 bytes", "max.message.bytes=1500"])?;
+    fails(send("large", 3_000_000)?, &["line 1 has 3000000 bytes", "limits.request_bytes"])?;
+    fails(send("small", 50_000_000)?, &["line 1 has 50000000 bytes", "max.message.bytes=5000"])?;
+    // The connection stays usable after a refused request.
+    let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(&broker)?)?;
+    let large = produce_request("large", 0, -1, Batch::of([vec![b'x'; 3_000_000]]).encode().freeze());
+    let (code, _) = produced(&connection.call(&large, 9)?)?;
+    ensure!(code == kafka_protocol::ResponseError::MessageTooLarge.code(), "{code}");
+    produce(&mut connection, "large", 0, Batch::of(["small"]).encode().freeze())?;
+    Ok(())
+}
+
+#[test]
+fn consume_ends_when_pipe_is_closed() -> Result<()> {
+    let fixture = Fixture::start()?;
+    produce(&mut fixture.admin()?, "open-b", 0, Batch::of(["one"]).encode().freeze())?;
+    let mut consume = Command::new(binary("lockgate")?)
+        .args(["--cluster", &format!("file://{}", fixture.broker.data().display())])
+        .args(["consume", "open-b", "--from-beginning"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()?;
+    let mut line = String::new();
+    BufReader::new(consume.stdout.take().context("piped")?).read_line(&mut line)?;
+    ensure!(line == "one\n", "{line:?}");
+    // The reader is dropped here, and there are no further records.
+    let began = Instant::now();
+    while consume.try_wait()?.is_none() {
+        if began.elapsed() > Duration::from_secs(10) {
+            consume.kill()?;
+            anyhow::bail!("consume goes on without a reader");
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let output = consume.wait_with_output()?;
+    ensure!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+    Ok(())
+}

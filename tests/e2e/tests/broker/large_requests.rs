@@ -1,0 +1,109 @@
+//! Many connections that each announce a request of the greatest size: well-behaved clients are not affected, and the
+//! broker only allocates memory for received bytes. `make conformance-kafka` also measures Apache Kafka.
+
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use lockgate_harness::broker::{Broker, Options};
+use lockgate_harness::claims::{ClaimLoad, ConnectionKind, HonestClient, Measure};
+use lockgate_harness::kafka::{Kafka, KafkaOptions};
+use lockgate_harness::operator::{Operator, admin_login};
+use lockgate_harness::requests::fetch;
+use lockgate_harness::until;
+use lockgate_harness::wire::tls_config;
+
+const ATTACKERS: usize = 1500;
+const WINDOW: Duration = Duration::from_secs(4);
+/// Accepted slowdown, compared with the worse of the measurements before and after. The load and the measuring clients
+/// share two processors.
+const RATIO: f64 = 5.0;
+/// Memory for each connection (bytes): small receive buffers of TLS and of requests, and the task.
+const PER_CONNECTION: u64 = 32 << 10;
+/// Memory that the allocator may keep (bytes).
+const KEPT: u64 = 16 << 20;
+
+/// Both tests measure times, so they must not run at once.
+fn one_at_a_time() -> MutexGuard<'static, ()> {
+    static TURN: Mutex<()> = Mutex::new(());
+    TURN.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+}
+
+fn resident(broker: &Broker) -> Result<u64> {
+    Ok(broker.usage()?.resident_bytes)
+}
+
+fn described(measure: &Result<Measure>) -> String {
+    measure.as_ref().map_or_else(|error| format!("{error:#}"), |measure| format!("{measure:?}"))
+}
+
+fn ensure_unmoved(quiet: [Measure; 2], attacked: Measure) -> Result<()> {
+    println!("before and after {quiet:?}\nattacked {attacked:?}");
+    let slowest = |of: fn(&Measure) -> f64| quiet.iter().map(of).fold(0.0, f64::max) * RATIO;
+    let rate = quiet.iter().map(|quiet| quiet.bytes_per_second).fold(f64::MAX, f64::min) / RATIO;
+    ensure!(attacked.bytes_per_second > rate, "throughput is below a {RATIO}th");
+    ensure!(attacked.median.as_secs_f64() < slowest(|quiet| quiet.median.as_secs_f64()), "the median is {RATIO} times");
+    ensure!(attacked.p99.as_secs_f64() < slowest(|quiet| quiet.p99.as_secs_f64()), "the slowest are {RATIO} times");
+    Ok(())
+}
+
+#[test]
+fn announced_requests_do_not_delay_clients_or_occupy_memory() -> Result<()> {
+    let _turn = one_at_a_time();
+    let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
+    Operator::of(&broker)?.topic("honest", 1, &[])?;
+    let tls = tls_config(&broker.ca_path())?;
+    let known = ConnectionKind::LoggedIn(broker.address(), tls.clone(), admin_login(&broker)?);
+    let mut honest = HonestClient::begin(&known, "honest")?;
+    let before = honest.measure(WINDOW)?;
+    let (memory, files) = (resident(&broker)?, broker.open_files()?);
+
+    let third = ATTACKERS / 3;
+    let doors = [
+        (ConnectionKind::Plain(broker.plaintext_address()), third),
+        (ConnectionKind::Tls(broker.address(), tls), third),
+        (known, third),
+    ];
+    let attack = ClaimLoad::begin(&doors)?;
+    ensure!(attack.claims() > ATTACKERS as u64 * 9 / 10, "only {} requests are claimed", attack.claims());
+    let attacked = honest.measure(WINDOW * 2).with_context(|| broker.log_tail())?;
+    let peak = resident(&broker)?;
+    println!("{} claims; resident memory {} MiB, {} MiB", attack.claims(), memory >> 20, peak >> 20);
+    ensure!(peak < memory + ATTACKERS as u64 * PER_CONNECTION, "memory grew from {memory} to {peak} bytes");
+    attack.end()?;
+
+    until(Duration::from_secs(30), "what the attackers held is free", || {
+        let (now, open) = (resident(&broker).ok()?, broker.open_files().ok()?);
+        (open <= files + 2 && now < memory + KEPT).then_some(())
+    })
+    .with_context(|| format!("{memory} and {peak} bytes, now {:?}; {files} files", broker.usage()))?;
+    println!("resident memory {} MiB afterwards", resident(&broker)? >> 20);
+    ensure_unmoved([before, honest.measure(WINDOW)?], attacked)?;
+    honest.end()
+}
+
+/// Kafka allocates the buffer for each request as soon as its size is known.
+#[test]
+#[ignore = "it says nothing about Lockgate: make conformance-kafka"]
+fn announced_requests_exhaust_memory_of_apache_kafka() -> Result<()> {
+    let _turn = one_at_a_time();
+    // The heap of Kafka's own start script.
+    let kafka = Kafka::start(&KafkaOptions { heap: "1G", ..KafkaOptions::default() })?;
+    Operator::plain(kafka.plaintext_address())?.topic("honest", 1, &[])?;
+    let door = ConnectionKind::Plain(kafka.plaintext_address());
+    let mut reader = door.open()?;
+    until(Duration::from_secs(30), "the topic is served", || {
+        fetch(&mut reader, "honest", 0, 0, 0).is_ok_and(|fetched| fetched.code == 0).then_some(())
+    })?;
+    let mut honest = HonestClient::begin(&door, "honest")?;
+    println!("before {:?}", honest.measure(WINDOW)?);
+    let attack = ClaimLoad::begin(&[(door, ATTACKERS)])?;
+    let attacked = honest.measure(WINDOW * 2);
+    println!("attacked {}", described(&attacked));
+    attack.end()?;
+    let log = kafka.log_text();
+    let errors = log.lines().filter(|line| line.contains("OutOfMemoryError")).count();
+    println!("OutOfMemoryError {errors} times; afterwards {}", described(&honest.measure(WINDOW)));
+    ensure!(errors > 0 || attacked.is_err(), "Apache Kafka bears it");
+    Ok(())
+}

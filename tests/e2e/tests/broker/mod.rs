@@ -1,0 +1,11 @@
+//! A single broker: requests, storage, crashes and invalid input.
+
+mod admin;
+mod compaction;
+mod durability;
+mod epochs;
+mod hanging_transactions;
+mod hostile;
+mod large_requests;
+mod offsets;
+mod torn_tail;

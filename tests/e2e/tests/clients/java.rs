@@ -1,0 +1,206 @@
+//! Features of Kafka's own Java client that the tests for all clients do not cover: transactions, static members, the
+//! consumer protocol, tokens and client certificates.
+
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use kafka_protocol::ResponseError;
+use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::authority::Authority;
+use lockgate_harness::batch::{Batch, HEAD, seal};
+use lockgate_harness::broker::{Options, free_ports};
+use lockgate_harness::cluster::{self, Cluster};
+use lockgate_harness::issuer::Issuer;
+use lockgate_harness::operator::{Operator, admin_login};
+use lockgate_harness::program::{ProgramEnvironment, java_client, run, workspace};
+use lockgate_harness::requests::{PRODUCE, produce_request, produced};
+use lockgate_harness::until;
+use lockgate_harness::wire::{Connection, Login, tls_config};
+
+const PREFIX: &str = "java-";
+const NEWEST: &str = "4.4.0";
+/// The version with KIP-848 as a preview.
+const PREVIEW: &str = "3.9.1";
+const OLDEST: &str = "2.8.2";
+/// Lifetime of the client's tokens, and how long it produces: more than two lifetimes.
+const TOKEN_SECONDS: i64 = 10;
+const PRODUCE_SECONDS: i64 = 18;
+
+const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
+
+/// One JVM and one broker at a time, because there are two cores.
+fn one_at_a_time() -> MutexGuard<'static, ()> {
+    static TURN: Mutex<()> = Mutex::new(());
+    TURN.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+}
+
+struct Fixture {
+    cluster: Cluster,
+    surroundings: ProgramEnvironment,
+    /// Additional environment variables of the client.
+    extra: Vec<String>,
+}
+
+impl Fixture {
+    fn start(brokers: usize, options: &Options) -> Result<Self> {
+        let cluster = Cluster::start(brokers, options)?;
+        let operator = Operator::of(&cluster.brokers[0])?;
+        let login = Login { user: "java-app".to_owned(), password: "correct horse battery staple".to_owned() };
+        operator.user(&login.user, &login.password)?;
+        let all = [AclOperation::Read, AclOperation::Write, AclOperation::Describe];
+        for user in [login.user.as_str(), "app", "machine-7"] {
+            operator.allow(user, AclResourceType::Topic, PREFIX, &all)?;
+            operator.allow(user, AclResourceType::Group, PREFIX, &[AclOperation::Read])?;
+            operator.allow(user, AclResourceType::TransactionalId, PREFIX, &all[1..])?;
+        }
+        for (topic, partitions) in [
+            ("group", 4),
+            ("plain", 3),
+            ("fenced", 3),
+            ("offsets-in", 3),
+            ("offsets-out", 3),
+            ("tokens", 1),
+            ("forms", 1),
+        ] {
+            operator.topic(&format!("{PREFIX}{topic}"), partitions, &[])?;
+        }
+        let surroundings = ProgramEnvironment::of_cluster(&cluster, login, "SCRAM-SHA-512", PREFIX);
+        Ok(Self { cluster, surroundings, extra: vec![format!("LG_SECONDS={PRODUCE_SECONDS}")] })
+    }
+
+    fn play(&self, version: &str, scenarios: &[&str]) -> Result<()> {
+        let mut command = vec![PathBuf::from("/usr/bin/env")];
+        command.extend(self.extra.iter().map(PathBuf::from));
+        command.extend(java_client(version)?);
+        let verdicts = run(&command, scenarios, &self.surroundings).with_context(|| self.cluster.log_tails())?;
+        for verdict in verdicts {
+            println!("{version} {} in {} s: {}", verdict.scenario, verdict.seconds, verdict.detail);
+        }
+        Ok(())
+    }
+}
+
+fn put_through(version: &str, scenarios: &[&str]) -> Result<()> {
+    let _turn = one_at_a_time();
+    let mut fixture = Fixture::start(cluster::size(), &Options::default())?;
+    fixture.extra.push(format!("LG_FORMS={}", send_forms(&fixture.cluster)?));
+    fixture.play(version, scenarios)
+}
+
+/// Sends a batch in every valid form of compressed records. Returns the number of accepted batches, which the client
+/// must read.
+fn send_forms(cluster: &Cluster) -> Result<usize> {
+    let forms = std::fs::read_to_string(workspace().join("broker/storage/src/log/codec/forms.txt"))?;
+    let brokers = cluster.brokers.iter();
+    let mut connections = brokers
+        .map(|broker| Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(broker)?))
+        .collect::<Result<Vec<_>>>()?;
+    let mut taken = 0;
+    for line in forms.lines().filter(|line| !line.starts_with('#')) {
+        let [codec, outcome, form, hex] = line.split(' ').collect::<Vec<_>>()[..] else { bail!("{line}") };
+        let mut batch = Batch::of(["", "", ""]).encode();
+        batch.truncate(HEAD);
+        batch[22] = CODECS.iter().position(|name| *name == codec).context("a codec")? as u8;
+        for at in (0..hex.len()).step_by(2) {
+            batch.extend_from_slice(&[u8::from_str_radix(&hex[at..at + 2], 16)?]);
+        }
+        let length = batch.len() as i32 - 12;
+        batch[8..12].copy_from_slice(&length.to_be_bytes());
+        seal(&mut batch);
+        let request = produce_request(&format!("{PREFIX}forms"), 0, -1, batch.freeze());
+        // Any broker may lead the partition, and none does while the shard moves.
+        let code = until(Duration::from_secs(30), "a broker leads the partition", || {
+            let mut codes = connections
+                .iter_mut()
+                .map(|connection| -> Result<i16> { Ok(produced(&connection.call(&request, PRODUCE)?)?.0) });
+            codes.find(|code| !matches!(code, Ok(code) if *code == ResponseError::NotLeaderOrFollower.code()))
+        })??;
+        let expected = if outcome == "reads" { 0 } else { ResponseError::InvalidRecord.code() };
+        ensure!(code == expected, "{codec} {form}: error {code} instead of {expected}");
+        taken += usize::from(code == 0);
+    }
+    Ok(taken)
+}
+
+const TRANSACTIONS: [&str; 3] = ["transactions", "fencing", "consume_transform_produce"];
+
+#[test]
+fn newest_java_client_has_transactions_and_both_group_protocols() -> Result<()> {
+    put_through(NEWEST, &[&["forms"][..], &TRANSACTIONS, &["static_member", "consumer_protocol"]].concat())
+}
+
+#[test]
+fn preview_of_consumer_protocol_works() -> Result<()> {
+    put_through(PREVIEW, &[&["forms"][..], &TRANSACTIONS, &["static_member", "consumer_protocol"]].concat())
+}
+
+#[test]
+fn oldest_java_client_has_transactions_and_static_members() -> Result<()> {
+    put_through(OLDEST, &[&["forms"][..], &TRANSACTIONS, &["static_member"]].concat())
+}
+
+/// With tokens, and with passwords whose sessions expire, the client reauthenticates on its open connections.
+#[test]
+fn java_client_reauthenticates_before_session_ends() -> Result<()> {
+    let _turn = one_at_a_time();
+    let issuer = Issuer::start()?;
+    issuer.set_lifetime(TOKEN_SECONDS);
+    let mut fixture = Fixture::start(
+        cluster::size(),
+        &Options {
+            top: vec!["connections_max_reauth_ms = 6000".to_owned()],
+            listener: vec!["mechanisms = [\"OAUTHBEARER\", \"SCRAM-SHA-512\", \"SCRAM-SHA-256\"]".to_owned()],
+            tables: issuer.settings(),
+            ..Options::default()
+        },
+    )?;
+    fixture.extra.push(format!("LG_TOKEN_URL={}", issuer.token_url()));
+    // They mostly wait.
+    std::thread::scope(|scope| {
+        let fixture = &fixture;
+        let playing =
+            [NEWEST, PREVIEW, OLDEST].map(|version| scope.spawn(|| fixture.play(version, &["oauth", "again"])));
+        playing.into_iter().try_for_each(|played| played.join().expect("it does not panic"))
+    })?;
+    for broker in &fixture.cluster.brokers {
+        let metrics = broker.metrics()?;
+        let cut = metrics.lines().find(|line| line.starts_with("lockgate_expired_sessions_total "));
+        ensure!(cut.context("no metric")?.ends_with(" 0"), "a session was cut: {cut:?}");
+    }
+    Ok(())
+}
+
+/// The client authenticates with its certificate: the mapping rules turn the subject into the principal of the ACLs.
+#[test]
+fn client_certificate_is_mapped_to_principal() -> Result<()> {
+    let _turn = one_at_a_time();
+    let (authority, stranger) = (Authority::new()?, Authority::new()?);
+    let [port] = free_ports();
+    let listener = format!(
+        "\n[[listeners]]\nname = \"mutual\"\nbind = \"127.0.0.1:{port}\"\nadvertised = \"localhost:{port}\"\n\
+         protocol = \"SSL\"\nclient_certificates = \"required\"\nclient_ca_file = {:?}\n\
+         principal_mapping_rules = [\"RULE:^CN=([^,]+)$/$1/L\"]",
+        authority.certificate_path()
+    );
+    // The listener has a fixed port, which brokers on one machine cannot share.
+    let mut fixture = Fixture::start(1, &Options { listener: vec![listener], ..Options::default() })?;
+    fixture.surroundings.bootstrap = format!("localhost:{port}");
+    let of = |store: &std::path::Path| vec![format!("LG_KEYSTORE={}", store.display()), "LG_SECONDS=1".to_owned()];
+    let (known, unknown) = (authority.client("Machine-7")?, stranger.client("Machine-7")?);
+    let nobody = authority.client("Machine-8")?;
+    for version in [NEWEST, PREVIEW, OLDEST] {
+        fixture.extra = of(&known.store);
+        fixture.play(version, &["certificate"])?;
+        fixture.extra = of(&unknown.store);
+        fixture.play(version, &["refused_certificate"]).context("a certificate of another authority")?;
+        fixture.extra = vec!["LG_SECONDS=1".to_owned()];
+        fixture.play(version, &["refused_certificate"]).context("without a certificate")?;
+    }
+    fixture.extra = of(&nobody.store);
+    let outcome = fixture.play(NEWEST, &["certificate"]).err().map(|refusal| format!("{refusal:#}"));
+    let refused = outcome.as_ref().is_some_and(|refusal| refusal.contains("TopicAuthorizationException"));
+    ensure!(refused, "one whom no ACL names: {outcome:?}");
+    Ok(())
+}

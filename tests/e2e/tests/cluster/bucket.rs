@@ -1,0 +1,288 @@
+//! A cluster without its bucket, and the removal of files from the bucket.
+
+use std::collections::HashMap;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use lockgate_harness::broker::{Broker, Options};
+use lockgate_harness::cluster::Cluster;
+use lockgate_harness::flow::{Flow, each_once};
+use lockgate_harness::kcat::{Kcat, KcatRecord};
+use lockgate_harness::operator::Operator;
+use lockgate_harness::store_proxy::{Faults, StoreOutage};
+use lockgate_harness::until;
+
+const TOPIC: &str = "orders";
+/// Time limit for detecting an outage and for recovering from it, on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(90);
+/// Far more than an idle cluster stores (bytes).
+const MOST_MEMORY: u64 = 256 << 20;
+
+/// Waits until `/readyz` has this status and text.
+fn until_ready(broker: &Broker, wanted: u16, reason: &str) -> Result<()> {
+    let answered = until(PATIENCE, &format!("/readyz answers {wanted} {reason:?}"), || {
+        // Every request leaves a socket in TIME_WAIT for a minute.
+        std::thread::sleep(Duration::from_millis(50));
+        broker.health("/readyz").is_ok_and(|(status, why)| status == wanted && why.contains(reason)).then_some(())
+    });
+    answered.with_context(|| broker.log_tail())
+}
+
+#[test]
+fn cluster_reports_missing_bucket_and_recovers() -> Result<()> {
+    let mut cluster = Cluster::start_on_store(2, &Options::default())?;
+    cluster.settled()?;
+    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 4, &[])?;
+    let kcat = cluster.kcat(&cluster.bootstrap())?;
+    let flow = Flow::start(&kcat, TOPIC)?;
+    std::thread::sleep(Duration::from_secs(2));
+
+    let set = |faults: Faults| cluster.proxies.iter().for_each(|proxy| proxy.set(faults.clone()));
+    for (proxy, cut) in cluster.proxies.iter().zip([StoreOutage::Refuse, StoreOutage::Swallow]) {
+        proxy.set(Faults { cut: Some(cut), ..Faults::default() });
+    }
+    for broker in &cluster.brokers {
+        until_ready(broker, 503, "the bucket does not answer")?;
+        // Health checks that replace instances must not replace these brokers.
+        ensure!(broker.health("/healthz")?.0 == 200, "a broker without its bucket is not well");
+    }
+
+    set(Faults { refuses_writes: true, ..Faults::default() });
+    // This broker still has unflushed records from the time when its requests failed.
+    until_ready(&cluster.brokers[1], 503, "writes wait for the bucket")?;
+    // By then the broker has discarded what it could not write, but the bucket is still unreachable.
+    std::thread::sleep(Duration::from_secs(30));
+    let (status, why) = cluster.brokers[1].health("/readyz")?;
+    ensure!(status == 503, "/readyz answers {status} {why:?}");
+
+    set(Faults::default());
+    for broker in &cluster.brokers {
+        until_ready(broker, 200, "")?;
+        let resident = broker.usage()?.resident_bytes;
+        ensure!(resident < MOST_MEMORY, "{resident} bytes in memory");
+    }
+    ensure!(cluster.is_running(), "a broker ended");
+    let count = flow.finish()?;
+    each_once(&kcat.read(TOPIC)?, count)
+}
+
+#[test]
+#[ignore = "takes eleven minutes; make test-long has it"]
+fn ten_minutes_without_bucket_do_not_restart_brokers() -> Result<()> {
+    const OUTAGE: Duration = Duration::from_secs(600);
+    let mut cluster = Cluster::start_on_store(3, &Options::default())?;
+    cluster.settled()?;
+    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 12, &[])?;
+    let kcat = cluster.kcat(&cluster.bootstrap())?;
+    let flow = Flow::start(&kcat, TOPIC)?;
+    std::thread::sleep(Duration::from_secs(2));
+    for (proxy, cut) in cluster.proxies.iter().zip([StoreOutage::Refuse, StoreOutage::Swallow, StoreOutage::Refuse]) {
+        proxy.set(Faults { cut: Some(cut), ..Faults::default() });
+    }
+    let end = Instant::now() + OUTAGE;
+    while Instant::now() < end {
+        for broker in &cluster.brokers {
+            let (status, why) = broker.health("/healthz")?;
+            ensure!(status == 200, "a broker would be replaced: {status} {why:?}");
+        }
+        std::thread::sleep(Duration::from_secs(5));
+    }
+    let resident =
+        cluster.brokers.iter().map(|broker| Ok(broker.usage()?.resident_bytes)).collect::<Result<Vec<_>>>()?;
+    cluster.proxies.iter().for_each(|proxy| proxy.set(Faults::default()));
+    let back = Instant::now();
+    cluster.brokers.iter().try_for_each(|broker| until_ready(broker, 200, ""))?;
+    println!("ready after {:.0} s; {resident:?} bytes in memory before", back.elapsed().as_secs_f64());
+    ensure!(resident.iter().all(|bytes| *bytes < MOST_MEMORY), "{resident:?} bytes in memory");
+    ensure!(cluster.is_running(), "a broker ended");
+    let count = flow.finish()?;
+    each_once(&kcat.read(TOPIC)?, count)
+}
+
+#[test]
+fn space_of_deleted_topic_is_freed() -> Result<()> {
+    let cluster =
+        Cluster::start(2, &Options { cluster: vec!["garbage_age_ms = 2000".to_owned()], ..Options::default() })?;
+    let shards = cluster.bucket().join("shards");
+    // Empty files with which owners fence the previous ones.
+    let mut fences = files_below(&shards, "wal")?;
+    fences.retain(|file| file.metadata().is_ok_and(|file| file.len() == 0));
+    ensure!(!fences.is_empty(), "there is no shard");
+    let operator = Operator::of(&cluster.brokers[0])?;
+    // Records with similar retention times share files, which are deleted when all their records have expired.
+    operator.topic(TOPIC, 4, &[("retention.ms", "3600000")])?;
+    operator.topic("kept", 4, &[])?;
+    let kcat = cluster.kcat(&cluster.bootstrap())?;
+    kcat.produce("kept", 0, "none", "key:what stays\n")?;
+    let full = fill(&kcat, &shards)?;
+
+    // An orphaned file, which no manifest references.
+    let written = until(PATIENCE, "a file is written", || {
+        let files = files_below(&shards, "compacted").ok()?;
+        files.into_iter().find(|file| !file.starts_with(shards.join("0")))
+    })?;
+    let lost = written.with_file_name("01ARZ3NDEKTSV4RRFFQ69G5FAV.sst");
+    std::fs::copy(&written, &lost)?;
+
+    let deleted = operator.wait(operator.admin().delete_topics(&[TOPIC]))?;
+    ensure!(deleted.values().all(Result::is_ok), "{deleted:?}");
+    until_empty(&kcat, &shards, full)?;
+    until(PATIENCE, "the lost file goes", || (!lost.exists()).then_some(()))?;
+    ensure!(fences.iter().all(|fence| fence.exists()), "earlier owners could write again");
+    let kept = kcat.read("kept")?;
+    ensure!(kept.iter().any(|record| record.value() == "what stays"), "{kept:?}");
+    Ok(())
+}
+
+#[test]
+fn space_of_expired_records_is_freed() -> Result<()> {
+    let cluster = Cluster::start(
+        2,
+        &Options {
+            top: vec!["maintenance_interval_ms = 500".to_owned()],
+            cluster: vec!["garbage_age_ms = 2000".to_owned()],
+            ..Options::default()
+        },
+    )?;
+    let operator = Operator::of(&cluster.brokers[0])?;
+    operator.topic(TOPIC, 4, &[("retention.ms", "15000")])?;
+    operator.topic("kept", 4, &[])?;
+    let kcat = cluster.kcat(&cluster.bootstrap())?;
+    let shards = cluster.bucket().join("shards");
+    let full = fill(&kcat, &shards)?;
+    until_empty(&kcat, &shards, full)?;
+    let left = kcat.read(TOPIC)?;
+    ensure!(left.is_empty(), "{} records outlive their retention", left.len());
+    kcat.produce(TOPIC, 0, "none", "key:new\n")?;
+    let offset = kcat.read(TOPIC)?.first().context("what is young stays")?.offset;
+    ensure!(offset > 0, "offsets are given again");
+    Ok(())
+}
+
+/// Writes some MB to the topic. Returns the size of all shards afterwards (bytes).
+fn fill(kcat: &Kcat, shards: &Path) -> Result<u64> {
+    const RECORDS: usize = 24_000;
+    let mut lines = tempfile::NamedTempFile::new()?;
+    for _ in 0..RECORDS {
+        writeln!(lines, "{}", random_line())?;
+    }
+    let file = lines.path().to_string_lossy();
+    let written = kcat.command(&["-P", "-t", TOPIC, "-X", "partitioner=random", "-l", &file]).output()?;
+    ensure!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
+    let full = bytes_below(shards)?;
+    ensure!(full > RECORDS as u64 * 1_000, "{full} bytes are too few for what was written");
+    Ok(full)
+}
+
+/// Waits until the shards take less than a tenth of this (bytes). Meanwhile it writes to other topics, because the last
+/// file of a shard stays until the next one is written.
+fn until_empty(kcat: &Kcat, shards: &Path, full: u64) -> Result<()> {
+    until(PATIENCE, "the bucket shrinks", || {
+        (0..4).try_for_each(|partition| kcat.produce("kept", partition, "none", "key:goes on\n")).ok()?;
+        std::thread::sleep(Duration::from_secs(1));
+        bytes_below(shards).is_ok_and(|left| left < full / 10).then_some(())
+    })
+    .with_context(|| format!("{:?} of {full} bytes are left", bytes_below(shards)))
+}
+
+#[test]
+fn compaction_in_cluster_keeps_newest_record_of_each_key() -> Result<()> {
+    const KEYS: usize = 40;
+    const RECORDS: usize = 16_000;
+    let cluster_settings = ["garbage_age_ms = 2000", "replay_bytes = 1048576"].map(str::to_owned).to_vec();
+    let mut cluster = Cluster::start(2, &Options { cluster: cluster_settings, ..Options::default() })?;
+    let configs = [("cleanup.policy", "compact"), ("min.compaction.lag.ms", "0"), ("segment.bytes", "1048576")];
+    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &configs)?;
+    let kcat = cluster.kcat(&cluster.bootstrap())?;
+    let mut newest = vec![String::new(); KEYS];
+    for broker in 0..2 {
+        let mut lines = String::new();
+        for number in 0..RECORDS / 2 {
+            newest[number % KEYS] = random_line();
+            lines += &format!("{}:{}\n", number % KEYS, newest[number % KEYS]);
+        }
+        kcat.produce(TOPIC, 0, "none", &lines)?;
+        cluster.brokers[broker].kill()?;
+        cluster.brokers[broker].start_again()?;
+    }
+    let offsets = |found: &[KcatRecord]| -> Vec<_> { found.iter().map(|record| record.offset).collect() };
+    let read = || {
+        let found = kcat.read(TOPIC)?;
+        let last: HashMap<_, _> = found.iter().map(|record| (record.key.as_deref(), record.value())).collect();
+        for (key, value) in newest.iter().enumerate() {
+            ensure!(last.get(&Some(&*key.to_string())) == Some(&value.as_str()), "{key} has another value");
+        }
+        ensure!(offsets(&found).is_sorted() && found.last().is_some_and(|last| last.offset as usize + 1 >= RECORDS));
+        Ok(found.len())
+    };
+    let mut left = read()?;
+    let end = Instant::now() + PATIENCE;
+    while left > RECORDS / 4 {
+        ensure!(Instant::now() < end, "{left} of {RECORDS} records are left");
+        std::thread::sleep(Duration::from_secs(1));
+        left = read()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn shards_can_be_added_later() -> Result<()> {
+    let options = Options { cluster: vec!["shards = 2".to_owned()], ..Options::default() };
+    let mut cluster = Cluster::start(2, &options)?;
+    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 4, &[])?;
+    let kcat = cluster.kcat(&cluster.bootstrap())?;
+    kcat.produce(TOPIC, 3, "none", "key:what was there\n")?;
+    for broker in &mut cluster.brokers {
+        broker.stop()?;
+        let config = std::fs::read_to_string(broker.config_path())?.replace("shards = 2", "shards = 5");
+        std::fs::write(broker.config_path(), config)?;
+    }
+    for broker in &mut cluster.brokers {
+        broker.start_again()?;
+    }
+    cluster.settled()?;
+    // The catalog has its own database.
+    let served = |broker: &Broker| -> Result<usize> {
+        let metrics = broker.metrics()?;
+        let served = metrics.lines().find_map(|line| line.strip_prefix("lockgate_shards "));
+        Ok(served.context("no metric")?.parse()?)
+    };
+    let all = served(&cluster.brokers[0])? + served(&cluster.brokers[1])?;
+    ensure!(all == 6, "{all} shards are served");
+    Operator::of(&cluster.brokers[1])?.topic("later", 12, &[])?;
+    kcat.produce("later", 11, "none", "key:new\n")?;
+    ensure!(kcat.read(TOPIC)?.len() == 1 && kcat.read("later")?.len() == 1);
+    Ok(())
+}
+
+/// A thousand random letters and digits, which compress badly.
+fn random_line() -> String {
+    use rand::Rng;
+    rand::rng().sample_iter(rand::distr::Alphanumeric).take(1_000).map(char::from).collect()
+}
+
+/// The complete SlateDB files in the folders of this name. Each shard has one such folder.
+fn files_below(shards: &Path, name: &str) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for shard in std::fs::read_dir(shards)? {
+        let Ok(entries) = std::fs::read_dir(shard?.path().join(name)) else { continue };
+        let paths = entries.flatten().map(|entry| entry.path());
+        files.extend(paths.filter(|path| path.extension().is_some_and(|extension| extension == "sst")));
+    }
+    Ok(files)
+}
+
+/// The size of all files in a folder. Files may be deleted meanwhile.
+fn bytes_below(folder: &Path) -> Result<u64> {
+    let mut bytes = 0;
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        bytes += match path.is_dir() {
+            true => bytes_below(&path).unwrap_or(0),
+            false => path.metadata().map_or(0, |file| file.len()),
+        };
+    }
+    Ok(bytes)
+}

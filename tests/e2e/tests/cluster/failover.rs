@@ -1,0 +1,180 @@
+//! Several brokers on one bucket: acknowledged records survive the loss of any broker.
+
+use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::broker::{Options, binary};
+use lockgate_harness::cluster::Cluster;
+use lockgate_harness::command::stdout_of;
+use lockgate_harness::flow::{Flow, each_once};
+use lockgate_harness::operator::Operator;
+use lockgate_harness::program::{ProgramEnvironment, installed, run, workspace};
+use lockgate_harness::wire::Login;
+
+const TOPIC: &str = "orders";
+const PARTITIONS: i32 = 8;
+
+fn made_topic(cluster: &Cluster, by: usize) -> Result<()> {
+    Operator::of(&cluster.brokers[by])?.topic(TOPIC, PARTITIONS, &[])?;
+    Ok(())
+}
+
+#[test]
+fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
+    let options = Options::default();
+    let mut cluster = Cluster::start(3, &options)?;
+    made_topic(&cluster, 0)?;
+    for broker in &cluster.brokers {
+        let seen = Operator::of(broker)?;
+        let topics = seen.wait(seen.admin().list_topics())?;
+        ensure!(topics.iter().any(|topic| topic.name == TOPIC), "what one broker made, another does not show");
+    }
+    let all = cluster.bootstrap();
+    let kcat = cluster.kcat(&all)?;
+    let flow = Flow::start(&kcat, TOPIC)?;
+    thread::sleep(Duration::from_secs(2));
+
+    let controller = cluster.controller()?;
+    cluster.brokers[controller].kill()?;
+    let killed = Instant::now();
+    lockgate_harness::until(Duration::from_secs(60), "another broker is the controller", || {
+        cluster.controller().ok().filter(|now| *now != controller)
+    })?;
+    println!("another controller after {:.1} s", killed.elapsed().as_secs_f64());
+    thread::sleep(Duration::from_secs(5));
+    cluster.brokers[controller].start_again()?;
+
+    let leaving = (controller + 1) % 3;
+    let stopping = Instant::now();
+    let status = cluster.brokers[leaving].stop()?;
+    ensure!(status.success(), "a broker that was told to stop ended with {status}");
+    println!("drained and stopped in {:.1} s", stopping.elapsed().as_secs_f64());
+    cluster.join(&options)?;
+    thread::sleep(Duration::from_secs(3));
+
+    let count = flow.finish()?;
+    ensure!(count > 1_000, "only {count} records were sent");
+    each_once(&kcat.read(TOPIC)?, count).context("as read")?;
+    each_once(&kcat.read_as("readers", TOPIC)?, count).context("as read by a group")?;
+    for broker in cluster.brokers.iter().enumerate().filter(|(index, _)| *index != leaving).map(|(_, broker)| broker) {
+        let asked = Operator::of(broker)?;
+        let groups = asked.wait(asked.admin().list_groups())?;
+        ensure!(
+            groups.iter().any(|group| group.group == "readers"),
+            "only its coordinator's part is listed: {groups:?}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn consume_waits_for_a_failover() -> Result<()> {
+    let mut cluster = Cluster::start(3, &Options::default())?;
+    cluster.settled()?;
+    made_topic(&cluster, 0)?;
+    let url = format!("file://{}", cluster.bucket().display());
+    let lockgate = |args: &[&str]| {
+        Command::new(binary("lockgate")?).args(["--cluster", &url]).args(args).output().context("no process")
+    };
+    let lines = tempfile::NamedTempFile::new()?;
+    std::fs::write(&lines, "one\n")?;
+    for partition in (0..PARTITIONS).map(|index| index.to_string()) {
+        let sent = lockgate(&["produce", TOPIC, "--partition", &partition, "--file", &lines.path().to_string_lossy()])?;
+        ensure!(sent.status.success(), "{sent:?}");
+    }
+    let killed = (cluster.controller()? + 1) % 3;
+    cluster.brokers[killed].kill()?;
+    let read = lockgate(&["consume", TOPIC, "--from-beginning", "--exit-at-end"])?;
+    ensure!(read.status.success() && read.stdout == "one\n".repeat(PARTITIONS as usize).as_bytes(), "{read:?}");
+    Ok(())
+}
+
+/// As in a script, it only waits for `/readyz`.
+#[test]
+fn commands_work_as_soon_as_brokers_are_ready() -> Result<()> {
+    for round in 0..3 {
+        let mut cluster = Cluster::start(1 + round, &Options::default())?;
+        let url = format!("file://{}", cluster.bucket().display());
+        let lockgate = |args: &[&str]| -> Result<String> {
+            stdout_of(Command::new(binary("lockgate")?).args(["--cluster", &url]).args(args))
+        };
+        lockgate(&["topic", "create", TOPIC, "--partitions", "4"])?;
+        lockgate(&["acl", "create", "--principal", "User:app", "--topic", TOPIC, "--operation", "read"])?;
+        if round < 2 {
+            continue;
+        }
+        let kcat = cluster.kcat(&cluster.bootstrap())?;
+        let lines = tempfile::NamedTempFile::new()?;
+        std::fs::write(&lines, "one\ntwo\nthree\nfour\n")?;
+        let file = lines.path().display().to_string();
+        stdout_of(&mut kcat.command(&["-P", "-t", TOPIC, "-X", "acks=0", "-l", &file]))?;
+        thread::sleep(Duration::from_millis(30));
+
+        // When all brokers stop, none can hand its shards over.
+        let stopping = Instant::now();
+        thread::scope(|scope| {
+            let stopped: Vec<_> = cluster.brokers.iter_mut().map(|broker| scope.spawn(move || broker.stop())).collect();
+            stopped.into_iter().try_for_each(|stopped| {
+                let status = stopped.join().map_err(|_| anyhow::anyhow!("panicked"))??;
+                ensure!(status.success(), "a broker that was told to stop ended with {status}");
+                Ok(())
+            })
+        })?;
+        let took = stopping.elapsed();
+        println!("all stopped in {:.1} s", took.as_secs_f64());
+        ensure!(took < Duration::from_secs(8), "stopping took {took:?}");
+        thread::scope(|scope| {
+            let started: Vec<_> =
+                cluster.brokers.iter_mut().map(|broker| scope.spawn(move || broker.start_again())).collect();
+            started
+                .into_iter()
+                .try_for_each(|started| started.join().map_err(|_| anyhow::anyhow!("panicked"))?.map(drop))
+        })?;
+        let read = lockgate(&["consume", TOPIC, "--from-beginning", "--exit-at-end", "--format", "%v "])?;
+        ensure!(read.split_whitespace().count() == 4, "what was written before the stop: {read}");
+    }
+    Ok(())
+}
+
+/// Transaction coordinators, partition leaders and group coordinators are spread over the brokers, one of which is
+/// killed during the load.
+#[test]
+fn transactions_span_all_brokers_while_one_is_killed() -> Result<()> {
+    const PREFIX: &str = "txn-";
+    let mut cluster = Cluster::start(3, &Options::default())?;
+    let operator = Operator::of(&cluster.brokers[0])?;
+    let login = Login { user: "txn-app".to_owned(), password: "correct horse battery staple".to_owned() };
+    operator.user(&login.user, &login.password)?;
+    let all = [AclOperation::Read, AclOperation::Write, AclOperation::Describe];
+    operator.allow(&login.user, AclResourceType::Topic, PREFIX, &all)?;
+    operator.allow(&login.user, AclResourceType::Group, PREFIX, &[AclOperation::Read])?;
+    let write = [AclOperation::Write, AclOperation::Describe];
+    operator.allow(&login.user, AclResourceType::TransactionalId, PREFIX, &write)?;
+    for topic in ["spread", "eos-in", "eos-out"] {
+        operator.topic(&format!("{PREFIX}{topic}"), PARTITIONS, &[])?;
+    }
+    let surroundings = ProgramEnvironment::of(&cluster.brokers[0], login, "SCRAM-SHA-512", PREFIX);
+    let surroundings = ProgramEnvironment { bootstrap: cluster.bootstrap(), ..surroundings };
+    let program = vec![installed("venv/bin/python")?, workspace().join("tests/clients/python/transactions_client.py")];
+    let play = |scenarios: &'static [&'static str]| {
+        let (program, surroundings) = (program.clone(), surroundings.clone());
+        thread::spawn(move || run(&program, scenarios, &surroundings))
+    };
+    let playing = [play(&["spread"]), play(&["exactly_once", "settled_offsets"])];
+    thread::sleep(Duration::from_secs(6));
+    let victim = (cluster.controller()? + 1) % 3;
+    cluster.brokers[victim].kill()?;
+    thread::sleep(Duration::from_secs(10));
+    cluster.brokers[victim].start_again()?;
+    let logs = || cluster.brokers.iter().map(|broker| broker.log_tail()).collect::<Vec<_>>().join("\n---\n");
+    for played in playing {
+        let played = played.join().map_err(|_| anyhow::anyhow!("the client's thread panicked"))?;
+        for verdict in played.map_err(|error| error.context(logs()))? {
+            println!("{} took {:.1} s", verdict.scenario, verdict.seconds);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,188 @@
+//! A cluster whose brokers keep each other's newest writes until the bucket has them: `cluster.acknowledge = "journal"`.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use lockgate_harness::batch::Batch;
+use lockgate_harness::broker::Options;
+use lockgate_harness::cluster::Cluster;
+use lockgate_harness::flow::{Flow, each_once};
+use lockgate_harness::operator::Operator;
+use lockgate_harness::pulse::leaders;
+use lockgate_harness::requests::{
+    PRODUCE, add_to_transaction, end_transaction, fetch_request, fetch_with, init_transactions, produce,
+    produce_request, produced, transactional_id,
+};
+use lockgate_harness::store_proxy::{Faults, StoreOutage};
+use lockgate_harness::until;
+use lockgate_harness::wire::{Connection, check};
+
+const TOPIC: &str = "orders";
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Added to every request to the store, so that no answer of the store can be faster.
+const DISTANCE: Duration = Duration::from_millis(150);
+
+fn options() -> Options {
+    Options { plaintext: true, cluster: vec!["acknowledge = \"journal\"".to_owned()], ..Options::default() }
+}
+
+fn record(number: usize) -> Bytes {
+    Batch::of([Bytes::from(number.to_string())]).encode().freeze()
+}
+
+/// The broker that leads the only partition.
+fn leader(cluster: &Cluster) -> Option<usize> {
+    let mut running = cluster.brokers.iter().filter_map(|broker| leaders(broker.plaintext_address(), TOPIC).ok());
+    let port = running.find_map(|leaders| leaders.get(&0).copied())?;
+    cluster.brokers.iter().position(|broker| broker.plaintext_address().port() == port)
+}
+
+/// Sends 48 batches of almost 1 MiB without waiting in between, and returns their number.
+fn send_burst(cluster: &Cluster, leader: usize) -> Result<usize> {
+    let (address, batch) = (cluster.brokers[leader].plaintext_address(), Batch::of([vec![b'x'; 1_000_000]]));
+    let batch = batch.encode().freeze();
+    let send = || produce(&mut Connection::plain(address)?, TOPIC, 0, batch.clone());
+    thread::scope(|scope| {
+        let sending: Vec<_> = (0..48).map(|_| scope.spawn(send)).collect();
+        sending.into_iter().try_fold(0, |sent, one| one.join().expect("no panic").map(|_| sent + 1))
+    })
+}
+
+#[test]
+fn records_that_only_brokers_have_survive_the_loss_of_their_leader() -> Result<()> {
+    let mut cluster = Cluster::start_far_away(3, DISTANCE, &options())?;
+    cluster.settled()?;
+    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
+    let owner = until(PATIENCE, "the partition has a leader", || leader(&cluster))?;
+    let mut connection = Connection::plain(cluster.brokers[owner].plaintext_address())?;
+    let mut sent = 0;
+    let mut send = |connection: &mut Connection| -> Result<Duration> {
+        let began = Instant::now();
+        produce(connection, TOPIC, 0, record(sent))?;
+        sent += 1;
+        Ok(began.elapsed())
+    };
+    until(PATIENCE, "the journal acknowledges", || send(&mut connection).ok().filter(|took| *took < DISTANCE))?;
+    // The members do not get all of it, and have to acknowledge again after the gap.
+    let burst = send_burst(&cluster, owner)?;
+    until(PATIENCE, "the journal acknowledges again", || send(&mut connection).ok().filter(|took| *took < DISTANCE))?;
+    let mut waited = (0..100).map(|_| send(&mut connection)).collect::<Result<Vec<_>>>()?;
+    waited.sort();
+    println!("acknowledged after {:?}, 99th percentile {:?}", waited[50], waited[98]);
+    ensure!(waited[50] < DISTANCE / 2, "half of the records took {:?} and more", waited[50]);
+
+    // From now on, the bucket cannot have what is acknowledged.
+    cluster.proxies[owner].set(Faults { cut: Some(StoreOutage::Refuse), ..Faults::default() });
+    send(&mut connection)?;
+    let cut = Instant::now();
+    // On a busy machine, a broker may be late and count as failed. Then only the bucket could acknowledge.
+    while cut.elapsed() < Duration::from_millis(1_500) && send(&mut connection).is_ok() {}
+    cluster.brokers[owner].kill()?;
+    until(PATIENCE, "another broker leads the partition", || leader(&cluster).filter(|now| *now != owner))?;
+    let stored = until(PATIENCE, "the partition can be read", || cluster.batches(TOPIC, 0).ok())?;
+    let sent = sent + burst;
+    let expected = sent..=sent + 1;
+    ensure!(expected.contains(&stored.len()), "{sent} records were acknowledged, and {} are stored", stored.len());
+    let recovered = cluster.brokers.iter().any(|broker| broker.log_text().contains("journal recovered"));
+    ensure!(recovered, "no broker read from the journal");
+    Ok(())
+}
+
+#[test]
+fn acknowledged_records_survive_restarts_of_all_brokers() -> Result<()> {
+    let mut cluster = Cluster::start(3, &options())?;
+    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 8, &[])?;
+    let kcat = cluster.kcat(&cluster.bootstrap())?;
+    let flow = Flow::start(&kcat, TOPIC)?;
+    for broker in 0..3 {
+        thread::sleep(Duration::from_secs(3));
+        match broker {
+            0 => _ = cluster.brokers[broker].stop().context("it stops")?,
+            _ => cluster.brokers[broker].kill()?,
+        }
+        thread::sleep(Duration::from_secs(1));
+        cluster.brokers[broker].start_again()?;
+    }
+    thread::sleep(Duration::from_secs(3));
+    let count = flow.finish()?;
+    each_once(&kcat.read(TOPIC)?, count)
+}
+
+/// A transaction with one record, and a connection to its coordinator.
+struct OpenTransaction {
+    id: String,
+    producer: (i64, i16),
+    coordinator: Connection,
+}
+
+impl OpenTransaction {
+    /// Chooses a transactional id whose coordinator is the broker with this index.
+    fn begin(cluster: &Cluster, name: &str, coordinator: usize, leader: &mut Connection) -> Result<Self> {
+        const TRANSACTIONAL: i16 = 0x10;
+        let mut coordinator = Connection::plain(cluster.brokers[coordinator].plaintext_address())?;
+        let mut ids = (0..).map(|number| format!("{name}-{number}"));
+        let (id, producer) = until(PATIENCE, "the broker coordinates an id", || {
+            let id = ids.next()?;
+            let (code, producer) = init_transactions(&mut coordinator, &id).ok()?;
+            (code == 0).then_some((id, producer))
+        })?;
+        check(add_to_transaction(&mut coordinator, &id, producer, TOPIC)?, "AddPartitionsToTxn")?;
+        let (producer_id, producer_epoch) = producer;
+        let batch = Batch {
+            producer_id,
+            producer_epoch,
+            base_sequence: 0,
+            attributes: TRANSACTIONAL,
+            ..Batch::of([id.clone()])
+        };
+        let request = produce_request(TOPIC, 0, -1, batch.encode().freeze());
+        let request = request.with_transactional_id(Some(transactional_id(&id)));
+        check(produced(&leader.call(&request, PRODUCE)?)?.0, "Produce")?;
+        Ok(Self { id, producer, coordinator })
+    }
+
+    fn end(&mut self, commit: bool) -> Result<()> {
+        check(end_transaction(&mut self.coordinator, &self.id, self.producer, commit)?, "EndTxn")
+    }
+}
+
+/// Loses the markers of a committed and an aborted transaction. Returns whether the leader had to ask the coordinator.
+fn lose_markers() -> Result<bool> {
+    const UNTIL_IN_BUCKET: Duration = Duration::from_millis(2_500);
+    let mut cluster = Cluster::start_on_store(2, &options())?;
+    cluster.settled()?;
+    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
+    let owner = until(PATIENCE, "the partition has a leader", || leader(&cluster))?;
+    let mut connection = Connection::plain(cluster.brokers[owner].plaintext_address())?;
+    let mut begin = |name| OpenTransaction::begin(&cluster, name, 1 - owner, &mut connection);
+    let (mut committed, mut aborted, _running) = (begin("committed")?, begin("aborted")?, begin("running")?);
+    thread::sleep(UNTIL_IN_BUCKET);
+
+    cluster.proxies[owner].set(Faults { cut: Some(StoreOutage::Refuse), ..Faults::default() });
+    committed.end(true)?;
+    aborted.end(false)?;
+    thread::sleep(UNTIL_IN_BUCKET);
+    cluster.brokers.iter_mut().try_for_each(|broker| broker.kill())?;
+    cluster.proxies[owner].set(Faults::default());
+    cluster.brokers.iter_mut().try_for_each(|broker| broker.launch())?;
+
+    let read_committed = fetch_request(TOPIC, 0, 0, 0, 1 << 20).with_isolation_level(1);
+    let fetched = until(PATIENCE, "both transactions have ended", || {
+        let mut connection = Connection::plain(cluster.brokers[leader(&cluster)?].plaintext_address()).ok()?;
+        fetch_with(&mut connection, &read_committed).ok().filter(|fetched| fetched.last_stable >= 2)
+    })
+    .with_context(|| cluster.log_tails())?;
+    ensure!(fetched.last_stable == 2, "the running transaction was ended too");
+    ensure!(fetched.aborted == [(aborted.producer.0, 1)], "aborted: {:?}", fetched.aborted);
+    let is_logged = || cluster.brokers.iter().any(|broker| broker.log_text().contains("hanging transaction ended"));
+    Ok(until(Duration::from_secs(2), "the end is logged", || is_logged().then_some(())).is_ok())
+}
+
+#[test]
+fn transactions_whose_markers_are_lost_get_the_outcome_of_their_coordinator() -> Result<()> {
+    // On a busy machine the journal may be out of use. Then no marker is acknowledged, and the coordinator repeats them.
+    ensure!(lose_markers()? || lose_markers()? || lose_markers()?, "no marker was lost");
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! The console with real brokers. The scenarios for the browser are in `tests/browser`.
+
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::Result;
+use lockgate_client::admin::NewTopic;
+use lockgate_harness::broker::{Broker, Options, binary, free_ports};
+use lockgate_harness::cluster::Cluster;
+use lockgate_harness::command::stdout_of;
+use lockgate_harness::issuer::Issuer;
+use lockgate_harness::operator::{Operator, admin_login};
+use lockgate_harness::program::{installed, workspace};
+use lockgate_harness::sshd::Sshd;
+use lockgate_harness::terraform::Terraform;
+
+#[test]
+fn pages_work_in_a_browser() -> Result<()> {
+    let (issuer, sshd, [issuer_port]) = (Issuer::start()?, Sshd::start()?, free_ports());
+    let tables = format!(
+        "{}\nconsole_client_id = 'console'\nconsole_authorization_url = 'http://localhost:{issuer_port}/authorize'\n\
+         console_token_url = 'http://127.0.0.1:{issuer_port}/token'\n[schema_registry]\nenabled = true\nbind = '127.0.0.1:0'",
+        issuer.settings().join("\n")
+    );
+    let cluster = Cluster::of(3, |index| Options {
+        plaintext: true,
+        listener: vec!["mechanisms = ['SCRAM-SHA-512', 'OAUTHBEARER']".to_owned()],
+        tables: vec![tables.clone()],
+        environment: vec![("LOCKGATE_CLUSTER__ZONE", format!("zone-{index}"))],
+        ..Options::default()
+    })?;
+    let (first, terraform) = (&cluster.brokers[0], Terraform::new("variable \"password\" {}")?);
+    let environment = [
+        ("PATH", format!("{}:{}", binary("lockgate")?.with_file_name("").display(), sshd.path_with_config("")?)),
+        ("LOCKGATE_CLUSTER", format!("file://{}", cluster.bucket().display())),
+        ("CONSOLE", format!("http://{}", first.http_address())),
+        ("PLAINTEXT", first.plaintext_address().to_string()),
+        ("ADMIN_PASSWORD", admin_login(first)?.password),
+        ("LAST_BROKER", cluster.brokers[2].process_id()?.to_string()),
+        ("SSH_HOST", sshd.address()),
+        ("ISSUER_PORT", issuer_port.to_string()),
+        ("TOKEN", issuer.sign(&issuer.claims(900))?),
+    ];
+    let mut node = Command::new("node");
+    node.arg("--test-reporter=spec").arg(workspace().join("tests/browser/console.js"));
+    node.envs(environment).env("NODE_PATH", installed("browser/node_modules")?).current_dir(terraform.path());
+    assert!(node.status()?.success(), "{}", cluster.log_tails());
+
+    // The browser has saved the resources that the previews show.
+    assert!(terraform.path().join("shown.tf").exists());
+    terraform.run(&["validate"])?.succeeded()?;
+    assert!(!sshd.tunnels().is_empty());
+    let logs: String = cluster.brokers.iter().map(Broker::log_text).collect();
+    let is_audited = |words: [&str; 3]| logs.lines().any(|line| words.iter().all(|word| line.contains(word)));
+    assert!(is_audited(["lockgate::audit", "User:admin", "shipments"]), "{logs}");
+    assert!(is_audited(["lockgate::audit", "User:admin", "Reset the offsets"]), "{logs}");
+    assert!(!logs.contains("correct-horse"));
+    Ok(())
+}
+
+#[test]
+fn the_console_can_be_turned_off() -> Result<()> {
+    let environment = vec![("LOCKGATE_HTTP__CONSOLE", "false".to_owned())];
+    let broker = Broker::start(&Options { environment, ..Options::default() })?;
+    assert_eq!([broker.health("/console")?.0, broker.health("/")?.0, broker.health("/readyz")?.0], [404, 404, 200]);
+    Ok(())
+}
+
+#[test]
+#[ignore = "a measurement, for make bench-console"]
+fn pages_with_ten_thousand_topics_take_about_as_long_as_listing_them() -> Result<()> {
+    let (broker, cookies) = (Broker::start(&Options::default())?, tempfile::NamedTempFile::new()?);
+    let (operator, origin) = (Operator::of(&broker)?, format!("http://{}", broker.http_address()));
+    let topic = |number| NewTopic {
+        name: format!("topic-{number}"),
+        partitions: Some(1),
+        replication_factor: None,
+        configs: Default::default(),
+    };
+    for topics in (0..10_000).map(topic).collect::<Vec<_>>().chunks(250) {
+        assert!(operator.wait(operator.admin().create_topics(topics, false))?.values().all(Result::is_ok));
+    }
+    let timed = |command: &mut Command| {
+        let began = Instant::now();
+        stdout_of(command).map(|_| began.elapsed())
+    };
+    let curl = |path: &str| {
+        let mut command = Command::new("curl");
+        command.args(["--silent", "--fail", &format!("{origin}/console/{path}"), "--cookie"]).arg(cookies.path());
+        command
+    };
+    let password = format!("password={}", admin_login(&broker)?.password);
+    let form = ["--data", "user=admin", "--data-urlencode", &password, "--header", &format!("Origin: {origin}")];
+    stdout_of(curl("login").args(form).arg("--cookie-jar").arg(cookies.path()))?;
+    let url = format!("file://{}", broker.data().display());
+    let floor = timed(Command::new(binary("lockgate")?).args(["--cluster", &url, "topic", "list"]))?;
+    for path in ["", "topics", "topics?sort=size&page=50", "topic?topic=topic-9999", "records?topic=topic-9999"] {
+        let took = timed(&mut curl(path))?;
+        println!("/console/{path}: {took:.0?}, beside {floor:.0?} for lockgate topic list");
+        assert!(took < 10 * floor);
+    }
+    Ok(())
+}

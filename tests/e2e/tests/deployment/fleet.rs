@@ -1,0 +1,289 @@
+//! Brokers that `lockgate fleet` installs and operates on machines with systemd, as described in docs/fleet.md. The machines have a real
+//! sshd and no Python.
+
+use std::fs::Permissions;
+use std::io::Read;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use flate2::read::GzDecoder;
+use lockgate_harness::broker::{binary, free_ports};
+use lockgate_harness::bucket::{BUCKET, Bucket};
+use lockgate_harness::command::stdout_of;
+use lockgate_harness::fleet_file::{FleetFile, SECRET};
+use lockgate_harness::flow::Reader;
+use lockgate_harness::lab::{HOST, Lab};
+use lockgate_harness::lab_cluster::{LabCluster, USER, started};
+use lockgate_harness::sshd::Sshd;
+use lockgate_harness::{packages, until};
+use rand::Rng;
+use serde_json::{Value, json};
+
+/// For a new cluster without the upload of the program.
+const FROM_NOTHING: Duration = Duration::from_secs(60);
+/// For a run that changes nothing.
+const UNCHANGED: Duration = Duration::from_secs(5);
+
+/// Machines of a cluster, without Python.
+fn boot(machines: &[&'static str]) -> Result<Option<LabCluster>> {
+    let Some(cluster) = LabCluster::boot(machines)? else { return Ok(None) };
+    for name in machines {
+        cluster.lab.machine(name).run("rm /usr/bin/python3*")?;
+    }
+    Ok(Some(cluster))
+}
+
+/// The file for these machines of the cluster, with more settings.
+fn fleet(cluster: &LabCluster, hosts: &[&str], more: &str) -> Result<FleetFile> {
+    FleetFile::write(cluster.folder.path(), &cluster.lab, Some(&cluster.url()), hosts, more)
+}
+
+#[test]
+fn check_config_reports_whether_bucket_can_be_used() -> Result<()> {
+    let (store, folder) = (Bucket::start()?, tempfile::tempdir()?);
+    let config = folder.path().join("lockgate.toml");
+    let check = |bucket: &str| -> Result<(Option<i32>, String)> {
+        let url = format!("s3://{bucket}/events?endpoint=http://{}", store.address());
+        std::fs::write(&config, format!("[cluster]\nurl = {}\nadvertised = \"127.0.0.1:9094\"\n", json!(url)))?;
+        let mut command = Command::new(binary("lockgate")?);
+        command.args(["check-config", "--bucket"]).arg(&config);
+        let output = command.envs([("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", SECRET)]).output()?;
+        Ok((output.status.code(), String::from_utf8([output.stdout, output.stderr].concat())?))
+    };
+    let (status, text) = check(BUCKET)?;
+    ensure!(status == Some(0) && text.contains("its bucket can be used"), "{status:?} {text}");
+    let left = store.list("")?;
+    ensure!(left.is_empty(), "the check leaves {left:?}");
+    let (status, text) = check("nowhere")?;
+    ensure!(status == Some(1) && text.contains("s3://nowhere/events") && !text.contains(SECRET), "{status:?} {text}");
+
+    std::fs::write(&config, "")?;
+    let output = Command::new(binary("lockgate")?).args(["check-config", "--bucket"]).arg(&config).output()?;
+    ensure!(output.status.code() == Some(2), "a single broker has no bucket: {output:?}");
+    Ok(())
+}
+
+#[test]
+fn apply_without_terminal_needs_yes() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let fleet = FleetFile::with_text(folder.path(), "[hosts.kafka-1]\naddress = \"127.0.0.1\"\n")?;
+    let (status, text) = fleet.refused(&["apply"])?;
+    ensure!(status == Some(2) && text.contains("--yes"), "{status:?} {text}");
+    Ok(())
+}
+
+/// A real sshd, but no systemd.
+#[test]
+fn plan_reports_problems_of_all_hosts() -> Result<()> {
+    if Path::new("/run/systemd/system").exists() {
+        println!("SKIPPED: this machine runs systemd, so a broker could be installed");
+        return Ok(());
+    }
+    let (sshd, folder, [port, peer_port, http_port, closed]) = (Sshd::start()?, tempfile::tempdir()?, free_ports());
+    let text = format!(
+        "port = {port}\npeer_port = {peer_port}\nhttp_port = {http_port}\n[ssh]\nprivate_key_file = {}\nknown_hosts_file = {}\n\
+         [hosts]\nhere = {{ address = {:?}, advertised = \"10.0.0.1\" }}\n\
+         lost = {{ address = \"127.0.0.1:{closed}\", advertised = \"10.0.0.2\" }}\n",
+        json!(sshd.private_key_file()),
+        json!(sshd.known_hosts_file()),
+        sshd.address(),
+    );
+    let fleet = FleetFile::with_text(folder.path(), &text)?;
+    let (status, errors) = fleet.refused(&["plan", "--detailed-exitcode"])?;
+    let lines: Vec<_> = errors.lines().collect();
+    let [heading, here, lost] = lines[..] else { anyhow::bail!("not one line for each host: {errors}") };
+    ensure!(status == Some(1) && heading.contains("Nothing was changed"), "{status:?} {errors}");
+    ensure!(here.starts_with("lockgate: here: ") && here.contains("systemd"), "{errors}");
+    ensure!(lost.starts_with("lockgate: lost: ") && lost.contains(&closed.to_string()), "{errors}");
+
+    let output = fleet.command(&["status", "--json"]).output()?;
+    let status: Value = serde_json::from_slice(&output.stdout)?;
+    ensure!(output.status.code() == Some(1) && status["hosts"]["here"]["state"] == "new", "{status}");
+    ensure!(status["hosts"]["lost"]["problem"].is_string(), "{status}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "minutes: make lab"]
+fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
+    let Some(cluster) = boot(&["b1", "b2", "b3", "b4"])? else { return Ok(()) };
+    let lab = &cluster.lab;
+    // An earlier build: the same program with another checksum.
+    let earlier = cluster.folder.path().join("lockgate");
+    std::fs::write(&earlier, [std::fs::read(binary("lockgate")?)?, b"earlier".to_vec()].concat())?;
+    std::fs::set_permissions(&earlier, Permissions::from_mode(0o755))?;
+    let first = fleet(&cluster, &LabCluster::BROKERS, "")?.with_program(earlier);
+    let run = first.run(&["apply", "--yes"])?;
+    ensure!(cluster.done(&["topic", "list"])?.contains("PARTITIONS"), "the cluster does not serve");
+    ensure!(run.duration - run.uploading() < FROM_NOTHING, "{}", run.text());
+    ensure!(run.hosts("installing") == LabCluster::BROKERS, "{}", run.text());
+
+    let starts = cluster.starts()?;
+    // The fastest of some runs counts, because this machine may be busy.
+    let mut fastest = Duration::MAX;
+    for _ in 0..5 {
+        let again = first.run(&["apply", "--yes"])?;
+        ensure!(
+            again.changes()?.as_object().is_some_and(|hosts| hosts.values().all(|host| host["changes"] == json!([])))
+        );
+        fastest = fastest.min(again.duration);
+        if fastest < UNCHANGED {
+            break;
+        }
+    }
+    ensure!(fastest < UNCHANGED, "a run that changes nothing takes {fastest:.1?}");
+    ensure!(cluster.starts()? == starts, "a run that changes nothing restarts brokers");
+
+    let flow = cluster.flow()?;
+    let reader = Reader::start(&cluster.user()?, USER, "orders")?;
+    let current = fleet(&cluster, &LabCluster::BROKERS, "")?;
+    let starts = restarted(&cluster, &starts, || current.run(&["upgrade"]).map(drop))?;
+    current.run(&["upgrade"])?;
+    ensure!(cluster.starts()? == starts, "an upgrade that is done restarts brokers");
+
+    let changed = fleet(&cluster, &LabCluster::BROKERS, "config = { limits = { connections = 5000 } }")?;
+    let plan = changed.command(&["plan", "--detailed-exitcode"]).output()?;
+    let text = String::from_utf8(plan.stdout)?;
+    ensure!(plan.status.code() == Some(2) && text.contains("limits.connections"), "{:?} {text}", plan.status);
+    let starts = restarted(&cluster, &starts, || changed.run(&["apply", "--yes"]).map(drop))?;
+    changed.done(&["plan", "--detailed-exitcode"])?;
+    restarted(&cluster, &starts, || changed.run(&["restart"]).map(drop))?;
+
+    changed.run(&["remove", "b3"])?;
+    let removed = lab.machine("b3").run("systemctl is-enabled lockgate || systemctl is-active lockgate || true")?;
+    ensure!(removed.lines().eq(["disabled", "inactive"]), "{removed}");
+    cluster.balanced("2")?;
+    let rest = fleet(&cluster, &["b1", "b2", "b4"], "config = { limits = { connections = 5000 } }")?;
+    let run = rest.run(&["apply", "--yes"])?;
+    ensure!(run.hosts("installing") == ["b4"] && run.hosts("restarting").is_empty(), "{}", run.text());
+    cluster.balanced("3")?;
+    reader.finish()?;
+    cluster.delivered(flow)?;
+
+    let status = rest.done(&["status"])?;
+    ensure!(status.lines().filter(|line| line.contains("running") && line.ends_with("yes")).count() == 3, "{status}");
+    let logs = rest.done(&["logs", "b1", "b4", "--lines", "5"])?;
+    let of = |host: &str| logs.lines().filter(|line| line.starts_with(&format!("{host}: "))).count();
+    ensure!((of("b1"), of("b2"), of("b4")) == (5, 0, 5), "{logs}");
+    let bundle = cluster.folder.path().join("bundle.tar.gz");
+    rest.done(&["support-bundle", bundle.to_str().context("a path")?])?;
+    let mut content = vec![];
+    GzDecoder::new(std::fs::File::open(&bundle)?).read_to_end(&mut content)?;
+    let content = String::from_utf8_lossy(&content);
+    ensure!(content.contains("broker ready") && !content.contains(SECRET), "logs are missing, or a secret is there");
+    Ok(())
+}
+
+/// Fails unless the operation restarts all brokers. Returns when they were started.
+fn restarted(cluster: &LabCluster, before: &[String], operation: impl FnOnce() -> Result<()>) -> Result<Vec<String>> {
+    operation().with_context(|| cluster.lab.journals())?;
+    let after = cluster.starts()?;
+    let is_restarted = before.iter().zip(&after).all(|(before, after)| before != after);
+    ensure!(is_restarted, "before {before:?}, after {after:?}");
+    Ok(after)
+}
+
+#[test]
+#[ignore = "minutes: make lab"]
+fn fleet_continues_after_it_was_killed() -> Result<()> {
+    let Some(cluster) = boot(&LabCluster::BROKERS)? else { return Ok(()) };
+    let fleet = fleet(&cluster, &LabCluster::BROKERS, "")?;
+    let killed = |args: &[&str], most: Duration| -> Result<()> {
+        let mut run = fleet.command(args).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+        let after = rand::rng().random_range(Duration::ZERO..most);
+        thread::sleep(after);
+        run.kill()?;
+        println!("{args:?} ended after {after:.1?}: {}", run.wait()?);
+        Ok(())
+    };
+    for _ in 0..8 {
+        killed(&["apply", "--yes"], Duration::from_secs(8))?;
+    }
+    fleet.run(&["apply", "--yes"])?;
+    fleet.done(&["plan", "--detailed-exitcode"])?;
+    cluster.balanced("3")?;
+
+    let flow = cluster.flow()?;
+    let before = cluster.starts()?;
+    for _ in 0..3 {
+        killed(&["restart"], Duration::from_secs(60))?;
+    }
+    restarted(&cluster, &before, || fleet.run(&["restart"]).map(drop))?;
+    cluster.delivered(flow)
+}
+
+/// The machines keep their Python here.
+#[test]
+#[ignore = "minutes: make lab"]
+fn hosts_of_playbooks_are_unchanged_for_fleet_and_the_other_way_round() -> Result<()> {
+    let Some(cluster) = LabCluster::boot(&LabCluster::BROKERS)? else { return Ok(()) };
+    let lab = &cluster.lab;
+    let package = packages::build(cluster.folder.path(), None)?.deb;
+    let inventory = |package: Value| {
+        let environment = json!({"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": SECRET});
+        let vars = json!({
+            "broker_package": package,
+            "broker_cluster_url": cluster.url(),
+            "broker_environment": environment,
+            "hardening_enabled": false,
+        });
+        lab.inventory(&LabCluster::BROKERS, &[], &vars)
+    };
+    inventory(json!(package))?;
+    lab.play("site", &["--limit", "b1"])?;
+    let starts = started(lab.machine("b1"))?;
+    // Addresses and zones differ.
+    let files = "cd /etc/lockgate; stat --format '%n %a %U %G' . * secrets; sha256sum environment; \
+                 sed 's/10[.]77[.]0[.][0-9]*/ADDRESS/; s/zone-b./ZONE/' lockgate.toml";
+    let playbook = lab.machine("b1").run(files)?;
+    ensure!(playbook.contains("ADDRESS") && playbook.contains("ZONE"), "{playbook}");
+
+    for more in [String::new(), format!("package = {}", json!(package))] {
+        let fleet = fleet(&cluster, &["b1"], &more)?;
+        let plan = fleet.done(&["plan", "--detailed-exitcode"])?;
+        ensure!(plan.contains("Nothing to change"), "{plan}");
+    }
+    // One host from the package, one from the program alone.
+    fleet(&cluster, &["b1", "b2"], &format!("package = {}", json!(package)))?.run(&["apply", "--yes"])?;
+    fleet(&cluster, &["b1", "b3"], "")?.run(&["apply", "--yes"])?;
+    ensure!(started(lab.machine("b1"))? == starts, "the playbook's broker was restarted");
+    for name in ["b2", "b3"] {
+        let own = lab.machine(name).run(files)?;
+        ensure!(own == playbook, "{name} differs:\n{own}\nfrom the playbook's host:\n{playbook}");
+    }
+    let again = lab.play("site", &["--limit", "b1,b2", "--diff"])?;
+    ensure!(again.changes == 0, "the playbook changes the fleet's hosts:\n{}", again.text);
+    inventory(json!(""))?;
+    let again = lab.play("site", &["--limit", "b3", "--diff"])?;
+    ensure!(again.changes == 0, "the playbook changes the host without a package:\n{}", again.text);
+    Ok(())
+}
+
+#[test]
+#[ignore = "a minute: make lab"]
+fn fleet_reaches_single_broker_behind_jump_host() -> Result<()> {
+    let Some(lab) = Lab::boot(&["bastion", "inner"])? else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let jump = format!("jump_hosts = [\"root@{}\"]", lab.machine("bastion").address);
+    let fleet = FleetFile::write(folder.path(), &lab, None, &["inner"], "")?;
+    let text = std::fs::read_to_string(folder.path().join("fleet.toml"))?;
+    let inner = lab.machine("inner");
+    inner.run("rm /usr/bin/python3*")?;
+    let rule = format!("ip saddr {HOST} tcp dport 22 ct state new drop");
+    inner.run(&format!("nft add table ip lab && nft add chain ip lab input '{{ type filter hook input priority 0; }}' && nft add rule ip lab input {rule}"))?;
+    ensure!(inner.run("true").is_err(), "the machine can be reached directly");
+    let (_, refusal) = fleet.refused(&["plan"])?;
+    ensure!(refusal.contains("inner: "), "{refusal}");
+
+    let fleet = FleetFile::with_text(folder.path(), &text.replace("[ssh]\n", &format!("[ssh]\n{jump}\n")))?;
+    fleet.run(&["apply", "--yes"])?;
+    let status = fleet.done(&["status"])?;
+    ensure!(status.contains("running") && status.trim_end().ends_with("yes"), "{status}");
+    let port = format!("timeout 5 bash -c '</dev/tcp/{}/9093'", inner.address);
+    until(Duration::from_secs(10), "the broker accepts clients", || lab.machine("bastion").run(&port).ok())?;
+    stdout_of(&mut fleet.command(&["logs"])).map(drop)
+}

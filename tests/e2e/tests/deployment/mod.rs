@@ -1,0 +1,10 @@
+//! Packages, machines and monitoring.
+
+mod clouds;
+mod dist;
+mod fleet;
+mod monitoring;
+mod package;
+mod playbooks;
+mod requirements;
+mod systemd;

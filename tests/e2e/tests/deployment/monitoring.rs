@@ -1,0 +1,176 @@
+//! Checks dashboards and alerts with Prometheus itself.
+
+use std::fmt::Write;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+use std::{fs, thread};
+
+use anyhow::{Context, Result, ensure};
+use lockgate_harness::broker::{Broker, Options, binary, free_ports};
+use lockgate_harness::cluster::Cluster;
+use lockgate_harness::command::stdout_of;
+use lockgate_harness::kcat::Kcat;
+use lockgate_harness::operator::admin_login;
+use lockgate_harness::program::workspace;
+use lockgate_harness::until;
+use serde_json::Value;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn files() -> PathBuf {
+    workspace().join("ansible/roles/monitoring/files")
+}
+
+#[test]
+fn each_alert_fires_only_for_its_condition() -> Result<()> {
+    let cases = workspace().join("tests/monitoring/alerts.yml");
+    stdout_of(Command::new("promtool").args(["test", "rules"]).arg(&cases))?;
+    let (rules, cases) = (fs::read_to_string(files().join("lockgate.rules.yml"))?, fs::read_to_string(cases)?);
+    let explained = fs::read_to_string(workspace().join("docs/alerts.md"))?;
+    for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
+        ensure!(cases.contains(&format!("alertname: {alert}\n")), "{alert} has no case that fires");
+        ensure!(explained.contains(&format!("## {alert}\n")), "docs/alerts.md says nothing of {alert}");
+    }
+    Ok(())
+}
+
+/// Killed when dropped.
+struct Service(Child);
+
+impl Service {
+    fn start(command: &mut Command) -> Result<Self> {
+        let command = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        Ok(Self(command.spawn().with_context(|| format!("{command:?}"))?))
+    }
+}
+
+impl Drop for Service {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Prometheus, configured as if it ran on another machine than these brokers.
+struct Prometheus {
+    address: String,
+    _services: [Service; 2],
+    _folder: tempfile::TempDir,
+}
+
+impl Prometheus {
+    fn start<'a>(brokers: impl Iterator<Item = &'a Broker>) -> Result<Self> {
+        let ([port, host_port], folder) = (free_ports(), tempfile::tempdir()?);
+        let (address, host) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{host_port}"));
+        let rules = files().join("lockgate.rules.yml");
+        let mut config = format!(
+            "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: [{}]\nscrape_configs:\n  \
+             - {{job_name: node, static_configs: [{{targets: [{host:?}], labels: {{host: this}}}}]}}\n  \
+             - job_name: lockgate\n    static_configs:\n",
+            rules.display()
+        );
+        for (number, broker) in brokers.enumerate() {
+            let target = broker.http_address();
+            writeln!(config, "      - {{targets: [\"{target}\"], labels: {{cluster: c, host: b{number}}}}}")?;
+        }
+        fs::write(folder.path().join("prometheus.yml"), config)?;
+        let exporter =
+            Service::start(Command::new("prometheus-node-exporter").arg(format!("--web.listen-address={host}")))?;
+        let prometheus = Service::start(
+            Command::new("prometheus")
+                .arg(format!("--config.file={}", folder.path().join("prometheus.yml").display()))
+                .arg(format!("--storage.tsdb.path={}", folder.path().join("data").display()))
+                .arg(format!("--web.listen-address={address}")),
+        )?;
+        Ok(Self { address, _services: [exporter, prometheus], _folder: folder })
+    }
+
+    /// The current result of a query, as JSON.
+    fn ask(&self, query: &str) -> Result<Vec<Value>> {
+        let url = format!("http://{}", self.address);
+        let answer = stdout_of(Command::new("promtool").args(["query", "instant", "--format=json", &url, query]))?;
+        Ok(serde_json::from_str(&answer)?)
+    }
+}
+
+/// Titles and queries of all dashboard panels.
+fn queries() -> Result<Vec<(String, String)>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(files().join("dashboards"))? {
+        let path = entry?.path();
+        let dashboard: Value = serde_json::from_str(&fs::read_to_string(&path)?)?;
+        for variable in dashboard["templating"]["list"].as_array().into_iter().flatten() {
+            // label_values(query, label)
+            let query = variable["query"]
+                .as_str()
+                .or(variable["query"]["query"].as_str())
+                .context("a variable asks nothing")?;
+            let asked = query.strip_prefix("label_values(").and_then(|query| query.rsplit_once(','));
+            let (asked, label) = asked.with_context(|| format!("{query} finds no values"))?;
+            let query = format!("count by ({}) ({asked})", label.trim_end_matches(')'));
+            found.push((format!("{}: variable {}", path.display(), variable["name"]), query));
+        }
+        for panel in dashboard["panels"].as_array().context("no panels")? {
+            for target in panel["targets"].as_array().into_iter().flatten() {
+                let query = target["expr"].as_str().context("a target asks nothing")?;
+                let all = ["$cluster", "$group", "$topic", "$host"];
+                let query = all.iter().fold(query.to_owned(), |query, variable| query.replace(variable, ".*"));
+                found.push((format!("{}: {}", path.display(), panel["title"]), query));
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Produces and consumes with a quota, so that all metrics have values.
+fn load(servers: &str, through: &Broker) -> Result<()> {
+    let admin = admin_login(through)?;
+    let lockgate = |args: &[&str]| -> Result<String> {
+        let mut command = Command::new(binary("lockgate")?);
+        command.args(["--bootstrap-servers", servers]).args(args).env("LOCKGATE_TLS_CA_FILE", through.ca_path());
+        stdout_of(command.env("LOCKGATE_SASL_USERNAME", &admin.user).env("LOCKGATE_SASL_PASSWORD", &admin.password))
+    };
+    lockgate(&["topic", "create", "orders"])?;
+    lockgate(&["quota", "set", "--default-user", "producer_byte_rate=100000"])?;
+    let kcat = Kcat::login(servers, &through.ca_path(), &admin.user, &admin.password);
+    for _ in 0..3 {
+        kcat.produce("orders", 0, "none", &format!("1:{}\n", "x".repeat(300_000)))?;
+    }
+    kcat.read_as("billing", "orders").map(drop)
+}
+
+#[test]
+fn metrics_in_dashboards_and_docs_exist() -> Result<()> {
+    let (cluster, alone) = (Cluster::start(2, &Options::default())?, Broker::start(&Options::default())?);
+    let prometheus = Prometheus::start(cluster.brokers.iter().chain([&alone]))?;
+    for (servers, through) in [(cluster.bootstrap(), &cluster.brokers[0]), (alone.bootstrap(), &alone)] {
+        load(&servers, through)?;
+    }
+    let queries = queries()?;
+    ensure!(queries.len() > 30, "only {} queries", queries.len());
+    let mut silent = queries;
+    let found = until(PATIENCE, "every query finds something", || {
+        silent.retain(|(_, query)| prometheus.ask(query).map_or(true, |series| series.is_empty()));
+        thread::sleep(Duration::from_secs(1));
+        silent.is_empty().then_some(())
+    });
+    found.with_context(|| format!("{silent:#?}"))?;
+    let broken = prometheus.ask("max(prometheus_rule_evaluation_failures_total) > 0");
+    ensure!(broken?.is_empty(), "a rule cannot be evaluated");
+
+    // Scrapers that support Prometheus's own format get only that.
+    for broker in [&cluster.brokers[0], &alone] {
+        let (url, text) = (format!("http://{}/metrics", broker.http_address()), tempfile::NamedTempFile::new()?);
+        stdout_of(Command::new("curl").args(["-fsS", "-H", "Accept: text/plain", "-o"]).arg(text.path()).arg(url))?;
+        stdout_of(Command::new("promtool").args(["check", "metrics"]).stdin(text.reopen()?))?;
+    }
+
+    let exposed = cluster.brokers[0].metrics()? + &alone.metrics()?;
+    let documented = fs::read_to_string(workspace().join("docs/operations.md"))?;
+    let named = regex::Regex::new(r"`((?:lockgate|process)_[a-z_]+)[`{]")?;
+    let named = named.captures_iter(&documented).map(|name| name[1].to_owned());
+    let unknown: Vec<_> = named.filter(|name| !exposed.contains(&format!("\n{name}"))).collect();
+    ensure!(unknown.is_empty(), "documented, but not exposed: {unknown:?}");
+    Ok(())
+}

@@ -1,0 +1,64 @@
+//! The broker's packages, checked with dpkg, rpm and systemd.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use lockgate_interfaces::check;
+use lockgate_harness::command::stdout_of;
+use lockgate_harness::packages::{self, Packages};
+
+/// Writes the output of a program to a file.
+fn judged(program: &str, args: &[&str], file: &Path) -> Result<String> {
+    stdout_of(Command::new(program).args(args).arg(file))
+}
+
+#[test]
+fn packages_contain_service_with_safe_systemd_score() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let Packages { deb, rpm } = packages::build(folder.path(), None)?;
+    let tree = folder.path().join("tree");
+    stdout_of(Command::new("dpkg-deb").arg("--extract").arg(&deb).arg(&tree))?;
+
+    let listed = judged("rpm", &["--query", "--package", "--list"], &rpm)?;
+    for name in [
+        "usr/bin/lockgate",
+        "usr/lib/systemd/system/lockgate.service",
+        "usr/share/man/man1/lockgate-topic-create.1.gz",
+        "usr/share/bash-completion/completions/lockgate",
+    ] {
+        ensure!(tree.join(name).is_file(), "the deb has no {name}");
+        ensure!(listed.lines().any(|line| line.trim_start_matches('/') == name), "the rpm has no {name}: {listed}");
+    }
+    let configs = judged("rpm", &["--query", "--package", "--configfiles"], &rpm)?;
+    ensure!(configs.contains("/etc/lockgate/lockgate.toml"), "an upgrade would overwrite the config");
+    ensure!(judged("dpkg-deb", &["--info"], &deb)?.contains("conffiles"), "an upgrade would overwrite the config");
+
+    judged(
+        &tree.join("usr/bin/lockgate").display().to_string(),
+        &["check-config"],
+        &tree.join("etc/lockgate/lockgate.toml"),
+    )?;
+    let unit = tree.join("usr/lib/systemd/system/lockgate.service");
+    // The threshold is ten times the exposure that systemd still rates as OK.
+    judged("systemd-analyze", &["security", "--offline=yes", "--threshold=20", "--no-pager"], &unit)?;
+
+    let packed = judged("dpkg-deb", &["--contents"], &deb)?;
+    let packed = packed.lines().filter_map(|line| Some(line.split_whitespace().nth(5)?.trim_start_matches('.')));
+    let mut found = vec![];
+    for (package, files) in [("deb", packed.collect::<Vec<_>>()), ("rpm", listed.lines().collect())] {
+        // Manual pages depend on the commands, and modules have their own files. Both are in other lists.
+        let elsewhere = ["/usr/share/man/", "/usr/share/lockgate/terraform/"];
+        let listed = |file: &&str| !file.ends_with('/') && !elsewhere.iter().any(|folder| file.starts_with(folder));
+        let files = files.into_iter().filter(listed);
+        found.extend(files.map(|file| format!("{package} {file}")));
+    }
+    let users = std::fs::read_to_string(tree.join("usr/lib/sysusers.d/lockgate.conf"))?;
+    found.extend(users.lines().map(|line| format!("user {}", line.split_whitespace().nth(1).unwrap_or_default())));
+    let names = ["ExecStart=", "EnvironmentFile=", "User=", "Group=", "StateDirectory="];
+    let unit = std::fs::read_to_string(unit)?;
+    let settings = unit.lines().filter(|line| names.iter().any(|name| line.starts_with(name)));
+    found.extend(settings.map(|line| format!("lockgate.service {line}")));
+    check("packages", found);
+    Ok(())
+}

@@ -1,0 +1,368 @@
+//! Machines that are set up and operated with the playbooks, as described in docs/ansible.md.
+
+use std::collections::BTreeSet;
+use std::net::{SocketAddr, TcpListener};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use lockgate_harness::command::stdout_of;
+use lockgate_harness::flow::Reader;
+use lockgate_harness::http::{Request, reply};
+use lockgate_harness::kcat::Kcat;
+use lockgate_harness::lab::{HOST, Lab, Machine};
+use lockgate_harness::lab_cluster::{LabCluster, USER, started};
+use lockgate_harness::packages;
+use lockgate_harness::program::{installed, workspace};
+use lockgate_harness::until;
+use serde_json::{Value, json};
+
+/// Ports of brokers.
+const CLIENTS: u16 = 9093;
+const METRICS: u16 = 9644;
+const BROKERS: u16 = 9094;
+
+/// Whether a machine can connect to a port of another one.
+fn reaches(from: &Machine, to: &Machine, port: u16) -> bool {
+    from.run(&format!("timeout 1 bash -c '</dev/tcp/{}/{port}'", to.address)).is_ok()
+}
+
+/// Lines that `--diff` shows as removed or added, without empty ones.
+fn differences(text: &str) -> Vec<&str> {
+    let changed = text.lines().filter(|line| line.starts_with(['+', '-']) && line.len() > 1);
+    changed.filter(|line| !line.starts_with("+++") && !line.starts_with("---")).collect()
+}
+
+#[test]
+#[ignore = "minutes: make lab"]
+fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
+    let Some(lab) = Lab::boot(&["alone", "watch"])? else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let package = packages::build(folder.path(), None)?.deb;
+    let vars = json!({"broker_package": package, "broker_metrics_token": "for Prometheus alone"});
+    lab.inventory(&["alone"], &["watch"], &vars)?;
+    let (alone, watch) = (lab.machine("alone"), lab.machine("watch"));
+
+    let wrong = lab.refused("site", &["-e", "broker_port=many"])?;
+    ensure!(wrong.contains("broker_port") && wrong.contains("changed=0"), "{wrong}");
+    lab.play("site", &["--check", "--diff"])?;
+    ensure!(alone.run("ls /etc/lockgate").is_err(), "a check has changed the machine");
+    alone.run("echo 'PasswordAuthentication yes' >/etc/ssh/sshd_config.d/50-cloud-init.conf")?;
+    // The playbook fails at this variable after writing all other files, before any service reads them.
+    let typo = json!({"monitoring_receiver": {"webhook_configs": "nobody"}}).to_string();
+    lab.refused("site", &["-e", &typo])?;
+    ensure!(lab.play("site", &[])?.changes > 0);
+    let again = lab.play("site", &[])?;
+    ensure!(again.changes == 0, "the second run changes something:\n{}", again.text);
+
+    let more = json!({"broker_extra_config": "[log]\nlevel = \"debug\""}).to_string();
+    let checked = lab.play("site", &["--check", "--diff", "-e", &more])?;
+    ensure!(differences(&checked.text) == ["+[log]", "+level = \"debug\""], "{}", checked.text);
+    ensure!(checked.changes == 1 && !alone.run("cat /etc/lockgate/lockgate.toml")?.contains("debug"));
+
+    let stored: Value = serde_json::from_str(&alone.run("cat /var/lib/lockgate/admin/admin.json")?)?;
+    let password = stored["current"]["password"].as_str().context("no password")?;
+    let lockgate = "lockgate --cluster file:///var/lib/lockgate";
+    alone.run(&format!("{lockgate} topic create orders"))?;
+    let authority = folder.path().join("ca.pem");
+    std::fs::write(&authority, alone.run(&format!("{lockgate} cluster ca"))?)?;
+    let kcat = Kcat::login(&format!("{}:{CLIENTS}", alone.address), &authority, "admin", password);
+    kcat.produce("orders", 0, "lz4", "1:first\n")?;
+    ensure!(kcat.read("orders")?.len() == 1);
+
+    until(Duration::from_secs(60), "Prometheus reads the broker's metrics", || {
+        let query = "curl -sf '127.0.0.1:9090/api/v1/query?query=up%7Bjob=%22lockgate%22%7D==1'";
+        watch.run(query).ok()?.contains("\"alone\"").then_some(())
+    })?;
+    let open: Vec<_> = [9090, 9093, 9095, 9100].into_iter().filter(|port| reaches(alone, watch, *port)).collect();
+    ensure!(open.is_empty(), "others get through to {open:?} of the monitoring machine");
+    ensure!(alone.run("sshd -T")?.contains("passwordauthentication no"), "a password opens the machine");
+
+    alone.run("systemd-run --quiet python3 -m http.server 8000")?;
+    until(Duration::from_secs(10), "an undeclared port is open", || reaches(alone, alone, 8000).then_some(()))?;
+    let listening = alone.run("ss --no-header --listening --numeric --tcp | awk '{print $4}'")?;
+    let listening: BTreeSet<u16> = listening.lines().filter_map(|line| line.rsplit(':').next()?.parse().ok()).collect();
+    ensure!(listening.contains(&CLIENTS) && listening.contains(&8000), "{listening:?}");
+    let open: Vec<_> = listening.into_iter().filter(|port| reaches(watch, alone, *port)).collect();
+    ensure!(open == [22, 9100, METRICS], "from the monitoring machine one gets through to {open:?}");
+
+    let kept = "/etc/lockgate/lockgate.toml /etc/lockgate/secrets/metrics.token /var/lib/lockgate";
+    let modes = alone.run(&format!("stat --format '%a %U %G' {kept}"))?;
+    ensure!(modes.lines().eq(["644 root root", "640 root lockgate", "700 lockgate lockgate"]), "{modes}");
+    let secrets = "find /var/lib/lockgate/private /var/lib/lockgate/admin -type f";
+    let open = alone.run(&format!("{secrets} -perm /077"))?;
+    ensure!(open.is_empty() && alone.run(secrets)?.contains("private/ca.pem"), "others may read {open}");
+
+    alone.run("systemctl reload lockgate && systemctl is-active lockgate")?;
+    let removed = alone.run("apt-get purge --yes lockgate 2>&1")?;
+    ensure!(removed.contains("/var/lib/lockgate and the user lockgate still exist"), "{removed}");
+    alone.run("ls /var/lib/lockgate/public/ca.pem").map(drop)
+}
+
+#[test]
+#[ignore = "minutes: make lab"]
+fn playbooks_operate_independent_brokers() -> Result<()> {
+    let Some(lab) = Lab::boot(&["one", "other"])? else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    for version in ["0.0.1", "0.0.2"] {
+        let package = packages::build(&folder.path().join(version), Some(version))?.deb;
+        lab.inventory(&["one", "other"], &[], &json!({"broker_package": package}))?;
+        lab.play(if version == "0.0.1" { "site" } else { "upgrade" }, &[])?;
+    }
+    let clusters = ["one", "other"].map(|name| lab.machine(name).run("cat /var/lib/lockgate/public/cluster.json"));
+    let [one, other] = clusters;
+    ensure!(one? != other?, "they are one cluster");
+    let other = lab.machine("other");
+    // A replaced file has another name in the output.
+    let running = other.run("readlink /proc/$(systemctl show --value --property MainPID lockgate)/exe")?;
+    let installed = other.run("dpkg-query --show --showformat '${Version}' lockgate")?;
+    ensure!(running.trim() == "/usr/bin/lockgate" && installed.contains("0.0.2"), "{running} {installed}");
+    let secrets = || other.run("cd /var/lib/lockgate; sha256sum public/ca.pem admin/admin.json");
+    let before = secrets()?;
+    lab.play("rotate_certificates", &[])?;
+    let after = secrets()?;
+    ensure!(!before.lines().any(|secret| after.contains(secret)), "the second broker has kept one of these: {before}");
+    let before = started(other)?;
+    lab.play("rolling_restart", &[])?;
+    ensure!(started(other)? != before, "the second broker was not restarted");
+    let status = lab.play("status", &[])?.text;
+    ensure!(status.matches("BROKER").count() == 2, "{status}");
+    let last = lab.refused("remove_broker", &["--limit", "one"])?;
+    ensure!(last.contains("is the last broker of its cluster"), "{last}");
+    Ok(())
+}
+
+/// A receiver for Alertmanager's notifications.
+struct Operator {
+    address: SocketAddr,
+    heard: Arc<Mutex<String>>,
+}
+
+impl Operator {
+    /// Serves until the process ends.
+    fn start() -> Result<Self> {
+        let listener = TcpListener::bind((HOST, 0))?;
+        let (address, heard) = (listener.local_addr()?, Arc::new(Mutex::new(String::new())));
+        let hears = heard.clone();
+        thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let Ok(request) = Request::read(&stream) else { continue };
+                hears.lock().unwrap_or_else(PoisonError::into_inner).push_str(&String::from_utf8_lossy(&request.body));
+                let _ = reply(&stream, "200 OK", &[]);
+            }
+        });
+        Ok(Self { address, heard })
+    }
+
+    fn has_heard_of(&self, alert: &str) -> bool {
+        self.heard.lock().unwrap_or_else(PoisonError::into_inner).contains(alert)
+    }
+}
+
+/// Three brokers on a store, a monitoring machine, and a machine that joins later.
+struct MonitoredCluster {
+    cluster: LabCluster,
+    operator: Operator,
+}
+
+impl MonitoredCluster {
+    fn boot() -> Result<Option<Self>> {
+        let Some(cluster) = LabCluster::boot(&["b1", "b2", "b3", "b4", "watch"])? else { return Ok(None) };
+        Ok(Some(Self { operator: Operator::start()?, cluster }))
+    }
+
+    /// Sets the brokers of the inventory and their package.
+    fn inventory(&self, brokers: &[&str], version: Option<&str>) -> Result<()> {
+        let folder = self.cluster.folder.path().join(version.unwrap_or("current"));
+        let vars = json!({
+            "broker_package": packages::build(&folder, version)?.deb,
+            "broker_cluster_url": self.cluster.url(),
+            "broker_environment": {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"},
+            "broker_metrics_token": "for Prometheus alone",
+            "monitoring_receiver": {"webhook_configs": [{"url": format!("http://{}", self.operator.address)}]},
+        });
+        self.cluster.lab.inventory(brokers, &["watch"], &vars)
+    }
+
+    /// Waits until Prometheus scrapes this many brokers, their machines, and itself.
+    fn watches(&self, brokers: usize) -> Result<()> {
+        let reads = |job: &str| {
+            let query = format!("curl -sf '127.0.0.1:9090/api/v1/query?query=up%7Bjob=%22{job}%22%7D==1'");
+            let answer: Value = serde_json::from_str(&self.cluster.lab.machine("watch").run(&query).ok()?).ok()?;
+            Some(answer["data"]["result"].as_array()?.len())
+        };
+        until(Duration::from_secs(120), &format!("{brokers} brokers are watched"), || {
+            thread::sleep(Duration::from_secs(2));
+            (reads("lockgate")? == brokers && reads("node")? == brokers + 1).then_some(())
+        })
+    }
+
+    /// Waits until Alertmanager has the alert, or no longer has it.
+    fn alerts(&self, name: &str, firing: bool) -> Result<()> {
+        let what = format!("{name} {}", if firing { "fires" } else { "resolves" });
+        until(Duration::from_secs(240), &what, || {
+            thread::sleep(Duration::from_secs(2));
+            let alerts = self.cluster.lab.machine("watch").run("curl -sf 127.0.0.1:9095/api/v2/alerts").ok()?;
+            (alerts.contains(name) == firing && self.operator.has_heard_of(name)).then_some(())
+        })
+    }
+}
+
+#[test]
+#[ignore = "a quarter of an hour: make lab"]
+fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
+    let Some(monitored) = MonitoredCluster::boot()? else { return Ok(()) };
+    let (cluster, lab) = (&monitored.cluster, &monitored.cluster.lab);
+    monitored.inventory(&LabCluster::BROKERS, Some("0.0.1"))?;
+    lab.play("site", &[])?;
+    let again = lab.play("site", &[])?;
+    ensure!(again.changes == 0, "the second run changes something:\n{}", again.text);
+    let [b1, b2, watch] = ["b1", "b2", "watch"].map(|name| lab.machine(name));
+    let credentials = b1.run("stat --format '%a %U %G' /etc/lockgate/environment")?;
+    ensure!(credentials.trim() == "600 root root", "{credentials}");
+    ensure!(reaches(b2, b1, BROKERS) && !reaches(watch, b1, BROKERS), "the port for brokers is not for brokers alone");
+    let flow = cluster.flow()?;
+    let reader = Reader::start(&cluster.user()?, USER, "orders")?;
+
+    monitored.inventory(&LabCluster::BROKERS, None)?;
+    a_broker_that_fails_stops(cluster, "upgrade")?;
+    let upgraded = cluster.starts()?;
+    lab.play("upgrade", &[])?;
+    ensure!(cluster.starts()? == upgraded, "an upgrade that is done restarts brokers");
+    a_broker_that_fails_stops(cluster, "rolling_restart")?;
+    reader.finish()?;
+    cluster.delivered(flow)?;
+
+    secrets_are_replaced(cluster)?;
+    let again = lab.play("site", &[])?;
+    ensure!(again.changes == 0, "new secrets are not everywhere:\n{}", again.text);
+
+    let flow = cluster.flow()?;
+    let gone = lab.machine("b3");
+    gone.run("systemctl stop lockgate")?;
+    monitored.alerts("LockgateBrokerDown", true)?;
+    gone.run("systemctl start lockgate")?;
+    monitored.alerts("LockgateBrokerDown", false)?;
+
+    // The cluster works without an unreachable broker, which rejoins automatically.
+    b1.connect(false)?;
+    until(Duration::from_secs(60), "the cluster does without a broker that nobody reaches", || {
+        let status: Value = serde_json::from_str(&cluster.done(&["--json", "cluster", "status"]).ok()?).ok()?;
+        (status["brokers"].as_array()?.len() == 2).then_some(())
+    })?;
+    cluster.balanced("2")?;
+    b1.connect(true)?;
+    cluster.balanced("3")?;
+
+    lab.play("remove_broker", &["--limit", "b3"])?;
+    cluster.balanced("2")?;
+    monitored.inventory(&["b1", "b2"], None)?;
+    lab.play("site", &["--limit", "watch", "-e", "monitoring_discovery=brokers"])?;
+    monitored.watches(2)?;
+    monitored.inventory(&["b1", "b2", "b4"], None)?;
+    lab.play("add_broker", &["-e", "monitoring_discovery=brokers"])?;
+    monitored.watches(3)?;
+    lab.play("status", &[])?;
+
+    cluster.delivered(flow)
+}
+
+/// A rolling playbook that failed continues at the failed broker when it runs again.
+fn a_broker_that_fails_stops(cluster: &LabCluster, playbook: &str) -> Result<()> {
+    let (lab, config) = (&cluster.lab, "/etc/lockgate/lockgate.toml");
+    let before = cluster.starts()?;
+    // The brokers that are not the controller are sorted by name, so one is complete before the next one fails.
+    let status: Value = serde_json::from_str(&cluster.done(&["--json", "cluster", "status"])?)?;
+    let leads = |name: &str| {
+        let brokers = status["brokers"].as_array().into_iter().flatten();
+        let address = format!("{}:", lab.machine(name).address);
+        let mut own = brokers.filter(|broker| broker["address"].as_str().is_some_and(|at| at.starts_with(&address)));
+        own.any(|broker| broker["id"] == status["controller"])
+    };
+    let turns: Vec<_> = (0..3).filter(|broker| !leads(LabCluster::BROKERS[*broker])).collect();
+    ensure!(turns.len() == 2, "one of three is the controller: {status}");
+    let fails = lab.machine(LabCluster::BROKERS[turns[1]]);
+    fails.run(&format!("cp {config} /root/kept && echo 'no setting' >>{config}"))?;
+    let stopped = lab.refused(playbook, &["-e", "broker_ready_timeout=60"])?;
+    let half = cluster.starts()?;
+    ensure!(half[turns[0]] != before[turns[0]], "{stopped}");
+    let last = (0..3).find(|broker| !turns.contains(broker)).context("three brokers")?;
+    ensure!(half[last] == before[last], "{playbook} went on after {} had failed:\n{stopped}", fails.name);
+
+    fails.run(&format!("cp /root/kept {config}"))?;
+    lab.play(playbook, &[])?;
+    let after = cluster.starts()?;
+    ensure!(after[turns[0]] == half[turns[0]], "one that was done is restarted again");
+    ensure!(after[turns[1]] != half[turns[1]] && after[last] != half[last], "{playbook} did not go on: {after:?}");
+    Ok(())
+}
+
+/// Clients are not affected, whether they read the certificate authorities from the store or have a copy of both, and
+/// even if the playbook fails or is killed between its steps.
+fn secrets_are_replaced(cluster: &LabCluster) -> Result<()> {
+    let secrets = || anyhow::Ok((cluster.done(&["cluster", "ca"])?, cluster.store.get("kafka/admin/admin.json")?));
+    let before = secrets()?;
+    let only = |step: &str| {
+        let steps = json!({"broker_rotation_steps": [step]}).to_string();
+        cluster.lab.play("rotate_certificates", &["-e", &steps])
+    };
+    only("begin")?;
+    let flow = cluster.flow()?;
+    let (stop, connections) = (AtomicBool::new(false), AtomicUsize::new(0));
+    thread::scope(|scope| {
+        let client = scope.spawn(|| -> Result<()> {
+            while !stop.load(Ordering::Relaxed) {
+                cluster.done(&["topic", "list"])?;
+                connections.fetch_add(1, Ordering::Relaxed);
+            }
+            Ok(())
+        });
+        let rotated = (|| {
+            let mut killed = cluster.lab.playing("rotate_certificates", &[])?;
+            let mut killed = killed.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+            thread::sleep(Duration::from_secs(30));
+            killed.kill()?;
+            killed.wait()?;
+            only("switch")?;
+            cluster.lab.play("rotate_certificates", &[])
+        })();
+        stop.store(true, Ordering::Relaxed);
+        client.join().map_err(|_| anyhow::anyhow!("panicked"))??;
+        rotated
+    })?;
+    // As after a run that was interrupted between its last step and the passwords.
+    let rest = json!({"broker_rotation_steps": ["switch", "finish"]}).to_string();
+    cluster.lab.play("rotate_certificates", &["-e", &rest])?;
+    let after = secrets()?;
+    ensure!(after.0 != before.0 && after.0.matches("BEGIN CERTIFICATE").count() == 1, "{}", after.0);
+    ensure!(after.1 != before.1, "the administrator's password is the old one");
+    println!("{} connections while secrets were replaced, none failed", connections.into_inner());
+    cluster.delivered(flow)
+}
+
+#[test]
+#[ignore = "two minutes: make lab"]
+fn image_steps_work_on_running_machine() -> Result<()> {
+    let Some(lab) = Lab::boot(&["image", "watch"])? else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let package = packages::build(folder.path(), None)?.deb.display().to_string();
+    let checksum = stdout_of(Command::new("sha256sum").arg(&package))?;
+    let checksum = checksum.split(' ').next().context("no checksum")?;
+    let path = format!("{}:{}", installed("ansible/bin")?.display(), std::env::var("PATH")?);
+    for (name, more) in [("image", ""), ("watch", "-var monitoring=true -var grafana=false")] {
+        let (machine, templates) = (lab.machine(name), folder.path().join(name));
+        let settings =
+            format!("-var package={package} -var package_sha256={checksum} -var machine={} {more}", machine.address);
+        let (key, templates) = (machine.key().display(), templates.display());
+        let packer = format!(
+            "ssh-add -q {key}; packer/validate {templates} {settings}; packer build -color=false -only=null.lockgate {settings} {templates}"
+        );
+        let mut agent = Command::new("ssh-agent");
+        agent.args(["sh", "-ec", &packer]).current_dir(workspace());
+        stdout_of(agent.env("PATH", &path).env("CHECKPOINT_DISABLE", "1"))?;
+    }
+    Ok(())
+}

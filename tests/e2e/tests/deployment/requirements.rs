@@ -1,0 +1,123 @@
+//! `scripts/requirements` on a machine without Rust and Terraform, with its own download servers.
+
+use std::io::Write;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use anyhow::{Context, Result, ensure};
+use lockgate_harness::program::workspace;
+
+/// All that the script needs from a machine, apart from what it installs.
+const TOOLS: [&str; 24] = [
+    "bash",
+    "cat",
+    "cc",
+    "curl",
+    "dirname",
+    "env",
+    "grep",
+    "head",
+    "id",
+    "install",
+    "jq",
+    "make",
+    "mkdir",
+    "mktemp",
+    "rm",
+    "sed",
+    "sh",
+    "sha256sum",
+    "sort",
+    "tr",
+    "uname",
+    "unzip",
+    "touch",
+    "chmod",
+];
+
+/// A copy of the script with its own folder for programs, and files in place of the servers.
+struct Machine {
+    folder: tempfile::TempDir,
+}
+
+impl Machine {
+    fn new() -> Result<Self> {
+        let machine = Self { folder: tempfile::tempdir()? };
+        let path = std::env::var_os("PATH").context("no PATH")?;
+        std::fs::create_dir_all(machine.file("scripts"))?;
+        std::fs::create_dir_all(machine.file("tools"))?;
+        for file in ["scripts/requirements", "Cargo.toml"] {
+            std::fs::copy(workspace().join(file), machine.file(file))?;
+        }
+        for tool in TOOLS {
+            let found = std::env::split_paths(&path).map(|folder| folder.join(tool)).find(|file| file.is_file());
+            symlink(found.with_context(|| format!("{tool} is missing"))?, machine.file("tools").join(tool))?;
+        }
+        machine.write("rustup-init", "#!/bin/sh\necho \"$@\" >\"$HOME/rustup-was-run\"\n")?;
+        Ok(machine)
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn write(&self, name: &str, text: &str) -> Result<()> {
+        let path = self.file(name);
+        std::fs::create_dir_all(path.parent().context("a folder")?)?;
+        std::fs::File::create(&path)?.write_all(text.as_bytes())?;
+        Ok(std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755))?)
+    }
+
+    fn run(&self) -> Result<Output> {
+        let url = |name: &str| format!("file://{}", self.file(name).display());
+        Ok(Command::new(self.file("scripts/requirements"))
+            .arg("terraform")
+            .env_clear()
+            .env("PATH", self.file("tools"))
+            .env("HOME", self.folder.path())
+            .env("TERRAFORM_RELEASES", url("releases"))
+            .env("RUSTUP_INIT", url("rustup-init"))
+            .output()?)
+    }
+}
+
+/// The version that the script installs.
+fn release() -> Result<String> {
+    let script = std::fs::read_to_string(workspace().join("scripts/requirements"))?;
+    let line = script.lines().find_map(|line| line.strip_prefix("terraform_release="));
+    line.map(str::to_owned).context("the script names no release of Terraform")
+}
+
+fn zip_in(folder: &Path) -> Result<String> {
+    let processor = if std::env::consts::ARCH == "aarch64" { "arm64" } else { "amd64" };
+    let name = format!("terraform_{}_{}_{processor}.zip", release()?, std::env::consts::OS);
+    let zipped = Command::new("zip").current_dir(folder).args(["-q", &name, "terraform"]).status()?;
+    ensure!(zipped.success(), "zip fails");
+    Ok(name)
+}
+
+#[test]
+fn missing_rust_and_terraform_are_named_and_installed() -> Result<()> {
+    let machine = Machine::new()?;
+    let version = release()?;
+    let releases = machine.file("releases").join(&version);
+    machine.write(&format!("releases/{version}/terraform"), "#!/bin/sh\necho Terraform v1.11.4\n")?;
+    let zip = zip_in(&releases)?;
+    let sums = format!("terraform_{version}_SHA256SUMS");
+
+    // Another file than the published one is not installed.
+    std::fs::write(releases.join(&sums), format!("{}  {zip}\n", "0".repeat(64)))?;
+    let refused = machine.run()?;
+    ensure!(!refused.status.success() && !machine.file(".cache/bin/terraform").exists(), "{refused:?}");
+
+    let sum = Command::new("sha256sum").current_dir(&releases).arg(&zip).output()?;
+    std::fs::write(releases.join(&sums), sum.stdout)?;
+    let installed = machine.run()?;
+    let said = String::from_utf8_lossy(&installed.stdout);
+    ensure!(installed.status.success() && said.contains("Rust") && said.contains("Terraform"), "{installed:?}");
+    ensure!(machine.file("rustup-was-run").exists());
+    let terraform = Command::new(machine.file(".cache/bin/terraform")).output()?;
+    ensure!(terraform.stdout == b"Terraform v1.11.4\n");
+    Ok(())
+}

@@ -1,0 +1,15 @@
+//! The end-to-end tests. Run them with cargo-nextest: each test needs its own process, and `.config/nextest.toml` says
+//! which of them may run at the same time.
+
+mod bench;
+mod broker;
+mod clients;
+mod cluster;
+mod compatibility;
+mod console;
+mod deployment;
+mod mirror;
+mod provider;
+mod released;
+mod schema_registry;
+mod security;

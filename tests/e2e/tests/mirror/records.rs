@@ -1,0 +1,174 @@
+//! Records are copied unchanged, consumer groups continue at their offsets, and no record is lost when MirrorMaker is
+//! killed.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result, ensure};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::FindCoordinatorRequest;
+use kafka_protocol::protocol::StrBytes;
+use lockgate_client::admin::TopicPartition;
+use lockgate_harness::batch::now_ms;
+use lockgate_harness::kcat::{Kcat, KcatRecord};
+use lockgate_harness::mirror::PATIENCE;
+use lockgate_harness::operator::Operator;
+use lockgate_harness::records::{Record, Sender, encode};
+use lockgate_harness::requests::{
+    PRODUCE, add_to_transaction, end_transaction, init_transactions, produce_request, produced, transactional_id,
+};
+use lockgate_harness::until;
+use lockgate_harness::wire::{Connection, check};
+
+use super::fixture::{MirrorFixture, count};
+
+const TOPIC: &str = "orders";
+const PARTITIONS: i32 = 3;
+const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
+/// Number of records of each codec in each partition.
+const RECORDS: usize = 60;
+/// Records of a transaction.
+const IN_TRANSACTION: usize = 5;
+/// Number of records that a reader of committed records gets.
+const ALL: usize = CODECS.len() * RECORDS * PARTITIONS as usize + IN_TRANSACTION;
+/// The key type of transactional ids.
+const TRANSACTION: i8 = 1;
+const NOT_YET: [ResponseError; 3] =
+    [ResponseError::CoordinatorLoadInProgress, ResponseError::CoordinatorNotAvailable, ResponseError::NotCoordinator];
+/// A group with offsets in the middle of the topic, and one that has read everything.
+const BEHIND: &str = "behind";
+const CAUGHT_UP: &str = "caught-up";
+
+/// Committed and aborted transactions, which leave gaps, then records with keys and headers in every codec.
+fn fill(fixture: &MirrorFixture) -> Result<()> {
+    let mut connection = Connection::plain(fixture.kafka.plaintext_address())?;
+    for (round, commit) in [false, true, false].into_iter().enumerate() {
+        transaction(&mut connection, &format!("tx-{round}"), commit)?;
+    }
+    for codec in CODECS {
+        for partition in 0..PARTITIONS {
+            let line = |i| format!("key-{}:{codec} {partition} {i}\n", i % 7);
+            fixture.from.produce(TOPIC, partition, codec, &(0..RECORDS).map(line).collect::<String>())?;
+        }
+    }
+    Ok(())
+}
+
+fn transaction(connection: &mut Connection, id: &str, commit: bool) -> Result<()> {
+    // The first lookup of a coordinator creates its internal topic, which takes a while.
+    let key = StrBytes::from_string(id.to_owned());
+    let wanted = FindCoordinatorRequest::default().with_key_type(TRANSACTION).with_coordinator_keys(vec![key]);
+    let found = until(PATIENCE, "transactions are served", || {
+        let found = connection.call(&wanted, 4).map(|answer| answer.coordinators[0].error_code);
+        (!matches!(found, Ok(code) if code != 0)).then_some(found)
+    });
+    check(found??, "FindCoordinator")?;
+    let (code, producer) = until(PATIENCE, "the coordinator is ready", || match init_transactions(connection, id) {
+        Ok((code, _)) if NOT_YET.iter().any(|error| error.code() == code) => None,
+        answer => Some(answer),
+    })??;
+    check(code, "InitProducerId")?;
+    check(add_to_transaction(connection, id, producer, TOPIC)?, "AddPartitionsToTxn")?;
+    let record = |i| Record {
+        timestamp: now_ms(),
+        key: None,
+        value: Some(format!("{id} {i}").into()),
+        headers: vec![("commit".into(), Some(commit.to_string().into()))],
+    };
+    let records: Vec<_> = (0..IN_TRANSACTION).map(record).collect();
+    let (producer_id, producer_epoch) = producer;
+    let sender = Sender { producer_id, producer_epoch, base_sequence: 0, transactional: true };
+    let mut request = produce_request(TOPIC, 0, -1, encode(&records, sender));
+    request.transactional_id = Some(transactional_id(id));
+    check(produced(&connection.call(&request, PRODUCE)?)?.0, "Produce")?;
+    check(end_transaction(connection, id, producer, commit)?, "EndTxn")
+}
+
+/// The records of each partition, in order, with everything but their offsets.
+fn contents(records: &[KcatRecord]) -> BTreeMap<i32, Vec<KcatRecord>> {
+    let mut contents: BTreeMap<i32, Vec<KcatRecord>> = BTreeMap::new();
+    for record in records {
+        contents.entry(record.partition).or_default().push(KcatRecord { offset: 0, ..record.clone() });
+    }
+    contents
+}
+
+fn committed(operator: &Operator, group: &str) -> Result<BTreeMap<i32, i64>> {
+    let offsets = operator.wait(operator.admin().committed_offsets(group))?;
+    offsets.into_iter().map(|(place, committed)| Ok((place.partition, committed?.offset))).collect()
+}
+
+/// Commits offsets in the middle of each partition on Kafka. Returns the offsets.
+fn commit_midway(fixture: &MirrorFixture, source: &[KcatRecord]) -> Result<BTreeMap<i32, i64>> {
+    let middle = |partition| {
+        let own: Vec<_> = source.iter().filter(|record| record.partition == partition).collect();
+        (partition, own[own.len() / 2].offset)
+    };
+    let middle: BTreeMap<i32, i64> = (0..PARTITIONS).map(middle).collect();
+    let place = |partition| TopicPartition { topic: TOPIC.into(), partition };
+    let offsets = middle.iter().map(|(&partition, &offset)| (place(partition), offset)).collect();
+    let answers = fixture.at_kafka.wait(fixture.at_kafka.admin().commit_offsets(BEHIND, &offsets))?;
+    answers.into_values().collect::<Result<(), _>>()?;
+    Ok(middle)
+}
+
+/// The records that a reader gets, once there are this many.
+fn read(kcat: &Kcat, wanted: usize) -> Option<Vec<KcatRecord>> {
+    kcat.read(TOPIC).ok().filter(|found| found.len() >= wanted)
+}
+
+#[test]
+fn migration_keeps_all_records_and_group_offsets() -> Result<()> {
+    let fixture = MirrorFixture::start()?;
+    fixture.at_kafka.topic(TOPIC, PARTITIONS, &[])?;
+    fixture.at_lockgate.topic(TOPIC, PARTITIONS, &[])?;
+    fill(&fixture)?;
+    fixture.admit_at_kafka(fixture.folder()?.path())?;
+    fixture.admit_at_lockgate()?;
+    let source = fixture.from.read(TOPIC)?;
+    ensure!(source.len() == ALL, "{} records instead of {ALL} are on Kafka", source.len());
+    let middle = commit_midway(&fixture, &source)?;
+    ensure!(fixture.from.read_as(CAUGHT_UP, TOPIC)?.len() == ALL, "a group does not get everything on Kafka");
+
+    let mut mirror = fixture.mirror()?;
+    let target = fixture.until(&mut mirror, "the records are copied", || read(&fixture.to, ALL))?;
+    ensure!(contents(&target) == contents(&source), "the records are others than on Kafka");
+
+    let all = contents(&target);
+    let ends: BTreeMap<i32, i64> = all.iter().map(|(&partition, records)| (partition, records.len() as i64)).collect();
+    let caught_up = fixture.until(&mut mirror, "the offsets of who has read everything are exact", || {
+        committed(&fixture.at_lockgate, CAUGHT_UP).ok().filter(|committed| *committed == ends).map(drop)
+    });
+    caught_up.with_context(|| format!("{:?} of {ends:?}", committed(&fixture.at_lockgate, CAUGHT_UP)))?;
+    // MirrorMaker keeps few old offset mappings, and none for some partitions, where a group starts at the beginning.
+    let translated = committed(&fixture.at_lockgate, BEHIND)?;
+
+    // Consumers with lag miss no record, and only repeat records after the translated offset.
+    let resumed = contents(&fixture.to.read_as(BEHIND, TOPIC)?);
+    for (partition, all) in &all {
+        let (place, middle) = (translated.get(partition).copied().unwrap_or(0), middle[partition]);
+        let done = source.iter().filter(|record| record.partition == *partition && record.offset < middle).count();
+        ensure!((0..=done as i64).contains(&place), "{place} in {partition}, where {done} records had been read");
+        ensure!(resumed[partition] == all[place as usize..], "the group does not go on at {place} in {partition}");
+    }
+    let again = fixture.to.read_as(CAUGHT_UP, TOPIC)?;
+    ensure!(again.is_empty(), "a group that had read everything gets {again:?}");
+
+    // MirrorMaker is killed and restarted.
+    drop(mirror);
+    let late: Vec<String> = (0..PARTITIONS).map(|partition| format!("late {partition}")).collect();
+    for (partition, value) in (0..).zip(&late) {
+        fixture.from.produce(TOPIC, partition, "zstd", &format!("key:{value}\n"))?;
+    }
+    let mut mirror = fixture.mirror()?;
+    let target = fixture.until(&mut mirror, "what is new is copied", || {
+        let target = fixture.to.read(TOPIC).ok()?;
+        late.iter().all(|value| count(&target, value) > 0).then_some(target)
+    })?;
+    for record in &source {
+        ensure!(count(&target, record.value()) > 0, "{record:?} is lost");
+    }
+    let news = fixture.to.read_as(CAUGHT_UP, TOPIC)?;
+    ensure!(late.iter().all(|value| count(&news, value) > 0), "{news:?}");
+    mirror.stop()?;
+    fixture.refused_nothing()
+}

@@ -1,0 +1,91 @@
+//! `lockgate_acl`.
+
+use anyhow::{Result, ensure};
+use lockgate_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
+use lockgate_harness::operator::Operator;
+
+use super::fixture::ProviderFixture;
+
+const PRINCIPAL: &str = "User:CN=a|b";
+
+fn config(operations: &str) -> String {
+    format!(
+        r#"
+resource "lockgate_acl" "it" {{
+  principal     = "{PRINCIPAL}"
+  host          = "10.0.0.1"
+  resource_type = "Topic"
+  resource_name = "orders"
+  pattern_type  = "Prefixed"
+  operations    = [{operations}]
+  permission    = "Allow"
+}}
+"#
+    )
+}
+
+fn acl(operation: AclOperation) -> Acl {
+    Acl {
+        resource_type: AclResourceType::Topic,
+        resource_name: "orders".to_owned(),
+        pattern_type: AclPatternType::Prefixed,
+        principal: PRINCIPAL.to_owned(),
+        host: "10.0.0.1".to_owned(),
+        operation,
+        permission: AclPermission::Allow,
+    }
+}
+
+fn create(operator: &Operator, operation: AclOperation) -> Result<()> {
+    Ok(operator.wait(operator.admin().create_acls(&[acl(operation)]))?.remove(0)?)
+}
+
+fn delete(operator: &Operator, operation: AclOperation) -> Result<()> {
+    operator.wait(operator.admin().delete_acls(&[AclFilter::exactly(&acl(operation))]))?.remove(0)?;
+    Ok(())
+}
+
+#[test]
+fn acl_resource_supports_create_import_update_drift_and_delete() -> Result<()> {
+    let fixture = ProviderFixture::new()?;
+    fixture.applies(&config(r#""Write""#), "1 added, 0 changed, 0 destroyed")?;
+    // The id format of the other provider's documentation, without encoding, and this provider's with several
+    // operations.
+    fixture.imports("lockgate_acl.it", "User:CN=a|b|10.0.0.1|Write|Allow|Topic|orders|Prefixed")?;
+    fixture.plans_nothing()?;
+    let second = config(r#""Read", "Describe""#);
+    fixture.applies(&second, "0 added, 1 changed, 0 destroyed")?;
+    fixture.imports("lockgate_acl.it", "User:CN=a%7Cb|10.0.0.1|Read,Describe|Allow|Topic|orders|Prefixed")?;
+    fixture.plans_nothing()?;
+    fixture.run(&["state", "rm", "lockgate_acl.it"])?.succeeded()?;
+    let ambiguous = "User:x|*|Read|Allow|Topic|*|Read|Allow|Topic|t|Literal";
+    fixture.run(&["import", "lockgate_acl.it", ambiguous])?.refused(1, "can be read in 2 ways")?;
+    fixture
+        .run(&["import", "lockgate_acl.it", "User:CN=a|b|10.0.0.1|Describe,Read|Allow|Topic|orders|Prefixed"])?
+        .succeeded()?;
+
+    create(&fixture.operator, AclOperation::Alter)?;
+    fixture.plans_nothing()?;
+    fixture.drifts("0 to add, 1 to change, 0 to destroy", "an operation gone", |o| delete(o, AclOperation::Read))?;
+    fixture.drifts("1 to add, 0 to change, 0 to destroy", "all operations gone", |o| {
+        delete(o, AclOperation::Read)?;
+        delete(o, AclOperation::Describe)
+    })?;
+    fixture.replaces(
+        &second,
+        &[
+            ("CN=a|b", "CN=b"),
+            ("10.0.0.1", "*"),
+            ("\"Topic\"", "\"TransactionalId\""),
+            ("orders", "payments"),
+            ("Prefixed", "Literal"),
+            ("Allow", "Deny"),
+        ],
+    )?;
+
+    fixture.destroys(1)?;
+    let filter = AclFilter { principal: Some(PRINCIPAL.to_owned()), ..AclFilter::default() };
+    let left = fixture.operator.wait(fixture.operator.admin().list_acls(&filter))?;
+    ensure!(left == [acl(AclOperation::Alter)], "{left:?}");
+    Ok(())
+}

@@ -1,0 +1,38 @@
+//! The provider with the real terraform and the real broker. Many steps share one broker and one folder, because each
+//! terraform command takes a second. `LOCKGATE_ACCESS` selects how the provider connects; see [`access::Access`].
+
+mod access;
+mod size;
+mod migration;
+mod interrupted_apply;
+mod fleet_resource;
+mod export;
+mod examples;
+mod acl;
+mod connection;
+mod data;
+mod fixture;
+mod functions;
+mod import;
+mod lifecycle;
+mod mistakes;
+mod protection;
+mod quota;
+mod secrets;
+mod sharing;
+mod topic;
+mod user;
+mod visibility;
+
+use lockgate_harness::broker::Broker;
+
+const PASSWORD: &str = "correct horse battery staple";
+
+/// The provider block for a broker.
+fn block(broker: &Broker) -> String {
+    format!("provider \"lockgate\" {{\n  cluster = \"file://{}\"\n}}\n", broker.data().display())
+}
+
+fn with(block: &str, rest: &str) -> String {
+    format!("{block}\n{rest}")
+}

@@ -1,0 +1,97 @@
+//! Protection of topics: against every way of destroying them, and against another cluster or topic with the same name.
+
+use anyhow::{Result, ensure};
+use lockgate_harness::broker::{Broker, Options};
+use lockgate_harness::operator::Operator;
+use lockgate_harness::terraform::Terraform;
+
+use super::fixture::{ProviderFixture, only};
+use super::with;
+
+const TOPIC: &str = "resource \"lockgate_topic\" \"t\" {\n  name = \"orders\"\n}\n";
+const MORE: &str = "resource \"lockgate_topic\" \"more\" {\n  count = 3\n  name = \"more-${count.index}\"\n  \
+                    deletion_protection = false\n}\n";
+const PROTECTED: &str = "has deletion_protection on";
+
+fn exists(operator: &Operator) -> Result<bool> {
+    let mut topics = operator.wait(operator.admin().describe_topics(&["orders"]))?;
+    Ok(topics.remove("orders").is_some_and(|topic| topic.is_ok()))
+}
+
+#[test]
+fn protected_topic_survives_destroy_and_replace() -> Result<()> {
+    let fixture = ProviderFixture::new()?;
+    fixture.applies(TOPIC, "1 added, 0 changed, 0 destroyed")?;
+    fixture.run(&["destroy", "-auto-approve"])?.refused(1, PROTECTED)?;
+    fixture.run(&["plan", "-destroy"])?.refused(1, PROTECTED)?;
+    fixture.run(&["apply", "-auto-approve", "-replace=lockgate_topic.t"])?.refused(1, PROTECTED)?;
+    fixture.run(&["taint", "lockgate_topic.t"])?.succeeded()?;
+    fixture.run(&["apply", "-auto-approve"])?.refused(1, PROTECTED)?;
+    fixture.run(&["untaint", "lockgate_topic.t"])?.succeeded()?;
+    for gone in ["", "removed {\n  from = lockgate_topic.t\n  lifecycle {\n    destroy = true\n  }\n}\n"] {
+        fixture.configure(gone)?;
+        fixture.run(&["apply", "-auto-approve"])?.refused(1, PROTECTED)?;
+    }
+    fixture.configure(&TOPIC.replace("orders", "orders-2"))?;
+    fixture.run(&["plan"])?.refused(1, PROTECTED)?;
+    ensure!(exists(&fixture.operator)?, "the topic is gone");
+
+    // The two steps of an intended removal.
+    fixture.applies(&TOPIC.replace('}', "  deletion_protection = false\n}"), "0 added, 1 changed, 0 destroyed")?;
+    fixture.configure("")?;
+    fixture.apply()?.includes("0 added, 0 changed, 1 destroyed")?;
+    ensure!(!exists(&fixture.operator)?, "the topic is still there");
+    Ok(())
+}
+
+#[test]
+fn protection_is_checked_without_broker() -> Result<()> {
+    let mut broker = Broker::start(&Options::default())?;
+    let terraform = Terraform::new(&with(&super::block(&broker), TOPIC))?;
+    terraform.apply()?;
+    broker.kill()?;
+    terraform.run(&["plan", "-destroy", "-refresh=false"])?.refused(1, PROTECTED)?;
+    broker.start_again()?;
+    terraform.plans_nothing()
+}
+
+#[test]
+fn plan_fails_for_another_cluster_and_warns_of_recreated_topic() -> Result<()> {
+    let mut broker = Broker::start(&Options::default())?;
+    let terraform = Terraform::new("")?;
+    // By its address, because the cluster's URL leads to the cluster itself.
+    let servers = |broker: &Broker| {
+        let login = lockgate_harness::operator::admin_login(broker)?;
+        Ok::<_, anyhow::Error>(format!(
+            "provider \"lockgate\" {{\n  bootstrap_servers = [{:?}]\n  tls = {{\n    ca_file = {:?}\n  }}\n  sasl = {{\n    \
+             username = {:?}\n    password = {:?}\n  }}\n}}\n",
+            broker.bootstrap(),
+            broker.ca_path(),
+            login.user,
+            login.password
+        ))
+    };
+    let all = format!("{TOPIC}{MORE}");
+    terraform.write("main.tf", &with(&servers(&broker)?, &all))?;
+    terraform.apply()?;
+
+    let operator = Operator::of(&broker)?;
+    only(operator.wait(operator.admin().delete_topics(&["orders"]))?)?;
+    operator.topic("orders", 1, &[])?;
+    let output = terraform.run(&["plan"])?.succeeded()?;
+    output.includes("Topic \"orders\" was made anew outside of Terraform")?;
+    output.includes("No changes.")?;
+
+    broker.stop()?;
+    let other = broker.data().with_file_name("other");
+    broker.use_data(&other)?;
+    broker.start_again()?;
+    terraform.write("main.tf", &with(&servers(&broker)?, &all))?;
+    terraform.run(&["plan"])?.refused(1, "another cluster")?;
+    // Each change has to fail, and one of them has this error.
+    terraform.write("main.tf", &with(&servers(&broker)?, TOPIC))?;
+    let output = terraform.run(&["apply", "-auto-approve", "-refresh=false"])?;
+    output.refused(3, "another error says more")?;
+    ensure!(output.flat().matches("This resource is in the cluster").count() == 1, "{}", output.text);
+    Ok(())
+}

@@ -1,0 +1,79 @@
+//! `lockgate_topic`.
+
+use anyhow::{Result, ensure};
+use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource, NewPartitions};
+use lockgate_harness::operator::Operator;
+
+use super::fixture::{ProviderFixture, map, only};
+
+fn config(body: &str) -> String {
+    format!("resource \"lockgate_topic\" \"it\" {{\n  name = \"orders\"\n  {body}\n}}\n")
+}
+
+fn alter(operator: &Operator, key: &str, change: ConfigChange) -> Result<()> {
+    let resource = ConfigResource::Topic("orders".to_owned());
+    let alteration = Alteration { resource, changes: map(&[(key, change)]).into_iter().collect() };
+    only(operator.wait(operator.admin().alter_configs(&[alteration], false))?)
+}
+
+fn set(value: &str) -> ConfigChange {
+    ConfigChange::Set(value.to_owned())
+}
+
+fn delete(operator: &Operator) -> Result<()> {
+    only(operator.wait(operator.admin().delete_topics(&["orders"]))?)
+}
+
+#[test]
+fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()> {
+    let fixture = ProviderFixture::new()?;
+    // The cluster always has one replica, so another replication factor is no difference.
+    let first = "partitions = 2\n  replication_factor = 3\n  config = { \"retention.ms\" = \"1000\" }";
+    fixture.applies(&config(first), "1 added, 0 changed, 0 destroyed")?;
+    let second = config("partitions = 3\n  config = { \"retention.ms\" = \"2000\", \"segment.ms\" = \"60000\" }");
+    fixture.applies(&second, "0 added, 1 changed, 0 destroyed")?;
+    fixture.imports("lockgate_topic.it", "orders")?;
+    fixture.plans_nothing()?;
+    fixture.finds_no_drift()?;
+
+    alter(&fixture.operator, "max.message.bytes", set("2000"))?;
+    fixture.plans_nothing()?;
+    let changed = "0 to add, 1 to change, 0 to destroy";
+    fixture.drifts(changed, "another value", |o| alter(o, "retention.ms", set("5")))?.includes("\"5\" -> \"2000\"")?;
+    fixture.drifts(changed, "a key gone", |o| alter(o, "segment.ms", ConfigChange::Delete))?;
+    fixture.drifts("1 to add, 0 to change, 0 to destroy", "deleted by somebody else", delete)?;
+    delete(&fixture.operator)?;
+    fixture.operator.topic("orders", 3, &[("retention.ms", "2000"), ("segment.ms", "60000")])?;
+    fixture.run(&["plan"])?.succeeded()?.includes("was made anew outside of Terraform")?;
+    fixture.apply()?;
+    let grown = [NewPartitions { topic: "orders".to_owned(), total: 4 }];
+    only(fixture.operator.wait(fixture.operator.admin().create_partitions(&grown, false))?)?;
+    fixture.run(&["plan"])?.refused(1, "has 4 partitions, and 3 are fewer")?;
+    let third = second.replace("= 3", "= 4");
+    fixture.applies(&third, "0 added, 0 changed, 0 destroyed")?;
+
+    // Changes that Kafka cannot make in place are refused while the topic is protected, and replace it afterwards.
+    let renamed = third.replace("\"orders\"", "\"orders-2\"");
+    fixture.configure(&renamed)?;
+    fixture.run(&["plan"])?.refused(1, "has deletion_protection on")?;
+    fixture.configure(&third.replace("= 4", "= 4\n  replication_factor = 2"))?;
+    fixture.run(&["plan"])?.refused(1, "The replication factor cannot be changed in place")?;
+    let open = third.replace("= 4", "= 4\n  deletion_protection = false");
+    fixture.applies(&open, "0 added, 1 changed, 0 destroyed")?;
+    fixture.applies(&open.replace("\"orders\"", "\"orders-2\""), "1 added, 0 changed, 1 destroyed")?;
+
+    // An existing topic is only adopted if the configuration says so.
+    fixture.operator.topic("orders", 1, &[])?;
+    let named = "\"orders\"\n  deletion_protection = false\n  adopt_existing = true";
+    let both = |adopting: &str| {
+        open.replace("\"orders\"", "\"orders-2\"")
+            + &config("").replace("\"it\"", "\"other\"").replace("\"orders\"", adopting)
+    };
+    fixture.configure(&both("\"orders\""))?;
+    fixture.run(&["apply", "-auto-approve"])?.refused(1, "A topic \"orders\" exists already")?;
+    fixture.applies(&both(named), "1 added, 0 changed, 0 destroyed")?;
+    fixture.destroys(2)?;
+    let left = fixture.operator.wait(fixture.operator.admin().describe_topics(&["orders", "orders-2"]))?;
+    ensure!(left.values().all(|topic| topic.as_ref().is_err_and(|e| e.is_not_found())), "{left:?}");
+    Ok(())
+}

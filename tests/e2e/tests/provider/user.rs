@@ -1,0 +1,72 @@
+//! `lockgate_user`.
+
+use anyhow::{Result, ensure};
+use lockgate_client::admin::{ScramMechanism, ScramUpsert};
+use lockgate_harness::operator::Operator;
+
+use super::PASSWORD;
+use super::fixture::{ProviderFixture, only};
+
+fn config(mechanisms: &str, iterations: i32, version: i32) -> String {
+    format!(
+        r#"
+variable "password" {{
+  type      = string
+  ephemeral = true
+}}
+
+resource "lockgate_user" "it" {{
+  username            = "alice"
+  mechanisms          = [{mechanisms}]
+  iterations          = {iterations}
+  password_wo         = var.password
+  password_wo_version = {version}
+}}
+"#
+    )
+}
+
+const SHA_512: &str = r#""SCRAM-SHA-512""#;
+
+fn delete(operator: &Operator, mechanism: ScramMechanism) -> Result<()> {
+    only(operator.wait(operator.admin().alter_users(Vec::new(), &[("alice", mechanism)]))?)
+}
+
+fn set(operator: &Operator, mechanism: ScramMechanism, iterations: i32) -> Result<()> {
+    let upsert = ScramUpsert { user: "alice".to_owned(), mechanism, iterations, password: PASSWORD.into() };
+    only(operator.wait(operator.admin().alter_users(vec![upsert], &[]))?)
+}
+
+#[test]
+fn user_resource_supports_create_import_update_drift_and_delete() -> Result<()> {
+    let fixture = ProviderFixture::new()?;
+    fixture.applies(&config(SHA_512, 4096, 1), "1 added, 0 changed, 0 destroyed")?;
+    let second = config(r#""SCRAM-SHA-256", "SCRAM-SHA-512""#, 8192, 1);
+    fixture.applies(&second, "0 added, 1 changed, 0 destroyed")?;
+    for id in ["alice", "alice|SCRAM-SHA-512"] {
+        fixture.imports("lockgate_user.it", id)?;
+        // The version is only in the configuration, so it takes one update. The second id also imports the other
+        // mechanism.
+        fixture.plans("0 to add, 1 to change, 0 to destroy")?;
+        fixture.apply()?;
+    }
+    fixture.plans_nothing()?;
+
+    let changed = "0 to add, 1 to change, 0 to destroy";
+    fixture.drifts(changed, "a mechanism gone", |o| delete(o, ScramMechanism::Sha256))?;
+    fixture.drifts(changed, "other iterations", |o| set(o, ScramMechanism::Sha512, 4096))?;
+    fixture.drifts("1 to add, 0 to change, 0 to destroy", "deleted by somebody else", |operator| {
+        delete(operator, ScramMechanism::Sha256)?;
+        delete(operator, ScramMechanism::Sha512)
+    })?;
+    fixture.replaces(&second, &[("\"alice\"", "\"bob\"")])?;
+
+    // Other mechanisms of the user are neither shown nor changed.
+    fixture.applies(&config(SHA_512, 8192, 1), "0 added, 1 changed, 0 destroyed")?;
+    set(&fixture.operator, ScramMechanism::Sha256, 4096)?;
+    fixture.plans_nothing()?;
+    fixture.destroys(1)?;
+    let left = only(fixture.operator.wait(fixture.operator.admin().describe_users(Some(&["alice"])))?)?;
+    ensure!(left.len() == 1 && left[0].mechanism == ScramMechanism::Sha256, "{left:?}");
+    Ok(())
+}

@@ -1,0 +1,50 @@
+//! Opens the data of earlier releases with this build. `tests/format/README.md` describes the archives, and how a
+//! release adds its own.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::thread;
+
+use anyhow::{Result, ensure};
+use lockgate_harness::broker::{binary, free_ports};
+use lockgate_harness::command::stdout_of;
+use lockgate_harness::program::workspace;
+
+/// Number of archives that are opened at once: a broker mostly waits for the leases of the previous one.
+const SIDE_BY_SIDE: usize = 4;
+
+fn archives() -> Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for release in std::fs::read_dir(workspace().join("tests/format"))? {
+        let Ok(files) = std::fs::read_dir(release?.path()) else { continue };
+        for file in files {
+            found.push(file?.path());
+        }
+    }
+    found.retain(|path| path.extension().is_some_and(|end| end == "zst"));
+    found.sort();
+    Ok(found)
+}
+
+fn verify(archive: &Path) -> Result<()> {
+    let ports = free_ports::<3>().map(|port| port.to_string()).join(" ");
+    let mut verify = Command::new(workspace().join("tests/format/verify.sh"));
+    let report = stdout_of(verify.arg(archive).env("LOCKGATE", binary("lockgate")?).env("PORTS", ports))?;
+    ensure!(report.ends_with("complete\n"), "{report}");
+    Ok(())
+}
+
+/// SlateDB guarantees its formats only between adjacent releases, and the archives of clusters are buckets of older
+/// ones.
+#[test]
+fn stored_data_of_every_release_can_be_opened() -> Result<()> {
+    let archives = archives()?;
+    ensure!(archives.len() >= 4, "archives are missing: {archives:?}");
+    for some in archives.chunks(SIDE_BY_SIDE) {
+        thread::scope(|scope| {
+            let opened: Vec<_> = some.iter().map(|archive| scope.spawn(|| verify(archive))).collect();
+            opened.into_iter().try_for_each(|opened| opened.join().map_err(|_| anyhow::anyhow!("it panicked"))?)
+        })?;
+    }
+    Ok(())
+}

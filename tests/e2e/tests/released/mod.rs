@@ -1,0 +1,4 @@
+//! What earlier releases offered and stored still works.
+
+mod format;
+mod interfaces;

@@ -1,0 +1,82 @@
+//! A topic `_schemas` that another registry has written.
+
+use std::io::Write;
+use std::time::Instant;
+
+use anyhow::Result;
+use lockgate_harness::until;
+use serde_json::json;
+
+use super::fixture::{Fixture, PATIENCE, assert_fails, record_schema};
+
+/// Writes versions as Confluent's registry does. Each has a subject, a number, an id and a text.
+fn write_versions(fixture: &Fixture, versions: impl IntoIterator<Item = (String, i32, i32, String)>) -> Result<()> {
+    let mut file = tempfile::NamedTempFile::new()?;
+    for (subject, version, id, schema) in versions {
+        let key = format!(r#"{{"keytype":"SCHEMA","subject":"{subject}","version":{version},"magic":1}}"#);
+        let value = json!({"subject": subject, "version": version, "id": id, "schema": schema, "deleted": false});
+        file.write_all(format!("{key}\t{value}\n").as_bytes())?;
+    }
+    fixture.lockgate(&format!("produce _schemas --key-separator \\t --file {}", file.path().display())).map(drop)
+}
+
+#[test]
+fn topic_of_another_registry_is_read_only_until_it_is_taken_over() -> Result<()> {
+    let mut fixture = Fixture::start(1, "")?;
+    let admin = fixture.admin(0)?;
+    fixture.operator.topic("_schemas", 1, &[])?;
+    write_versions(&fixture, [("old".to_owned(), 3, 41, record_schema("Old"))])?;
+    assert_eq!(admin.register("old", "Old")?, 41);
+    assert_fails(admin.register("new", "New"), "lockgate schema take-over");
+    assert_fails(fixture.lockgate("schema take-over --yes"), "cleanup.policy=compact");
+    assert_eq!(fixture.cluster.batches("_schemas", 0)?.len(), 1, "nothing was written");
+
+    fixture.lockgate("config set --topic _schemas cleanup.policy=compact")?;
+    fixture.lockgate("schema take-over --yes")?;
+    assert_eq!(admin.register("new", "New")?, 42);
+    fixture.lockgate("schema delete new --permanent --yes")?;
+    fixture.cluster.brokers[0].kill()?;
+    fixture.cluster.brokers[0].start_again()?;
+    assert_eq!(admin.register("newer", "Newer")?, 43);
+
+    write_versions(&fixture, [("late".to_owned(), 1, 44, record_schema("Late"))])?;
+    assert_fails(admin.register("newest", "Newest"), "Another registry has written");
+    fixture.lockgate("topic delete _schemas --yes")?;
+    assert_eq!(admin.get("/subjects")?, json!([]));
+    Ok(())
+}
+
+#[test]
+fn ten_thousand_subjects_with_ten_versions_take_less_than_100_mib() -> Result<()> {
+    let mut fixture = Fixture::start(1, "")?;
+    fixture.operator.topic("_schemas", 1, &[("cleanup.policy", "compact")])?;
+    let names = "id customer created_at currency amount status country channel discount note carrier weight coupon source region";
+    let fields: Vec<_> = names
+        .split(' ')
+        .map(|name| format!(r#"{{"name":"{name}","type":["null","string"],"default":null}}"#))
+        .collect();
+    write_versions(
+        &fixture,
+        (0..100_000).map(|number| {
+            let (subject, version) = (number % 10_000, number / 10_000 + 1);
+            let fields = fields[..5 + version as usize].join(",");
+            let schema =
+                format!(r#"{{"type":"record","name":"Event{subject}","namespace":"com.example","fields":[{fields}]}}"#);
+            (format!("events-{subject}-value"), version, number + 1, schema)
+        }),
+    )?;
+    let admin = fixture.admin(0)?;
+    let broker = &mut fixture.cluster.brokers[0];
+    broker.stop()?;
+    let began = Instant::now();
+    broker.start_again()?;
+    let latest = until(PATIENCE, "it answers", || admin.get("/subjects/events-9999-value/versions/latest").ok())?;
+    let (mib, resident) = broker.usage().map(|usage| (usage.anonymous_bytes >> 20, usage.resident_bytes >> 20))?;
+    println!("first answer {:?} after the start, {resident} MiB resident, {mib} MiB anonymous", began.elapsed());
+    assert_eq!(latest["id"], 100_000);
+    // The rest is for the code of an optimized build. Freed buffers go back to the system after a moment.
+    let settled =
+        until(PATIENCE, "less than 80 MiB", || broker.usage().ok().filter(|usage| usage.anonymous_bytes < 80 << 20))?;
+    println!("then {} MiB resident", settled.resident_bytes >> 20);
+    Ok(())
+}

@@ -1,0 +1,8 @@
+//! Authentication, authorization, certificates and SSH.
+
+mod access;
+mod company_pki;
+mod ssh;
+mod stolen_secrets;
+mod tokens;
+mod tunnel;

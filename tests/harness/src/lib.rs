@@ -1,0 +1,63 @@
+//! The basis of the end-to-end tests: a real broker process, a client that sends raw frames, a proxy that cuts
+//! connections, and readers of the broker's files. Everything is synchronous and has time limits.
+
+pub mod authority;
+pub mod balancer;
+pub mod batch;
+pub mod broker;
+pub mod bucket;
+pub mod claims;
+pub mod cloud;
+pub mod cluster;
+pub mod command;
+pub mod emulator;
+pub mod fleet_file;
+pub mod flow;
+pub mod guide;
+pub mod http;
+pub mod issuer;
+pub mod kafka;
+pub mod kcat;
+pub mod keyed;
+pub mod lab;
+pub mod lab_cluster;
+pub mod ledger;
+pub mod mirror;
+pub mod operator;
+pub mod packages;
+pub mod peer_network;
+pub mod program;
+pub mod proxy;
+pub mod pulse;
+pub mod records;
+pub mod requests;
+pub mod samples;
+pub mod scan;
+pub mod scram;
+pub mod segments;
+pub mod sshd;
+pub mod state_server;
+pub mod store_proxy;
+pub mod terraform;
+pub mod volume;
+pub mod wire;
+
+use std::time::{Duration, Instant};
+
+/// Repeats `probe` until it returns a value. Fails with `what` after `limit`.
+pub fn until<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
+    let end = Instant::now() + limit;
+    loop {
+        if let Some(found) = probe() {
+            return Ok(found);
+        }
+        anyhow::ensure!(Instant::now() < end, "waited {limit:?} in vain: {what}");
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
+/// A duration or count for tests with faults, multiplied by `LOCKGATE_LONGER` if that is set (`make test-long`).
+pub fn longer<T: std::ops::Mul<Output = T> + From<u8>>(short: T) -> T {
+    let times = std::env::var("LOCKGATE_LONGER").ok().and_then(|times| times.parse::<u8>().ok());
+    short * T::from(times.unwrap_or(1).max(1))
+}

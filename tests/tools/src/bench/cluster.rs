@@ -1,0 +1,216 @@
+//! Three brokers of Apache Kafka with three replicas, and three brokers of Lockgate on a bucket that takes 50 ms for each
+//! request, with each kind of acknowledgement. All of them encrypt the connections between brokers.
+
+use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use lockgate_client::admin::NewTopic;
+use serde::Deserialize;
+
+use super::measure::{Latency, fill_page_cache, median, mib};
+use lockgate_harness::batch::Batch;
+use crate::bench_kafka::clients::librdkafka_produces;
+use crate::bench_kafka::fixture::Access;
+use crate::bench_kafka::report::Spread;
+use lockgate_harness::broker::{Broker, Options, Usage, free_ports};
+use lockgate_harness::cluster::Cluster;
+use lockgate_harness::kafka::{Kafka, KafkaNode, KafkaOptions, new_cluster_id};
+use lockgate_harness::operator::Operator;
+use lockgate_harness::program::{installed, workspace};
+use lockgate_harness::pulse::leaders;
+use lockgate_harness::requests::produce;
+use lockgate_harness::until;
+use lockgate_harness::wire::{Connection, Login};
+
+/// MiB of records for each run.
+pub const MIB: usize = 512;
+const TOPIC: &str = "bench-cluster";
+const PARTITIONS: i32 = 6;
+const REPLICAS: usize = 3;
+const RECORD: usize = 1024;
+const ROUNDS: usize = 3;
+const RECORDS: usize = 300;
+const TRANSACTIONS: usize = 100;
+/// Duration of a request to the bucket, in addition to that of the emulator.
+const REQUEST: Duration = Duration::from_millis(50);
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Time of the load of 1 MiB/s.
+const STEADY: Duration = Duration::from_secs(10);
+
+/// The compared clusters.
+enum Side {
+    Kafka(Vec<Kafka>),
+    Lockgate(Box<Cluster>),
+}
+
+/// What one round measures.
+struct Figures {
+    produced: Latency,
+    committed: Latency,
+    cpu_per_gib: f64,
+    mib_per_second: f64,
+}
+
+#[derive(Deserialize)]
+struct Waited {
+    produced: Vec<f64>,
+    committed: Vec<f64>,
+}
+
+/// Prints the table.
+pub fn run(mib_wanted: usize) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let sides = [
+        ("Apache Kafka, 3 replicas", Side::kafka(folder.path())?),
+        ("Lockgate, journal", Side::lockgate("journal")?),
+        ("Lockgate, bucket", Side::lockgate("bucket")?),
+    ];
+    let mut rounds: [Vec<Figures>; 3] = Default::default();
+    for round in 0..=ROUNDS {
+        for ((_, side), rounds) in sides.iter().zip(&mut rounds) {
+            fill_page_cache(folder.path())?;
+            let figures = side.measure(mib_wanted)?;
+            // The first round warms the JVMs up.
+            if round > 0 {
+                rounds.push(figures);
+            }
+        }
+    }
+    println!(
+        "{:<26} {:>8} {:>20} {:>10} {:>8} {:>20} {:>8} {:>12} {:>10}",
+        "three brokers, 1 KiB", "p50 ms", "p99 ms", "commit p50", "p99", "CPU s/GiB", "MiB/s", "peak MiB", "PUT/s"
+    );
+    for ((name, side), rounds) in sides.iter().zip(rounds) {
+        let middle = |figure: fn(&Figures) -> f64| median(rounds.iter().map(figure).collect(), |value: &f64| *value);
+        let spread = |figure: fn(&Figures) -> f64| Spread::of(rounds.iter().map(figure).collect()).to_string();
+        println!(
+            "{name:<26} {:>8.2} {:>20} {:>10.1} {:>8.1} {:>20} {:>8.0} {:>12.0} {:>10}",
+            middle(|figures| figures.produced.p50),
+            spread(|figures| figures.produced.p99),
+            middle(|figures| figures.committed.p50),
+            middle(|figures| figures.committed.p99),
+            spread(|figures| figures.cpu_per_gib),
+            middle(|figures| figures.mib_per_second),
+            side.usage()?.iter().map(|usage| mib(usage.peak_bytes)).fold(0.0, f64::max),
+            side.puts_at_steady_load()?.map_or("-".to_owned(), |puts| format!("{puts:.1}")),
+        );
+    }
+    println!();
+    Ok(())
+}
+
+impl Side {
+    fn kafka(folder: &std::path::Path) -> Result<Self> {
+        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+        let certificate = folder.join("kafka.pem");
+        std::fs::write(&certificate, made.signing_key.serialize_pem() + &made.cert.pem())?;
+        let ([controller_port], cluster_id) = (free_ports(), new_cluster_id());
+        let node = |id| {
+            let (cluster_id, certificate) = (cluster_id.clone(), certificate.clone());
+            let node = KafkaNode { id, cluster_id, controller_port, certificate };
+            Kafka::start(&KafkaOptions { heap: "1G", node: Some(node), ..KafkaOptions::default() })
+        };
+        let nodes = (1..=REPLICAS).map(node).collect::<Result<Vec<_>>>()?;
+        let operator = Operator::plain(nodes[0].plaintext_address())?;
+        let topic = [NewTopic {
+            name: TOPIC.to_owned(),
+            partitions: Some(PARTITIONS),
+            replication_factor: Some(REPLICAS as i16),
+            configs: Default::default(),
+        }];
+        until(PATIENCE, "the topic is made", || {
+            operator.wait(operator.admin().create_topics(&topic, false)).ok()?.remove(TOPIC)?.ok()
+        })?;
+        Ok(Self::Kafka(nodes))
+    }
+
+    fn lockgate(acknowledge: &str) -> Result<Self> {
+        let cluster = vec![format!("acknowledge = {acknowledge:?}")];
+        let options = Options { plaintext: true, cluster, ..Options::default() };
+        let cluster = Cluster::start_far_away(3, REQUEST, &options)?;
+        cluster.settled()?;
+        Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS, &[])?;
+        Ok(Self::Lockgate(Box::new(cluster)))
+    }
+
+    fn bootstrap(&self) -> String {
+        let ports: Vec<_> = match self {
+            Self::Kafka(nodes) => nodes.iter().map(|node| node.plaintext_address().port()).collect(),
+            Self::Lockgate(cluster) => cluster.brokers.iter().map(|broker| broker.plaintext_address().port()).collect(),
+        };
+        ports.iter().map(|port| format!("localhost:{port}")).collect::<Vec<_>>().join(",")
+    }
+
+    fn usage(&self) -> Result<Vec<Usage>> {
+        match self {
+            Self::Kafka(nodes) => nodes.iter().map(Kafka::usage).collect(),
+            Self::Lockgate(cluster) => cluster.brokers.iter().map(Broker::usage).collect(),
+        }
+    }
+
+    fn cpu_seconds(&self) -> Result<f64> {
+        Ok(self.usage()?.iter().map(|usage| usage.cpu_seconds).sum())
+    }
+
+    fn measure(&self, mib_wanted: usize) -> Result<Figures> {
+        let output = Command::new(installed("venv/bin/python")?)
+            .arg(workspace().join("tests/clients/python/latency_client.py"))
+            .args([&self.bootstrap(), TOPIC, &RECORDS.to_string(), &TRANSACTIONS.to_string()])
+            .output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let Waited { produced, committed } = serde_json::from_slice(&output.stdout)?;
+        let login = Login { user: String::new(), password: String::new() };
+        let access = Access { bootstrap: self.bootstrap(), ca: None, login };
+        let before = self.cpu_seconds()?;
+        let run = librdkafka_produces(&access, TOPIC, RECORD, (mib_wanted << 20) / RECORD)?;
+        let mib_sent = mib_wanted as f64;
+        Ok(Figures {
+            produced: Latency::of(produced),
+            committed: Latency::of(committed),
+            cpu_per_gib: (self.cpu_seconds()? - before) / (mib_sent / 1024.0),
+            mib_per_second: mib_sent / run.seconds,
+        })
+    }
+
+    /// Objects written to the bucket in a second while producers send 1 MiB/s, without those for other reasons.
+    fn puts_at_steady_load(&self) -> Result<Option<f64>> {
+        let Self::Lockgate(cluster) = self else { return Ok(None) };
+        let puts = || -> Result<f64> {
+            let of = |broker: &Broker| -> Result<f64> {
+                let metrics = broker.metrics()?;
+                let name = "lockgate_bucket_requests_total{kind=\"put\"}";
+                let line = metrics.lines().find_map(|line| line.strip_prefix(name)).context("a metric is missing")?;
+                Ok(line.trim().parse()?)
+            };
+            cluster.brokers.iter().map(of).sum()
+        };
+        // Merging the files of the unthrottled load.
+        thread::sleep(Duration::from_secs(20));
+        let leaders = leaders(cluster.brokers[0].plaintext_address(), TOPIC)?;
+        let (before, began) = (puts()?, Instant::now());
+        thread::scope(|scope| {
+            let sending: Vec<_> =
+                leaders.iter().map(|(partition, port)| scope.spawn(|| send_steadily(*partition, *port))).collect();
+            sending.into_iter().try_for_each(|one| one.join().map_err(|_| anyhow::anyhow!("a producer panicked"))?)
+        })?;
+        Ok(Some((puts()? - before) / began.elapsed().as_secs_f64()))
+    }
+}
+
+/// Sends this partition's part of 1 MiB/s, in batches of 32 KiB.
+fn send_steadily(partition: i32, port: u16) -> Result<()> {
+    let mut connection = Connection::plain(([127, 0, 0, 1], port).into())?;
+    let batch = Batch::of(std::iter::repeat_n(Bytes::from(vec![b'x'; RECORD]), 32)).encode().freeze();
+    let (pause, began) = (Duration::from_secs(1) * PARTITIONS as u32 / 32, Instant::now());
+    for sent in 1.. {
+        produce(&mut connection, TOPIC, partition, batch.clone())?;
+        if began.elapsed() >= STEADY {
+            break;
+        }
+        thread::sleep((pause * sent).saturating_sub(began.elapsed()));
+    }
+    Ok(())
+}

@@ -1,0 +1,16 @@
+//! Measurements, for release builds.
+//!
+//! `bench [MIB]` prints all tables; `bench throughput [MIB]`, `bench lone`, `bench transactions [TRANSACTIONS]`, `bench
+//! groups [MEMBERS]` and `bench partitions [PARTITIONS]` print one. `bench kafka` is `make bench-kafka`, and
+//! `bench provider-size` is `make provider-size`.
+
+mod provider_size;
+
+fn main() -> anyhow::Result<()> {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    match args.first().map(String::as_str) {
+        Some("kafka") => lockgate_tools::bench_kafka::run(&args[1..]),
+        Some("provider-size") => provider_size::run(&args[1..]),
+        _ => lockgate_tools::bench::run(&args),
+    }
+}

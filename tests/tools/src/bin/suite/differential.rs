@@ -1,0 +1,21 @@
+//! `make differential`: the same requests to Apache Kafka and to Lockgate.
+//!
+//! Usage: `suite differential [SCENARIO]…` runs all scenarios, or those that are named.
+
+use anyhow::{Result, ensure};
+use lockgate_tools::differential::scenarios::ALL;
+use lockgate_tools::differential::{Pair, compare};
+
+pub(crate) fn run(named: &[String]) -> Result<()> {
+    let unknown: Vec<_> = named.iter().filter(|name| ALL.iter().all(|scenario| scenario.name != **name)).collect();
+    let names: Vec<_> = ALL.iter().map(|scenario| scenario.name).collect();
+    ensure!(unknown.is_empty(), "unknown scenarios {unknown:?}; expected any of {names:?}");
+    let chosen = |name: &str| named.is_empty() || named.iter().any(|one| one == name);
+    let scenarios: Vec<_> = ALL.iter().filter(|scenario| chosen(scenario.name)).collect();
+    let report = compare(&Pair::start()?, &scenarios)?;
+    for (difference, reason) in &report.meant {
+        println!("{difference}: {reason}");
+    }
+    println!("{} steps, {} fields, {} differences as listed", report.steps, report.fields, report.meant.len());
+    report.check()
+}

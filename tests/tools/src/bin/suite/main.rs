@@ -1,0 +1,17 @@
+//! The test suites that take too long for `make test`, which runs a part of each.
+
+mod conformance;
+mod differential;
+mod faults;
+mod kafka_tools;
+
+fn main() -> anyhow::Result<()> {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    match args.first().map(String::as_str) {
+        Some("conformance") => conformance::run(&args[1..]),
+        Some("differential") => differential::run(&args[1..]),
+        Some("faults") => faults::run(&args[1..]),
+        Some("tools") => kafka_tools::run(&args[1..]),
+        _ => anyhow::bail!("usage: suite conformance|differential|faults|tools [ARGUMENT]…"),
+    }
+}

@@ -1,0 +1,159 @@
+//! Test suites of other projects, whose results are compared with the expected result of each test.
+
+pub mod certificate;
+pub mod expectations;
+pub mod fixture;
+pub mod kafka_python;
+pub mod librdkafka;
+pub mod process;
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::path::PathBuf;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+
+use lockgate_harness::program::workspace;
+use expectations::{Expectations, ExpectedOutcome};
+use fixture::{BrokerSetup, ConformanceFixture};
+
+/// The result of a single test.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TestOutcome {
+    Passed,
+    /// With the suite's message.
+    Failed(String),
+    /// The suite itself found that the test does not apply.
+    Skipped(String),
+}
+
+/// A foreign suite, built, with a name for each of its tests.
+pub trait Suite {
+    /// Also the name of its list and of its output folder.
+    fn name(&self) -> &'static str;
+    /// Every test there is, in the suite's order.
+    fn tests(&self) -> Result<Vec<String>>;
+    /// Runs one test against the brokers; its output is kept in the folder `output`.
+    fn run(&self, test: &str, fixture: &ConformanceFixture) -> Result<TestOutcome>;
+    /// The broker settings that the test needs.
+    fn setting(&self, _test: &str) -> BrokerSetup {
+        BrokerSetup::TopicsOnDemand
+    }
+}
+
+/// Which tests to run, and what to do with the outcome.
+#[derive(Clone, Debug)]
+pub struct Selection {
+    /// Number of brokers. Several share a bucket.
+    pub brokers: usize,
+    /// Only tests whose name contains one of these texts; all if empty.
+    pub patterns: Vec<String>,
+    /// Writes the outcomes into the list instead of only comparing them.
+    pub write: bool,
+}
+
+/// How a suite's run differs from its list.
+#[derive(Debug, Default)]
+pub struct Summary {
+    pub passed: usize,
+    pub failed: usize,
+    pub not_applicable: usize,
+    /// Expected to pass but failed, or not in the list.
+    pub broken: Vec<String>,
+    /// Expected to fail but passed.
+    pub mended: Vec<String>,
+}
+
+impl Default for Selection {
+    fn default() -> Self {
+        Self { brokers: 1, patterns: Vec::new(), write: false }
+    }
+}
+
+/// Path of a suite's list. Clusters have their own.
+pub fn list_path(suite: &str, brokers: usize) -> PathBuf {
+    let list = if brokers == 1 { format!("{suite}.txt") } else { format!("cluster/{suite}.txt") };
+    workspace().join("tests/conformance").join(list)
+}
+
+/// Runs the selected tests one after the other and compares each with the list, saying so line by line.
+pub fn judge(suite: &dyn Suite, selection: &Selection) -> Result<Summary> {
+    let path = list_path(suite.name(), selection.brokers);
+    let list = Expectations::read(&path)?;
+    let tests = suite.tests()?;
+    let gone: Vec<&str> = list.names().filter(|name| !tests.iter().any(|test| test == name)).collect();
+    ensure!(gone.is_empty(), "{} lists tests that the suite does not have: {gone:?}", path.display());
+    let chosen = |test: &&String| {
+        selection.patterns.is_empty() || selection.patterns.iter().any(|pattern| test.contains(pattern))
+    };
+    let mut stages = BTreeMap::new();
+    let mut summary = Summary::default();
+    for test in tests.iter().filter(chosen) {
+        if matches!(list.get(test), Some(ExpectedOutcome::NotApplicable(_))) {
+            summary.not_applicable += 1;
+            continue;
+        }
+        let setting = suite.setting(test);
+        let fixture = match stages.entry(setting) {
+            Entry::Occupied(fixture) => fixture.into_mut(),
+            Entry::Vacant(place) => place.insert(ConformanceFixture::start(setting, selection.brokers)?),
+        };
+        let began = Instant::now();
+        let outcome = suite.run(test, fixture)?;
+        let seconds = began.elapsed().as_secs();
+        ensure!(fixture.cluster.is_running(), "a broker is gone after {test}\n{}", fixture.cluster.log_tails());
+        summary.take(test, &outcome, list.get(test), seconds);
+        if selection.write {
+            // Read again, because a concurrent run may have written it.
+            let mut now = Expectations::read(&path)?;
+            now.learn(test, &outcome);
+            now.write(&path)?;
+        }
+    }
+    Ok(summary)
+}
+
+impl Summary {
+    fn take(&mut self, test: &str, outcome: &TestOutcome, expected: Option<&ExpectedOutcome>, seconds: u64) {
+        let (verdict, detail) = match outcome {
+            TestOutcome::Passed => ("passed", String::new()),
+            TestOutcome::Failed(why) => ("failed", format!(": {why}")),
+            TestOutcome::Skipped(why) => ("skipped", format!(": {why}")),
+        };
+        match outcome {
+            TestOutcome::Passed => self.passed += 1,
+            TestOutcome::Failed(_) => self.failed += 1,
+            TestOutcome::Skipped(_) => self.not_applicable += 1,
+        }
+        let remark = match (expected, outcome) {
+            (Some(ExpectedOutcome::Passed), TestOutcome::Passed) => "",
+            (Some(ExpectedOutcome::Failed(_)), TestOutcome::Failed(_)) => " (as listed)",
+            (Some(ExpectedOutcome::Failed(_)), TestOutcome::Passed) => {
+                self.mended.push(test.to_owned());
+                " (listed as failed)"
+            }
+            (Some(_), _) => {
+                self.broken.push(format!("{test} {verdict}{detail}"));
+                " (not as listed)"
+            }
+            (None, _) => {
+                self.broken.push(format!("{test} is in no list; it {verdict}{detail}"));
+                " (not listed)"
+            }
+        };
+        println!("{test} {verdict}{remark}, {seconds} s{detail}");
+    }
+
+    /// One line, the last of a run.
+    pub fn line(&self, suite: &str) -> String {
+        format!(
+            "{suite}: {} passed, {} failed, {} not applicable; {} not as listed, {} listed as failed pass now",
+            self.passed,
+            self.failed,
+            self.not_applicable,
+            self.broken.len(),
+            self.mended.len()
+        )
+    }
+}

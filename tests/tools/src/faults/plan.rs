@@ -1,0 +1,173 @@
+//! The faults of a run with their times, determined by its seed.
+
+use std::fmt;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+
+use lockgate_harness::peer_network::PeerLink;
+use lockgate_harness::store_proxy::{Faults, StoreOutage};
+
+pub const BROKERS: usize = 3;
+/// Greatest difference of clocks without a clock fault (s).
+const SKEW: i64 = 30;
+const YEAR: i64 = 365 * 24 * 3600;
+/// Faults begin within the first time, and last at most the second.
+const BEGIN: Duration = Duration::from_secs(6);
+const LONGEST: Duration = Duration::from_secs(10);
+/// Longer than a failover and than the minimum age of garbage.
+const PAUSE: Duration = Duration::from_secs(9);
+
+/// One fault with a duration.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Fault {
+    /// SIGKILL, and a restart at the end.
+    Killed { broker: usize },
+    /// SIGSTOP, and SIGCONT at the end.
+    Paused { broker: usize },
+    /// The connection between a broker and the store.
+    Store { broker: usize, faults: Faults },
+    /// The connections between brokers.
+    Cut { ways: Vec<PeerLink> },
+    /// A wall clock that is this far ahead (s).
+    Clock { broker: usize, ahead: i64 },
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct FaultStep {
+    pub begins: Duration,
+    pub ends: Duration,
+    pub fault: Fault,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct FaultPlan {
+    /// How far each broker's clock is ahead at the start (s).
+    pub clocks: [i64; BROKERS],
+    pub steps: Vec<FaultStep>,
+    /// Whether all brokers are killed at once at the end, so that only the bucket has the state.
+    pub blackout: bool,
+    /// The brokers acknowledge by their journals.
+    pub journal: bool,
+}
+
+impl FaultPlan {
+    pub fn of(seed: u64) -> Self {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let clocks = std::array::from_fn(|_| rng.random_range(-SKEW / 2..=SKEW / 2));
+        let mut steps: Vec<FaultStep> = Vec::new();
+        let count = rng.random_range(2..=4);
+        while steps.len() < count {
+            let step = step(&mut rng);
+            // A process has at most one such fault at a time.
+            let stopped = |step: &FaultStep| match step.fault {
+                Fault::Killed { broker } | Fault::Paused { broker } => Some(broker),
+                _ => None,
+            };
+            if stopped(&step).is_none() || steps.iter().all(|other| stopped(other) != stopped(&step)) {
+                steps.push(step);
+            }
+        }
+        steps.sort_by_key(|step| step.begins);
+        Self { clocks, steps, blackout: rng.random_bool(0.25), journal: false }
+    }
+
+    /// The same for brokers with journals. One broker keeps its memory, as the journal's promise requires.
+    pub fn with_journal(mut self) -> Self {
+        let mut killed = 0;
+        self.steps.retain(|step| {
+            killed += usize::from(matches!(step.fault, Fault::Killed { .. }));
+            killed < BROKERS || !matches!(step.fault, Fault::Killed { .. })
+        });
+        Self { blackout: false, journal: true, ..self }
+    }
+}
+
+fn step(rng: &mut StdRng) -> FaultStep {
+    let begins = BEGIN.mul_f64(rng.random());
+    let broker = rng.random_range(0..BROKERS);
+    let fault = match rng.random_range(0..8) {
+        0 | 1 => Fault::Killed { broker },
+        2 => Fault::Paused { broker },
+        3 => Fault::Clock { broker, ahead: *[YEAR, -SKEW / 2, SKEW / 2, -YEAR].choose(rng).unwrap_or(&YEAR) },
+        4 | 5 => Fault::Cut { ways: ways(rng, broker) },
+        _ => Fault::Store { broker, faults: store(rng) },
+    };
+    let least = if matches!(fault, Fault::Paused { .. }) { PAUSE } else { Duration::from_secs(1) };
+    FaultStep { begins, ends: begins + least + (LONGEST - least).mul_f64(rng.random()), fault }
+}
+
+/// A broker is disconnected from all others or from one of them, in a third of the cases in one direction only.
+fn ways(rng: &mut StdRng, broker: usize) -> Vec<PeerLink> {
+    let mut others: Vec<_> = (0..BROKERS).filter(|other| *other != broker).collect();
+    if rng.random_bool(0.5) {
+        others.remove(rng.random_range(0..others.len()));
+    }
+    let (out, back) = *[(true, true), (true, false), (false, true)].choose(rng).unwrap_or(&(true, true));
+    let out = others.iter().filter(|_| out).map(|other| (broker, *other));
+    out.chain(others.iter().filter(|_| back).map(|other| (*other, broker))).collect()
+}
+
+fn store(rng: &mut StdRng) -> Faults {
+    let none = Faults::default();
+    match rng.random_range(0..6) {
+        0 => Faults { cut: Some(StoreOutage::Refuse), ..none },
+        1 => Faults { cut: Some(StoreOutage::Swallow), ..none },
+        2 => Faults { delay: Duration::from_millis(rng.random_range(100..1000)), ..none },
+        3 => Faults { slow_down: rng.random_range(0.1..0.7), ..none },
+        4 => Faults { errors: rng.random_range(0.1..0.5), ..none },
+        _ => Faults { lost_answers: rng.random_range(0.05..0.4), ..none },
+    }
+}
+
+impl fmt::Display for FaultPlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "clocks {:+} {:+} {:+} s", self.clocks[0], self.clocks[1], self.clocks[2])?;
+        for step in &self.steps {
+            write!(f, "; {:.0}-{:.0} s {}", step.begins.as_secs_f64(), step.ends.as_secs_f64(), step.fault)?;
+        }
+        if self.journal {
+            write!(f, "; journal")?;
+        }
+        if self.blackout { write!(f, "; all killed") } else { Ok(()) }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Killed { broker } => write!(f, "{broker} killed"),
+            Self::Paused { broker } => write!(f, "{broker} paused"),
+            Self::Clock { broker, ahead } => write!(f, "{broker}'s clock {ahead:+} s"),
+            Self::Cut { ways } => {
+                let ways: Vec<_> = ways.iter().map(|(from, to)| format!("{from}>{to}")).collect();
+                write!(f, "cut {}", ways.join(" "))
+            }
+            Self::Store { broker, faults } => write!(f, "{broker}'s store {faults}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plan_is_determined_by_seed_and_first_seeds_have_all_faults() {
+        assert_eq!(FaultPlan::of(7), FaultPlan::of(7));
+        let steps: Vec<_> = (1..=40).flat_map(|seed| FaultPlan::of(seed).steps).collect();
+        let has = |wanted: fn(&Fault) -> bool| steps.iter().any(|step| wanted(&step.fault));
+        assert!(has(|fault| matches!(fault, Fault::Killed { .. })));
+        assert!(has(|fault| matches!(fault, Fault::Paused { .. })));
+        assert!(has(|fault| matches!(fault, Fault::Store { .. })));
+        assert!(has(|fault| matches!(fault, Fault::Cut { ways } if ways.len() == 1)));
+        assert!(has(|fault| matches!(fault, Fault::Clock { ahead: YEAR, .. })));
+        assert!(steps.iter().all(|step| step.ends - step.begins <= LONGEST));
+        let killed =
+            |plan: &FaultPlan| plan.steps.iter().filter(|step| matches!(step.fault, Fault::Killed { .. })).count();
+        assert!((1..=400).any(|seed| killed(&FaultPlan::of(seed)) == BROKERS));
+        assert!((1..=400).all(|seed| killed(&FaultPlan::of(seed).with_journal()) < BROKERS));
+    }
+}
