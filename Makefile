@@ -1,58 +1,106 @@
-# Start with `make up` and `make test`. All targets use one cargo profile, so that nothing is compiled twice.
+# Start with `make up` and `make test`. Both use cargo's dev profile; release files and benchmarks use the release profile.
 
 CARGO := cargo
-# Crates to compile without optimization; .ci/run sets this.
-UNOPTIMIZED ?=
-PROFILE := --release --locked $(UNOPTIMIZED:%=--config profile.release.package.%.opt-level=0)
-# Always all members: with a selection, shared crates would get other features and be compiled again.
-WORKSPACE := --workspace
+# With a selection of packages, shared dependencies would get other features and be compiled again.
+WORKSPACE := --locked --workspace
+# --examples enables the features of dev-dependencies, so this build and the tests share their artifacts.
+BUILD := $(CARGO) build $(WORKSPACE) --bins --examples
+BUILD_RELEASE := $(CARGO) build --release $(WORKSPACE)
+# For released files, which must not get the features that the test crates enable.
+BUILD_DIST := $(CARGO) build --release --locked
+NEXTEST := $(CARGO) nextest run --workspace --locked
 
-# Arguments of `cargo test` for the programs in the folders `tests`, and for unit tests. Unit tests are compiled without
-# optimization, which takes a quarter of the time; their dependencies stay optimized.
-TESTS := $(PROFILE) $(WORKSPACE) --test '*'
-MEMBERS := lockgate lockgate-catalog lockgate-client lockgate-coordinator lockgate-fleet lockgate-registry lockgate-schema lockgate-ssh lockgate-storage lockgate-tests terraform-provider-lockgate
-UNIT_TESTS := $(PROFILE) $(WORKSPACE) --lib $(MEMBERS:%=--config profile.release.package.%.opt-level=0)
+# Cargo subcommands, as .cache/NAME/VERSION/bin/NAME.
+NEXTEST_BIN := .cache/cargo-nextest/0.9.132/bin/cargo-nextest
+MACHETE_BIN := .cache/cargo-machete/0.9.1/bin/cargo-machete
+DENY_BIN := .cache/cargo-deny/0.19.0/bin/cargo-deny
 
-# Where scripts/requirements installs Terraform and Rust if they are missing.
-export PATH := $(CURDIR)/.cache/bin:$(HOME)/.cargo/bin:$(PATH)
+# scripts/requirements installs Terraform in .cache/bin, and Rust in ~/.cargo/bin.
+export PATH := $(CURDIR)/.cache/bin:$(CURDIR)/$(dir $(NEXTEST_BIN)):$(HOME)/.cargo/bin:$(PATH)
+# Terraform and Packer do not check for updates.
+export CHECKPOINT_DISABLE := 1
+# Python compiles the modules that it imports, which are few of those that pip installs.
+export PIP_COMPILE := 0
+MAKEFLAGS += --no-print-directory
 
 include tests/tests.mk
 
 .PHONY: up
 up: ## Start a secured broker on this machine, with topics, users and ACLs created by Terraform
 	@scripts/requirements terraform
-	@$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
+	@$(CARGO) build $(WORKSPACE) --bin lockgate
 	@scripts/up
 
 .PHONY: down
 down: ## Stop this broker and keep its data
 	@scripts/down
 
+# Without make's job server, cargo uses all cores.
 .PHONY: build
-build:
-	+$(CARGO) build $(PROFILE) $(WORKSPACE) --bins --examples
-	+$(CARGO) test --no-run $(TESTS)
-	+$(CARGO) test --no-run $(UNIT_TESTS)
+build: ## Build all programs and tests
+	MAKEFLAGS= $(CARGO) build $(WORKSPACE) --all-targets
 
-# Clippy's compiler driver lints while it compiles. `make lint` checks all dependencies again.
+# Clippy's driver lints while it compiles. A separate `cargo clippy` would check all dependencies again.
 test: export RUSTC_WORKSPACE_WRAPPER := clippy-driver
 test: export CLIPPY_ARGS := -Dwarnings
 
+# The Rust tests have time limits, so nothing runs beside them.
 .PHONY: test
 test: ## Run everything that CI checks
 	@scripts/requirements test
 	$(CARGO) fmt --all --check
-	@$(MAKE) --no-print-directory -j2 build foreign
-	scripts/test-programs "$(TESTS)" "$(UNIT_TESTS)"
-	@$(MAKE) --no-print-directory -j2 --output-sync lint-ansible lint-packer test-up test-container test-azure test-s3 \
-		lint-shell lint-python lint-terraform
+	@scripts/timed "phase 1: build, install, lint" $(MAKE) -j3 timed-build test-clients-install test-static
+	@scripts/timed "phase 2: Rust tests" $(NEXTEST)
+	@scripts/timed "phase 3: other tests" $(MAKE) -j3 --output-sync=recurse \
+		$(addprefix timed-,test-modules test-container test-up test-azure test-s3)
 
-# One after the other, in parallel to the build, because the caches of Maven and npm do not support concurrent use. Code of other
-# projects is not linted.
-foreign: export RUSTC_WORKSPACE_WRAPPER :=
-.PHONY: foreign
-foreign:
-	@$(MAKE) --no-print-directory -j1 test-deps deny
+# The caches of Maven and npm do not support concurrent use, so their users run in sequence. Code of other projects is not linted.
+test-clients-install test-static: export RUSTC_WORKSPACE_WRAPPER :=
+.PHONY: test-clients-install test-static
+test-clients-install:
+	@$(MAKE) -j1 $(addprefix timed-,test-deps lint-python) $(AZURITE)/$(AZURITE_VERSION).done
+
+test-static:
+	@$(MAKE) -j1 $(NEXTEST_BIN) \
+		$(addprefix timed-,lint-version lint-shell lint-terraform machete deny lint-ansible lint-packer checkov providers)
+
+timed-%:
+	@scripts/timed $* $(MAKE) -j1 $*
+
+.PHONY: test-release
+test-release: ## Run everything that a release has to pass: make test, lab and test-aws
+	@$(MAKE) test
+	@$(MAKE) lab
+	@$(MAKE) test-aws
+
+.PHONY: check
+check: ## Check types and lints of all Rust code without building it
+	$(CARGO) clippy $(WORKSPACE) --all-targets -- -D warnings
+
+.PHONY: unit
+unit: $(NEXTEST_BIN) ## Run the unit tests; NAME=retention runs those whose path contains it
+	$(NEXTEST) --lib $(NAME)
+
+.PHONY: e2e
+e2e: $(NEXTEST_BIN) test-deps ## Run the end-to-end tests; NAME=quotas runs those whose path contains it
+	$(BUILD)
+	$(NEXTEST) --test '*' $(NAME)
+
+.PHONY: docs
+docs: $(NEXTEST_BIN) ## Update the pages that are generated from the code
+	$(BUILD)
+	LOCKGATE_WRITE_DOCS=1 $(NEXTEST) -E 'test(/page_is_current|registry_docs/)'
+
+.PHONY: version
+version: ## Print the version; VERSION=1.2.3 sets it in all files
+	@scripts/version $(if $(filter command line,$(origin VERSION)),$(VERSION))
+
+.PHONY: lint
+lint: check lint-ansible lint-packer ## Lint Rust, Ansible and Packer code; warnings are errors
+
+.PHONY: lint-version
+lint-version: ## Check that all files have the same version
+	scripts/version --check
 
 .PHONY: lint-shell
 lint-shell: ## Lint all shell scripts
@@ -63,40 +111,30 @@ lint-terraform: requirements-terraform ## Check the format of the Terraform modu
 	terraform fmt -recursive -check terraform
 	scripts/module-tables --check
 
-.PHONY: check
-check: ## Types and lints of all Rust code, without building it: the first thing to run after a change
-	$(CARGO) clippy $(PROFILE) $(WORKSPACE) --all-targets -- -D warnings
-
-.PHONY: unit
-unit: ## Unit tests; NAME=retention runs those whose path contains it
-	$(CARGO) test $(UNIT_TESTS) -- $(NAME)
-
-.PHONY: docs
-docs: ## Write the pages that are made from the code
-	LOCKGATE_WRITE_DOCS=1 $(CARGO) test $(UNIT_TESTS) -- config:: cli_page
-	LOCKGATE_WRITE_DOCS=1 $(CARGO) test $(PROFILE) $(WORKSPACE) --test registry_docs
-
-.PHONY: lint
-lint: check lint-ansible lint-packer ## Lint all code; warnings are errors
-
-DENY_VERSION := 0.19.0
-DENY_ROOT := $(TEST_CACHE)/cargo-deny-$(DENY_VERSION)
-DENY := $(DENY_ROOT)/bin/cargo-deny
-
-# Compiling it takes minutes even without optimization, so conda-forge's build is tried first.
-$(DENY):
-	{ command -v micromamba >/dev/null && \
-		micromamba create --quiet --yes --prefix $(CURDIR)/$(DENY_ROOT) --channel conda-forge cargo-deny=$(DENY_VERSION); } || \
-		CARGO_PROFILE_DEV_DEBUG=0 $(CARGO) install --quiet --root $(DENY_ROOT) --debug --locked --version $(DENY_VERSION) cargo-deny
-
 .PHONY: deny
-deny: $(DENY) ## Check licences, sources and banned crates
-	$(DENY) --all-features check licenses bans sources
+deny: $(DENY_BIN) ## Check licences, sources and banned crates
+	$(DENY_BIN) --all-features check licenses bans sources
+
+.PHONY: machete
+machete: $(MACHETE_BIN) ## Check for unused dependencies
+	$(MACHETE_BIN)
+
+# Compiling these takes minutes even without optimization, so conda-forge's builds are tried first.
+$(NEXTEST_BIN) $(MACHETE_BIN) $(DENY_BIN): ROOT = $(CURDIR)/$(@D:/bin=)
+$(NEXTEST_BIN) $(MACHETE_BIN) $(DENY_BIN):
+	{ command -v micromamba >/dev/null && \
+		micromamba create --quiet --yes --prefix $(ROOT) --channel conda-forge $(@F)=$(notdir $(ROOT)); } || \
+		RUSTC_WORKSPACE_WRAPPER= CARGO_PROFILE_DEV_DEBUG=0 \
+		$(CARGO) install --quiet --root $(ROOT) --debug --locked --version $(notdir $(ROOT)) $(@F)
+
+.PHONY: providers
+providers: requirements-terraform requirements-python ## Install the clouds' Terraform providers and stand-ins for tests in .cache/providers
+	scripts/install-providers
 
 .PHONY: test-up
 test-up: ## Run `make up` and the commands in README and docs in separate folders
 	@scripts/requirements terraform kcat
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
+	$(BUILD)
 	@scripts/test-up
 	@scripts/test-docs
 
@@ -104,20 +142,30 @@ test-up: ## Run `make up` and the commands in README and docs in separate folder
 HOST := $(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')
 OTHER_TARGETS ?= $(filter-out $(HOST),$(shell rustup target list --installed 2>/dev/null))
 
+# Writes manual pages and shell completions. It is not shipped, so the dev profile is enough.
+MANUAL := target/debug/examples/manual
+
 .PHONY: dist
 dist: ## Build release files in target/dist: the provider for the Terraform registry (signed with GPG_KEY=...), and the broker as deb and rpm
 	@scripts/requirements dist
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins --examples
+	$(BUILD_DIST) --package lockgate --bin lockgate
+	$(CARGO) build $(WORKSPACE) --example manual
 	@for target in $(OTHER_TARGETS); do \
-		$(CARGO) build $(PROFILE) --package terraform-provider-lockgate --target $$target || exit 1; \
+		$(BUILD_DIST) --package terraform-provider-lockgate --target $$target || exit 1; \
 	done
 	@scripts/dist $(OTHER_TARGETS)
-	@scripts/package
+	@LOCKGATE_MANUAL=$${LOCKGATE_MANUAL:-$(MANUAL)} scripts/package
 
 .PHONY: container
 container: requirements-container ## Build the container image, target/dist/lockgate-image.tar
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
+	$(BUILD_DIST) --package lockgate --bin lockgate
 	@scripts/container
+
+# The image for tests, in a folder of its own so that it is not mistaken for a release.
+.PHONY: container-dev
+container-dev: requirements-container
+	$(BUILD)
+	@LOCKGATE_BIN=target/debug DIST=$${DIST:-target/debug/dist} COMPRESSION=1 scripts/container
 
 # Zig links for the glibc of older systems, and for other processors.
 ZIG := .cache/zig
@@ -127,10 +175,10 @@ PORTABLE_GLIBC := 2.34
 .PHONY: portable
 portable: $(ZIG)/done ## Build the packages for systems with glibc 2.34, also on a newer one; PORTABLE=aarch64-unknown-linux-gnu builds them for ARM
 	@scripts/requirements dist
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins --examples
+	$(CARGO) build $(WORKSPACE) --example manual
 	PATH=$(CURDIR)/$(ZIG)/bin:$$PATH CARGO_PROFILE_RELEASE_STRIP=symbols \
-		cargo-zigbuild zigbuild $(PROFILE) --package lockgate --bins --target $(PORTABLE).$(PORTABLE_GLIBC)
-	LOCKGATE_BIN=target/$(PORTABLE)/release LOCKGATE_MANUAL=target/release/examples/manual scripts/package
+		cargo-zigbuild zigbuild --release --locked --package lockgate --bin lockgate --target $(PORTABLE).$(PORTABLE_GLIBC)
+	LOCKGATE_BIN=target/$(PORTABLE)/release LOCKGATE_MANUAL=$(MANUAL) scripts/package
 
 $(ZIG)/done:
 	@scripts/requirements python
@@ -143,9 +191,9 @@ TUNED = GLIBC_TUNABLES=$$(sed -n 's/^Environment=GLIBC_TUNABLES=//p' packaging/l
 
 .PHONY: bench
 bench: $(TEST_CACHE)/venv.done $(if $(filter cluster,$(PART)),kafka-deps $(RDKAFKA_PERFORMANCE)) ## Measure the broker and a minimal program; MIB=256 for a short run, PART=groups (or throughput, lone, transactions, partitions, bucket, failover) for one part, PART=cluster for three brokers beside Apache Kafka
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins --examples
+	$(BUILD_RELEASE) --bin lockgate --bin bench
 	$(TUNED) target/release/bench $(PART) $(MIB)
 
 .PHONY: help
 help:
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST)
+	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST)
