@@ -4,6 +4,14 @@ PYTHON ?= python3
 TEST_CACHE := .cache
 TEST_VENV := $(TEST_CACHE)/venv
 CLIENTS := tests/clients
+# Runs the end-to-end tests whose path contains one of the words that follow.
+E2E = $(NEXTEST) --test e2e
+# Without time limits, and with the output of each test.
+LONG_E2E = $(E2E) --profile long
+STORE_TESTS = $(NEXTEST) --lib --run-ignored only -E 'package(lockgate-storage) & test(conforms_at_a_url)'
+
+screenshots bench-console interfaces test-long test-cluster test-azure test-google test-s3 test-seaweedfs simulate provider-access lab \
+	conformance-kafka: $(NEXTEST_BIN)
 
 .PHONY: requirements
 requirements: requirements-test
@@ -42,14 +50,14 @@ $(TEST_CACHE)/browser.done: tests/browser/package.json tests/browser/package-loc
 
 .PHONY: screenshots
 screenshots: $(TEST_CACHE)/browser.done ## Test the console in a browser, with pictures of all pages in target/screenshots, and update docs/images
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
-	SCREENSHOTS=$(CURDIR)/target/screenshots $(CARGO) test $(PROFILE) $(WORKSPACE) --test console
+	$(BUILD)
+	SCREENSHOTS=$(CURDIR)/target/screenshots $(E2E) -E 'test(/^console::/)'
 	for image in docs/images/*.png; do cp target/screenshots/$${image##*/} $$image || exit 1; done
 
 .PHONY: bench-console
 bench-console: ## Measure the console's pages with 10,000 topics
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
-	$(CARGO) test $(PROFILE) $(WORKSPACE) --test console -- --ignored --nocapture
+	$(BUILD_RELEASE) --bin lockgate --bin terraform-provider-lockgate
+	LOCKGATE_BIN=$(CURDIR)/target/release $(LONG_E2E) --run-ignored only -E 'test(/^console::/)'
 
 # Serializers that use the schema registry.
 SERIALIZERS := $(TEST_CACHE)/serializers
@@ -59,7 +67,7 @@ serializer-deps: $(SERIALIZERS)/python.done $(SERIALIZERS)/node.done $(SERIALIZE
 
 $(SERIALIZERS)/python.done: $(CLIENTS)/serializers/python/requirements.txt | requirements-python
 	$(PYTHON) -m venv $(SERIALIZERS)/python
-	$(SERIALIZERS)/python/bin/pip install --quiet --disable-pip-version-check --no-compile -r $<
+	$(SERIALIZERS)/python/bin/pip install --quiet --disable-pip-version-check -r $<
 	@touch $@
 
 $(SERIALIZERS)/node.done: $(wildcard $(CLIENTS)/serializers/node/*) | requirements-node
@@ -84,23 +92,22 @@ lint-python: $(SERIALIZERS)/python.done ## Lint the Python programs of the tests
 
 .PHONY: interfaces
 interfaces: requirements-dist ## Add new interfaces to the lists of released ones, see CONTRIBUTING.md
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins --examples
-	LOCKGATE_WRITE_INTERFACES=1 $(CARGO) test $(PROFILE) $(WORKSPACE) --test interfaces --test package
+	$(BUILD)
+	LOCKGATE_WRITE_INTERFACES=1 $(NEXTEST) -E 'binary(interfaces) | (binary(e2e) & test(/^released::interfaces::|^deployment::package::/))'
 
 # Factor for the duration of tests with faults, compared with `make test`; at most 255.
 LONGER ?= 10
 
 .PHONY: test-long
 test-long: test-deps ## Test exactly-once, compaction and schema ids while brokers are killed, and a long outage of the bucket; takes many minutes
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins --examples
-	LOCKGATE_LONGER=$(LONGER) $(CARGO) test $(PROFILE) $(WORKSPACE) --test transactions --test compaction --test schema_registry -- --nocapture
-	$(CARGO) test $(PROFILE) $(WORKSPACE) --test bucket -- --nocapture --ignored
+	$(BUILD)
+	LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) clients::transactions:: broker::compaction:: schema_registry::
+	$(LONG_E2E) --run-ignored only cluster::bucket::
 
 .PHONY: test-cluster
 test-cluster: test-deps ## Test all clients with three brokers on an S3 emulator while brokers are killed
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins --examples
-	LOCKGATE_BROKERS=3 LOCKGATE_ON_STORE=1 $(CARGO) test $(PROFILE) $(WORKSPACE) \
-		--test clients --test groups --test java --test streams --test transactions -- --nocapture
+	$(BUILD)
+	LOCKGATE_BROKERS=3 LOCKGATE_ON_STORE=1 $(LONG_E2E) -E 'test(/^clients::(libraries|groups|java|streams|transactions)::/)'
 
 # Azure Blob Storage, emulated on this machine.
 AZURITE := $(TEST_CACHE)/azurite
@@ -108,7 +115,7 @@ AZURITE_VERSION := 3.35.0
 
 .PHONY: test-azure
 test-azure: $(AZURITE)/$(AZURITE_VERSION).done ## Run the storage tests on Azure Blob Storage, emulated by azurite
-	node tests/stores/azurite.js $(AZURITE) $(CARGO) test $(UNIT_TESTS) -- --ignored conforms_at_a_url
+	node tests/stores/azurite.js $(AZURITE) $(STORE_TESTS)
 
 $(AZURITE)/$(AZURITE_VERSION).done: | requirements-node
 	@mkdir -p $(AZURITE)
@@ -117,15 +124,17 @@ $(AZURITE)/$(AZURITE_VERSION).done: | requirements-node
 
 .PHONY: test-google
 test-google: $(TEST_CACHE)/google ## Run the storage tests on an emulator of Google Cloud Storage
-	$(TEST_CACHE)/google $(CARGO) test $(UNIT_TESTS) -- --ignored conforms_at_a_url
+	$(TEST_CACHE)/google $(STORE_TESTS)
 
 $(TEST_CACHE)/google: $(wildcard tests/stores/google/*) | requirements-go
 	@mkdir -p $(TEST_CACHE)
 	cd tests/stores/google && go build -o $(CURDIR)/$@ .
 
-.PHONY: test-modules
-test-modules: checkov requirements-terraform ## Test the Terraform modules and examples, and the output of lockgate init
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
+.PHONY: test-modules test-terraform
+test-modules: checkov test-terraform ## Test the Terraform modules and examples, and the output of lockgate init
+
+test-terraform: providers
+	$(BUILD)
 	scripts/test-modules
 
 CHECKOV := $(TEST_CACHE)/checkov
@@ -144,8 +153,8 @@ $(CHECKOV)/$(CHECKOV_VERSION).done: | requirements-python
 EMULATOR := $(TEST_CACHE)/emulator
 
 .PHONY: test-aws
-test-aws: $(EMULATOR)/done requirements-terraform ## Apply the folder of lockgate init and the production example for AWS to an emulator, with the real provider
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
+test-aws: $(EMULATOR)/done providers ## Apply the folder of lockgate init and the production example for AWS to an emulator, with the real provider
+	$(BUILD)
 	scripts/test-aws
 
 $(EMULATOR)/done: tests/emulator/requirements.txt | requirements-python
@@ -155,19 +164,19 @@ $(EMULATOR)/done: tests/emulator/requirements.txt | requirements-python
 
 .PHONY: test-s3
 test-s3: $(TEST_CACHE)/venv.done ## Run the storage tests on an S3 emulator
-	tests/stores/ministack $(TEST_VENV) $(CARGO) test $(UNIT_TESTS) -- --ignored conforms_at_a_url
+	tests/stores/ministack $(TEST_VENV) $(STORE_TESTS)
 
 .PHONY: test-container
-test-container: container requirements-podman ## Run docs/getting-started.md in the container image
+test-container: container-dev requirements-podman ## Run docs/getting-started.md in the container image
 	tests/containers/image
 
 KUBERNETES := $(TEST_CACHE)/kubernetes
 
 .PHONY: test-kubernetes test-compose manifests
-test-kubernetes: container $(KUBERNETES)/done $(TEST_CACHE)/venv.done ## Test the manifests and the Helm chart on a Kubernetes node; needs root
+test-kubernetes: container-dev $(KUBERNETES)/done $(TEST_CACHE)/venv.done ## Test the manifests and the Helm chart on a Kubernetes node; needs root
 	tests/containers/isolated tests/containers/node tests/containers/kubernetes
 
-test-compose: container $(KUBERNETES)/done $(TEST_CACHE)/venv.done ## Test the compose files and the example for Testcontainers; needs root
+test-compose: container-dev $(KUBERNETES)/done $(TEST_CACHE)/venv.done ## Test the compose files and the example for Testcontainers; needs root
 	tests/containers/isolated tests/containers/compose
 
 manifests: $(KUBERNETES)/done ## Write kubernetes/lockgate.yaml from the Helm chart
@@ -186,7 +195,7 @@ SEAWEEDFS_VERSION := 4.18
 
 .PHONY: test-seaweedfs
 test-seaweedfs: $(SEAWEEDFS)/bin/weed ## Run the storage tests on SeaweedFS, which also checks signatures
-	tests/stores/seaweedfs $< $(CARGO) test $(UNIT_TESTS) -- --ignored conforms_at_a_url
+	tests/stores/seaweedfs $< $(STORE_TESTS)
 
 $(SEAWEEDFS)/bin/weed:
 	@command -v micromamba >/dev/null || { echo "micromamba is missing: https://mamba.readthedocs.io" >&2; exit 1; }
@@ -194,29 +203,29 @@ $(SEAWEEDFS)/bin/weed:
 
 .PHONY: simulate
 simulate: ## Test the cluster's logic with simulated time and networks, 10,000 seeds
-	LOCKGATE_LONGER=50 $(CARGO) test $(PROFILE) $(WORKSPACE) --lib -- --nocapture simulation
+	LOCKGATE_LONGER=50 $(NEXTEST) --lib --profile long simulation
 
 SEEDS ?= 1-20
-# Number of parallel runs; they mostly wait.
-SIDE_BY_SIDE ?= 4
+# Number of parallel runs; they mostly wait. SIDE_BY_SIDE is its former name.
+JOBS ?= $(or $(SIDE_BY_SIDE),4)
 
 .PHONY: faults
 faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load with random faults; SEEDS=1-200, or one; JOURNAL=1 with `cluster.acknowledge = "journal"`; WRITE=1 stores the results in tests/faults/tally
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
-	target/release/faults $(SEEDS) $(SIDE_BY_SIDE) $(if $(JOURNAL),--journal) $(if $(WRITE),--write)
+	$(BUILD)
+	target/debug/suite faults $(SEEDS) $(JOBS) $(if $(JOURNAL),--journal) $(if $(WRITE),--write)
 
 # In `make test` only the lifecycle test uses all kinds of access to the cluster; here all tests do.
 .PHONY: provider-access
 provider-access: requirements-terraform
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
+	$(BUILD)
 	for access in password certificate tunnel; do \
-		LOCKGATE_ACCESS=$$access $(CARGO) test $(PROFILE) $(WORKSPACE) --test provider || exit 1; \
+		LOCKGATE_ACCESS=$$access $(E2E) -E 'test(/^provider::/) - test(/^provider::(examples|export|fleet_resource|interrupted_apply|migration|size)::/)' || exit 1; \
 	done
 
 .PHONY: provider-size
 provider-size: requirements-terraform ## Measure the Terraform provider with 10,000 topics and ACLs; SIZE="1000 10" for a short run
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
-	target/release/provider-size $(SIZE)
+	$(BUILD_RELEASE) --bin lockgate --bin terraform-provider-lockgate --bin bench
+	target/release/bench provider-size $(SIZE)
 
 # Seconds for each fuzz target.
 FUZZ_SECONDS ?= 60
@@ -235,17 +244,17 @@ ANSIBLE := $(TEST_CACHE)/ansible
 
 .PHONY: lab
 lab: lab-deps ## Test the Ansible playbooks and lockgate fleet on machines with systemd while clients are connected
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins --examples
-	$(CARGO) test $(PROFILE) $(WORKSPACE) --test playbooks --test fleet --test fleet_resource --test clouds -- --include-ignored --nocapture --test-threads 1
+	$(BUILD)
+	$(LONG_E2E) --run-ignored all --no-capture deployment::playbooks:: deployment::fleet:: deployment::clouds:: provider::fleet_resource::
 
 # Disk image with Debian, from which machine images are built.
 IMAGE := $(TEST_CACHE)/image
 
 .PHONY: image
 image: $(IMAGE)/base.qcow2 $(ANSIBLE)/done requirements-image ## Build a machine image with Packer and qemu, and start three machines from it; takes minutes, less with QEMU_ACCELERATOR=kvm
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins --examples
+	$(BUILD)
 	rm -rf $(IMAGE)/packages
-	DIST=$(IMAGE) scripts/package
+	LOCKGATE_BIN=target/debug DIST=$(IMAGE) scripts/package
 	PATH=$(CURDIR)/$(ANSIBLE)/bin:$$PATH packer/test-image $(IMAGE)/packages/*.deb $<
 
 $(IMAGE)/base.qcow2: packer/base | requirements-image
@@ -253,7 +262,7 @@ $(IMAGE)/base.qcow2: packer/base | requirements-image
 	$< $@
 
 .PHONY: lab-deps
-lab-deps: requirements-lab $(LAB)/base.done $(ANSIBLE)/done $(TEST_CACHE)/venv.done $(AZURITE)/$(AZURITE_VERSION).done $(TEST_CACHE)/google
+lab-deps: requirements-lab providers $(LAB)/base.done $(ANSIBLE)/done $(TEST_CACHE)/venv.done $(AZURITE)/$(AZURITE_VERSION).done $(TEST_CACHE)/google
 
 $(LAB)/base.done: tests/lab/base | requirements-lab
 	$< $(LAB)/base
@@ -288,22 +297,22 @@ LIBRDKAFKA := $(SUITES)/librdkafka$(subst $() ,,$(LIBRDKAFKA_FLAGS)).done
 
 .PHONY: conformance
 conformance: conformance-deps ## Run the test suites of other projects, and compare the results with the lists
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
-	target/release/conformance
+	$(BUILD)
+	target/debug/suite conformance
 
 .PHONY: conformance-cluster
 conformance-cluster: conformance-deps $(TEST_CACHE)/venv.done ## Run the test suites with three brokers on a bucket
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
-	LOCKGATE_ON_STORE=1 target/release/conformance --brokers 3 --suite kafka-python
+	$(BUILD)
+	LOCKGATE_ON_STORE=1 target/debug/suite conformance --brokers 3 --suite kafka-python
 	for suite in librdkafka librdkafka-consumer-protocol; do \
-		LOCKGATE_ON_STORE=1 target/release/conformance --brokers 3 --suite $$suite \
+		LOCKGATE_ON_STORE=1 target/debug/suite conformance --brokers 3 --suite $$suite \
 			$$(sed -n 's/^passed //p' $(SUITE_FILES)/cluster/$$suite.txt) || exit 1; \
 	done
 
 .PHONY: conformance-write
 conformance-write: conformance-deps ## Run the test suites, and write the results to the lists
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
-	target/release/conformance --write
+	$(BUILD)
+	target/debug/suite conformance --write
 
 .PHONY: conformance-deps
 conformance-deps: $(LIBRDKAFKA) $(SUITES)/kafka-python.done kafka-deps
@@ -369,13 +378,13 @@ $(TOOLS)/done: $(CLIENTS)/tools/src/Tools.java $(CLIENTS)/tools/pom.xml | requir
 
 .PHONY: tools
 tools: kafka-deps tools-deps ## Compare the output of Kafka's command line tools with Apache Kafka and with the broker
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
-	target/release/tools
+	$(BUILD)
+	target/debug/suite tools
 
 .PHONY: conformance-kafka
 conformance-kafka: test-deps differential tools ## Run all comparisons with Apache Kafka: requests, tools, memory limits, Java programs, and the migration
-	$(CARGO) test $(PROFILE) $(WORKSPACE) --test claims -- --include-ignored --nocapture
-	$(CARGO) test $(PROFILE) $(WORKSPACE) --test clients --test java --test streams --test mirror --test export --test migration
+	$(LONG_E2E) --run-ignored all broker::large_requests::
+	$(E2E) clients::libraries:: clients::java:: clients::streams:: mirror:: provider::export:: provider::migration::
 
 # The load generator of librdkafka, which is built for its tests anyway.
 RDKAFKA_PERFORMANCE := $(SUITES)/crates/rdkafka-sys/librdkafka/examples/rdkafka_performance
@@ -385,18 +394,18 @@ $(RDKAFKA_PERFORMANCE): $(LIBRDKAFKA)
 
 .PHONY: bench-kafka
 bench-kafka: kafka-deps tools-deps $(RDKAFKA_PERFORMANCE) ## Measure Apache Kafka and the broker; MIB=256 for a short run, and with it WORKLOADS="produce-tls java" for single workloads; BASELINE=path/to/lockgate measures that build instead of Kafka
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
-	$(TUNED) target/release/bench-kafka $(if $(BASELINE),--baseline "$(BASELINE)") $(MIB) $(WORKLOADS)
+	$(BUILD_RELEASE) --bin lockgate --bin bench
+	$(TUNED) target/release/bench kafka $(if $(BASELINE),--baseline "$(BASELINE)") $(MIB) $(WORKLOADS)
 
 .PHONY: bench-kafka-write
 bench-kafka-write: kafka-deps tools-deps $(RDKAFKA_PERFORMANCE) ## Run all workloads, and update docs/performance.md
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
-	$(TUNED) target/release/bench-kafka --write $(MIB)
+	$(BUILD_RELEASE) --bin lockgate --bin bench
+	$(TUNED) target/release/bench kafka --write $(MIB)
 
 .PHONY: differential
 differential: kafka-deps ## Compare the responses of Apache Kafka and of the broker field by field
-	$(CARGO) build $(PROFILE) $(WORKSPACE) --bins
-	target/release/differential
+	$(BUILD)
+	target/debug/suite differential
 
 # Kafka's Java client in three versions, with the same test programs for each.
 JAVA := $(TEST_CACHE)/java

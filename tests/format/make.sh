@@ -3,7 +3,7 @@
 # confluent-kafka for $PYTHON, and eight ports of 127.0.0.1 from $PORT on. KINDS=data writes only those of a single broker.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-export LOCKGATE=${LOCKGATE:-$PWD/target/release/lockgate}
+export LOCKGATE=${LOCKGATE:-$PWD/target/debug/lockgate}
 PYTHON=${PYTHON:-.cache/venv/bin/python} port=${PORT:-29330}
 here=tests/format/${NAME:-$("$LOCKGATE" --version | cut -d ' ' -f 2)}
 [ ! -e "$here" ] || { echo "$here exists: archives of a release are never changed" >&2; exit 1; }

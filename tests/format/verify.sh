@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Opens copies of what earlier releases stored with $LOCKGATE, checks that everything is there, and works with it:
-# verify.sh [ARCHIVE…]. Needs jq, kcat, zstd and curl; uses the three ports of 127.0.0.1 that $PORTS names.
+# verify.sh [ARCHIVE…]. Needs jq, kcat, zstd and curl; uses the four ports of 127.0.0.1 that $PORTS names.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-export LOCKGATE=${LOCKGATE:-target/release/lockgate}
-read -r port http peers <<<"${PORTS:-29340 29341 29342}"
+export LOCKGATE=${LOCKGATE:-target/debug/lockgate}
+read -r port http peers registry <<<"${PORTS:-29340 29341 29342 29343}"
 work=$(mktemp -d "${TMPDIR:-/tmp}/lockgate-format.XXXXXX")
 export work
 broker=
@@ -84,6 +84,11 @@ open_transaction() { # ends when its producer comes back
 
 [ $# -gt 0 ] || set -- "$here"/*/*.tar.zst
 for archive; do
+    if [[ $(dirname "$(realpath "$archive")") == *-merged ]]; then
+        PORTS="$port $http $peers $registry" "$here/merged.sh" verify "$(dirname "$archive")"
+        echo "$archive: complete"
+        continue
+    fi
     name=$(basename "$archive" .tar.zst)
     kind=${name%%-*} folder=$work/$name
     mkdir "$folder"

@@ -13,7 +13,7 @@ import confluent_kafka as ck
 PLAIN, TRANSACTIONAL, GROUP = "plain", "transactional", "readers"
 # Of a request, so that a broker that stands still is left soon; then of everything that has to end after the load.
 TIMEOUT_MS = 4000
-PATIENCE = float(os.environ["LG_PATIENCE"])
+RECOVERY_TIMEOUT = float(os.environ["LG_TIMEOUT"])
 
 history = threading.Lock()
 stopping = threading.Event()
@@ -72,7 +72,7 @@ def write(name):
         sender.send(f"{name}-{number}")
         number += 1
         time.sleep(0.02)
-    left = sender.producer.flush(PATIENCE)
+    left = sender.producer.flush(RECOVERY_TIMEOUT)
     if left:
         note("stuck", what=f"{left} records of {name} are neither delivered nor refused")
 
@@ -102,7 +102,7 @@ def transact(name):
 
 def until_done(call):
     """Again while the error says that this helps."""
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + RECOVERY_TIMEOUT
     while True:
         try:
             return call(5)
@@ -166,7 +166,7 @@ def read_all(topic, isolation):
     consumer = ck.Consumer(
         settings(group_id="none", enable_auto_commit=False, isolation_level=isolation, enable_partition_eof=True)
     )
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + RECOVERY_TIMEOUT
     ends = {}
     while len(ends) == 0 or time.monotonic() < end:
         try:
@@ -205,7 +205,7 @@ def main():
     sys.stdin.read()
     note("healed")
     stopping.set()
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + RECOVERY_TIMEOUT
     for thread, (job, name) in zip(threads, work):
         thread.join(max(0.0, end - time.monotonic()) + 1)
         if thread.is_alive():

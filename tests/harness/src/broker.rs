@@ -1,4 +1,4 @@
-//! A broker process from the release binary, in its own folder.
+//! A broker process in its own folder.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -20,6 +20,10 @@ use crate::until;
 
 /// How long a start or stop may take on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Factor for the failover time and related durations of a cluster. Only development builds apply it. With less, a busy
+/// machine would let leases expire.
+pub const TIME_SCALE: &str = "0.5";
 
 /// What a test sets in addition to the defaults.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +50,8 @@ pub struct Options {
     pub program: Option<String>,
     /// Lines for the `[cluster]` table.
     pub cluster: Vec<String>,
+    /// Keeps the failover time and the other durations of a release, which tests otherwise scale by [`TIME_SCALE`].
+    pub real_timing: bool,
     /// Environment variables of the process.
     pub environment: Vec<(&'static str, String)>,
     /// Gets the process id at each start.
@@ -85,11 +91,15 @@ impl Broker {
         let data = options.data.clone().unwrap_or_else(|| folder.path().join("data"));
         let program = options.program.clone().unwrap_or_else(|| "lockgate".to_owned());
         let [port, cut_port, plain_port, http_port] = free_ports();
+        let mut environment = options.environment.clone();
+        if !options.real_timing {
+            environment.push(("LOCKGATE_TEST_TIME_SCALE", TIME_SCALE.to_owned()));
+        }
         let mut broker = Self {
             child: None,
             folder,
             data,
-            environment: options.environment.clone(),
+            environment,
             process: options.process.clone(),
             port,
             cut_port,
@@ -385,7 +395,7 @@ pub fn binary(name: &str) -> Result<PathBuf> {
         }
     };
     let path = folder.join(name);
-    ensure!(path.is_file(), "{} is missing: cargo build --release --bins", path.display());
+    ensure!(path.is_file(), "{} is missing: make build", path.display());
     Ok(path)
 }
 

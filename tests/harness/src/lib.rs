@@ -1,4 +1,4 @@
-//! The basis of the end-to-end tests: a real broker process, a client that sends raw frames, a proxy that cuts
+//! The harness of the end-to-end tests: a real broker process, a client that sends raw frames, a proxy that cuts
 //! connections, and readers of the broker's files. Everything is synchronous and has time limits.
 
 pub mod authority;
@@ -46,13 +46,15 @@ use std::time::{Duration, Instant};
 
 /// Repeats `probe` until it returns a value. Fails with `what` after `limit`.
 pub fn until<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
-    let end = Instant::now() + limit;
+    let start = Instant::now();
     loop {
         if let Some(found) = probe() {
             return Ok(found);
         }
-        anyhow::ensure!(Instant::now() < end, "waited {limit:?} in vain: {what}");
-        std::thread::sleep(Duration::from_millis(2));
+        let waited = start.elapsed();
+        anyhow::ensure!(waited < limit, "timed out after {limit:?} waiting until {what}");
+        // Long waits poll less often, which leaves the processors to other tests.
+        std::thread::sleep((waited / 50).clamp(Duration::from_millis(2), Duration::from_millis(100)));
     }
 }
 

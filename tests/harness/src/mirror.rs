@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::program::{installed, workspace};
+use crate::program::{QUICK_JVM, installed, workspace};
 use crate::until;
 
 /// Three JVMs at once take minutes to start on a loaded machine. The limit only ends a test that would hang.
@@ -29,7 +29,8 @@ impl Mirror {
         let log = File::create(folder.path().join("mirror.log"))?;
         let settings = workspace().join("tests/mirror/log4j2.properties");
         let child = Command::new("java")
-            .args(["-Xmx512m", "-XX:TieredStopAtLevel=1", "-Djava.awt.headless=true"])
+            .args(QUICK_JVM)
+            .args(["-Xmx512m", "-Djava.awt.headless=true"])
             .arg(format!("-Dlog4j2.configurationFile={}", settings.display()))
             .arg("-cp")
             .arg(installed("mirror/lib")?.join("*"))

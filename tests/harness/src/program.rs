@@ -15,6 +15,9 @@ use crate::{longer, until};
 /// Time limit of one program.
 const PATIENCE: Duration = Duration::from_secs(240);
 
+/// JVM flags for short runs on few cores: no optimizing compiler, and no threads for garbage collection.
+pub const QUICK_JVM: [&str; 3] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"];
+
 /// The output of a program for one scenario.
 #[derive(Debug, Deserialize)]
 pub struct Verdict {
@@ -68,7 +71,12 @@ pub fn java_client(version: &str) -> Result<Vec<PathBuf>> {
     let classes = format!("{}:{}", folder.join("classes").display(), folder.join("lib/*").display());
     // Its log is shown when a scenario fails.
     let log = "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn";
-    Ok(["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", log, "-cp", &classes, "Main"].map(PathBuf::from).into())
+    Ok(["java"]
+        .into_iter()
+        .chain(QUICK_JVM)
+        .chain(["-Xmx256m", log, "-cp", &classes, "Main"])
+        .map(PathBuf::from)
+        .collect())
 }
 
 /// Runs scenarios. Fails unless each is reported as passed.

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -26,12 +25,6 @@ use uuid::Uuid;
 
 const KILLS: usize = 60;
 const POWER_CUTS: usize = 8;
-
-/// Each of these tests needs the machine's disk and processors exclusively.
-fn one_at_a_time() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-}
 
 fn target(broker: &Broker) -> Result<Target> {
     Ok(Target { address: broker.address(), tls: tls_config(&broker.ca_path())?, login: admin_login(broker)? })
@@ -59,7 +52,6 @@ fn settle(broker: &mut Broker, target: &Target, ledger: &Ledger, topic: Uuid) ->
 
 #[test]
 fn sigkill_under_load_loses_nothing() -> Result<()> {
-    let _turn = one_at_a_time();
     let seed = rand::random();
     println!("seed {seed}");
     let mut rng = StdRng::seed_from_u64(seed);
@@ -112,7 +104,6 @@ fn sigkill_under_load_loses_nothing() -> Result<()> {
 
 #[test]
 fn power_cuts_under_load_lose_nothing() -> Result<()> {
-    let _turn = one_at_a_time();
     let Some(mut rig) = NestedVolumes::build()? else { return Ok(()) };
     let seed = rand::random();
     println!("seed {seed}");
@@ -151,7 +142,6 @@ fn power_cuts_under_load_lose_nothing() -> Result<()> {
 
 #[test]
 fn duplicate_batch_is_acknowledged_after_original_is_durable() -> Result<()> {
-    let _turn = one_at_a_time();
     let Some(mut rig) = NestedVolumes::build()? else { return Ok(()) };
     let options = Options { data: Some(rig.data()), reserve_bytes: Some(4 << 20), ..Options::default() };
     let mut broker = Broker::start(&options)?;
@@ -249,7 +239,6 @@ fn small_disk(reserve: u64) -> Result<Option<(tempfile::TempDir, Volume, Broker,
 
 #[test]
 fn reserve_keeps_broker_working_on_full_disk() -> Result<()> {
-    let _turn = one_at_a_time();
     let Some((_folder, _volume, mut broker, topic)) = small_disk(24 << 20)? else { return Ok(()) };
     let target = target(&broker)?;
     let mut connection = target.connect()?;
@@ -272,7 +261,6 @@ fn reserve_keeps_broker_working_on_full_disk() -> Result<()> {
 
 #[test]
 fn disk_without_free_space_does_not_damage_data() -> Result<()> {
-    let _turn = one_at_a_time();
     let Some((_folder, volume, mut broker, topic)) = small_disk(0)? else { return Ok(()) };
     let target = target(&broker)?;
     let mut connection = target.connect()?;

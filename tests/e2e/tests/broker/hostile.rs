@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -24,12 +24,6 @@ use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
 
 /// Limit of the additional resident memory after all invalid input of one test (bytes).
 const MEMORY: u64 = 128 << 20;
-
-/// The well-behaved client measures times, so these tests must not run at once.
-fn one_at_a_time() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-}
 
 /// Error codes for an invalid batch.
 const REFUSALS: [ResponseError; 8] = [
@@ -170,7 +164,6 @@ fn mutations(frame: &[u8], rng: &mut StdRng) -> Vec<Vec<u8>> {
 
 #[test]
 fn malformed_frames_close_connection() -> Result<()> {
-    let _turn = one_at_a_time();
     let seed: u64 = rand::random();
     println!("seed {seed}");
     let mut rng = StdRng::seed_from_u64(seed);
@@ -201,7 +194,6 @@ fn malformed_frames_close_connection() -> Result<()> {
 
 #[test]
 fn unsupported_versions_are_refused() -> Result<()> {
-    let _turn = one_at_a_time();
     let mut attacked = AttackedBroker::begin()?;
     let address = attacked.broker.plaintext_address();
     let apis = Connection::plain(address)?.api_versions()?;
@@ -233,7 +225,6 @@ fn unsupported_versions_are_refused() -> Result<()> {
 
 #[test]
 fn garbage_before_authentication_closes_connection() -> Result<()> {
-    let _turn = one_at_a_time();
     let seed: u64 = rand::random();
     println!("seed {seed}");
     let mut rng = StdRng::seed_from_u64(seed);
@@ -278,7 +269,6 @@ fn garbage_before_authentication_closes_connection() -> Result<()> {
 
 #[test]
 fn slow_senders_do_not_occupy_memory() -> Result<()> {
-    let _turn = one_at_a_time();
     let mut attacked = AttackedBroker::begin()?;
     let address = attacked.broker.plaintext_address();
     let mut slow = Vec::new();
@@ -311,7 +301,6 @@ fn slow_senders_do_not_occupy_memory() -> Result<()> {
 /// Announced requests do not block the requests of well-behaved clients, not even large ones.
 #[test]
 fn announced_requests_do_not_occupy_memory() -> Result<()> {
-    let _turn = one_at_a_time();
     let mut attacked = AttackedBroker::begin()?;
     let address = attacked.broker.plaintext_address();
     let mut claimants = Vec::new();
@@ -347,7 +336,6 @@ fn announced_requests_do_not_occupy_memory() -> Result<()> {
 
 #[test]
 fn thousands_of_idle_connections_do_not_block_client() -> Result<()> {
-    let _turn = one_at_a_time();
     let mut attacked = AttackedBroker::begin()?;
     let tls = tls_config(&attacked.broker.ca_path())?;
     let mut idle = Vec::new();
@@ -395,7 +383,6 @@ fn create_topic(connection: &mut Connection, name: &str, partitions: i32, segmen
 fn storage_keeps_file_descriptors_with_many_connections() -> Result<()> {
     const FILES: u64 = 300;
     const PARTITIONS: i32 = 60;
-    let _turn = one_at_a_time();
     let options = Options { plaintext: true, ..Options::default() };
     let mut broker = Broker::start(&options)?;
     let process = Pid::from_raw(options.process.load(Ordering::Relaxed) as i32);
@@ -503,7 +490,6 @@ fn bomb() -> BytesMut {
 
 #[test]
 fn batches_with_wrong_headers_are_refused() -> Result<()> {
-    let _turn = one_at_a_time();
     let mut attacked = AttackedBroker::begin()?;
     Operator::of(&attacked.broker)?.topic("lies", 1, &[])?;
     let mut connection = Connection::plain(attacked.broker.plaintext_address())?;

@@ -1,7 +1,6 @@
 //! Many connections that each announce a request of the greatest size: well-behaved clients are not affected, and the
 //! broker only allocates memory for received bytes. `make conformance-kafka` also measures Apache Kafka.
 
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -23,12 +22,6 @@ const PER_CONNECTION: u64 = 32 << 10;
 /// Memory that the allocator may keep (bytes).
 const KEPT: u64 = 16 << 20;
 
-/// Both tests measure times, so they must not run at once.
-fn one_at_a_time() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-}
-
 fn resident(broker: &Broker) -> Result<u64> {
     Ok(broker.usage()?.resident_bytes)
 }
@@ -49,7 +42,6 @@ fn ensure_unmoved(quiet: [Measure; 2], attacked: Measure) -> Result<()> {
 
 #[test]
 fn announced_requests_do_not_delay_clients_or_occupy_memory() -> Result<()> {
-    let _turn = one_at_a_time();
     let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
     Operator::of(&broker)?.topic("honest", 1, &[])?;
     let tls = tls_config(&broker.ca_path())?;
@@ -86,7 +78,6 @@ fn announced_requests_do_not_delay_clients_or_occupy_memory() -> Result<()> {
 #[test]
 #[ignore = "it says nothing about Lockgate: make conformance-kafka"]
 fn announced_requests_exhaust_memory_of_apache_kafka() -> Result<()> {
-    let _turn = one_at_a_time();
     // The heap of Kafka's own start script.
     let kafka = Kafka::start(&KafkaOptions { heap: "1G", ..KafkaOptions::default() })?;
     Operator::plain(kafka.plaintext_address())?.topic("honest", 1, &[])?;

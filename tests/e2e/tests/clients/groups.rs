@@ -2,7 +2,6 @@
 //! with members of both protocols.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
@@ -18,12 +17,6 @@ use lockgate_harness::wire::Login;
 const PREFIX: &str = "kip848-";
 /// Time limit for a group to become stable on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Rebalances depend on timing, so two tests must not share two cores.
-fn one_at_a_time() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-}
 
 struct GroupFixture {
     cluster: Cluster,
@@ -76,13 +69,11 @@ impl GroupFixture {
 
 #[test]
 fn consumers_share_partitions_commit_and_resume() -> Result<()> {
-    let _turn = one_at_a_time();
     GroupFixture::start(&[("kip848-new", 4)])?.play("group", |_| Ok(()))
 }
 
 #[test]
 fn regex_subscription_finds_new_topics_and_no_hidden_ones() -> Result<()> {
-    let _turn = one_at_a_time();
     let mut fixture = GroupFixture::start(&[("kip848-re-1", 1), ("hidden-re-9", 5)])?;
     fixture.play("regex", |fixture| {
         fixture.wait_stable(1)?;
@@ -93,13 +84,11 @@ fn regex_subscription_finds_new_topics_and_no_hidden_ones() -> Result<()> {
 
 #[test]
 fn static_member_gets_its_partitions_back() -> Result<()> {
-    let _turn = one_at_a_time();
     GroupFixture::start(&[("kip848-static", 4)])?.play("static_member", |_| Ok(()))
 }
 
 #[test]
 fn members_are_not_fenced_after_broker_is_killed() -> Result<()> {
-    let _turn = one_at_a_time();
     let mut fixture = GroupFixture::start(&[("kip848-survives", 4)])?;
     fixture.play("survives", |fixture| {
         let coordinator = fixture.wait_stable(2)?;
@@ -113,6 +102,5 @@ fn members_are_not_fenced_after_broker_is_killed() -> Result<()> {
 
 #[test]
 fn classic_members_stay_in_group_with_consumer_protocol() -> Result<()> {
-    let _turn = one_at_a_time();
     GroupFixture::start(&[("kip848-mixed", 4)])?.play("upgrade", |_| Ok(()))
 }

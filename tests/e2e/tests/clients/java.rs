@@ -2,7 +2,6 @@
 //! consumer protocol, tokens and client certificates.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -29,12 +28,6 @@ const TOKEN_SECONDS: i64 = 10;
 const PRODUCE_SECONDS: i64 = 18;
 
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
-
-/// One JVM and one broker at a time, because there are two cores.
-fn one_at_a_time() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-}
 
 struct Fixture {
     cluster: Cluster,
@@ -83,7 +76,6 @@ impl Fixture {
 }
 
 fn put_through(version: &str, scenarios: &[&str]) -> Result<()> {
-    let _turn = one_at_a_time();
     let mut fixture = Fixture::start(cluster::size(), &Options::default())?;
     fixture.extra.push(format!("LG_FORMS={}", send_forms(&fixture.cluster)?));
     fixture.play(version, scenarios)
@@ -144,7 +136,6 @@ fn oldest_java_client_has_transactions_and_static_members() -> Result<()> {
 /// With tokens, and with passwords whose sessions expire, the client reauthenticates on its open connections.
 #[test]
 fn java_client_reauthenticates_before_session_ends() -> Result<()> {
-    let _turn = one_at_a_time();
     let issuer = Issuer::start()?;
     issuer.set_lifetime(TOKEN_SECONDS);
     let mut fixture = Fixture::start(
@@ -175,7 +166,6 @@ fn java_client_reauthenticates_before_session_ends() -> Result<()> {
 /// The client authenticates with its certificate: the mapping rules turn the subject into the principal of the ACLs.
 #[test]
 fn client_certificate_is_mapped_to_principal() -> Result<()> {
-    let _turn = one_at_a_time();
     let (authority, stranger) = (Authority::new()?, Authority::new()?);
     let [port] = free_ports();
     let listener = format!(

@@ -2,7 +2,6 @@
 //! broker stores their batches unchanged.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -18,12 +17,6 @@ const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
 /// Interval at which the proxy cuts all connections.
 const CUT_PERIOD: Duration = Duration::from_millis(300);
-
-/// Rebalances depend on timing, so two clients must not share two cores.
-fn one_at_a_time() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-}
 
 /// A client program and its features.
 struct Client {
@@ -94,7 +87,6 @@ impl ClientFixture {
 }
 
 fn judge(client: &Client) -> Result<()> {
-    let _turn = one_at_a_time();
     let mut fixture = ClientFixture::start(client.name)?;
     put_through(client, &mut fixture).with_context(|| fixture.cluster.log_tails())
 }

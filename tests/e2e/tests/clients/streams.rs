@@ -11,7 +11,7 @@ use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::{self, Cluster};
 use lockgate_harness::operator::Operator;
-use lockgate_harness::program::installed;
+use lockgate_harness::program::{QUICK_JVM, installed};
 use lockgate_harness::{longer, until};
 
 const PREFIX: &str = "streams-";
@@ -35,7 +35,8 @@ impl Process {
         let classes = format!("{}:{}", folder.join("classes").display(), folder.join("lib/*").display());
         let output = std::fs::File::options().create(true).append(true).open(output)?;
         let child = Command::new("java")
-            .args(["-Xmx384m", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"])
+            .args(QUICK_JVM)
+            .args(["-Xmx384m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"])
             .args(["-cp", &classes, "Counting"])
             .args(args)
             .env("LG_BOOTSTRAP", cluster.bootstrap())

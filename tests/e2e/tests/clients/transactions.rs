@@ -1,7 +1,6 @@
 //! Transactions with third-party clients, and exactly-once processing while the broker is killed repeatedly.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
@@ -20,11 +19,6 @@ use lockgate_harness::wire::{Connection, Login, check};
 use rand::Rng;
 
 const PREFIX: &str = "txn-";
-
-fn one_at_a_time() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-}
 
 fn start(topics: &[&str]) -> Result<(Cluster, ProgramEnvironment)> {
     let cluster = Cluster::start(cluster::size(), &Options::default())?;
@@ -50,7 +44,6 @@ fn program() -> Result<Vec<PathBuf>> {
 
 #[test]
 fn clients_commit_abort_fence_and_time_out() -> Result<()> {
-    let _turn = one_at_a_time();
     let topics = ["plain", "fenced", "timeout", "offsets-in", "offsets-out", "kafka-python"];
     let (cluster, surroundings) = start(&topics)?;
     let scenarios = ["commit_and_abort", "fencing", "timeout", "offsets", "kafka_python"];
@@ -107,7 +100,6 @@ fn concurrent_batches_start_transaction_in_order() -> Result<()> {
 
 #[test]
 fn exactly_once_holds_while_broker_is_killed() -> Result<()> {
-    let _turn = one_at_a_time();
     let (mut cluster, surroundings) = start(&["eos-in", "eos-out"])?;
     let command = program()?;
     let client = thread::spawn(move || run(&command, &["exactly_once"], &surroundings).map(drop));

@@ -22,9 +22,10 @@ fn made_topic(cluster: &Cluster, by: usize) -> Result<()> {
     Ok(())
 }
 
+/// With the failover time of a release; the other tests scale it down.
 #[test]
 fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
-    let options = Options::default();
+    let options = Options { real_timing: true, ..Options::default() };
     let mut cluster = Cluster::start(3, &options)?;
     made_topic(&cluster, 0)?;
     for broker in &cluster.brokers {

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{ScramMechanism, ScramUpsert};
-use lockgate_tools::differential::scenarios::{ALL, SHORT};
-use lockgate_tools::differential::{Pair, compare, reasons};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::workspace;
 use lockgate_harness::until;
+use lockgate_tools::differential::scenarios::{ALL, SHORT};
+use lockgate_tools::differential::{Pair, compare, reasons};
 
 #[test]
 fn responses_equal_apache_kafkas_except_listed_differences() -> Result<()> {

@@ -1,8 +1,8 @@
 //! Kafka's command line tools on the broker and on Apache Kafka. `make tools` runs every scenario.
 
 use anyhow::{Context, Result, ensure};
-use lockgate_tools::differential::Pair;
 use lockgate_harness::program::workspace;
+use lockgate_tools::differential::Pair;
 use lockgate_tools::kafka_tools::scenarios::{ALL, SHORT};
 use lockgate_tools::kafka_tools::{compare, reasons};
 

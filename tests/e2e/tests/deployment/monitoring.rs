@@ -167,7 +167,7 @@ fn metrics_in_dashboards_and_docs_exist() -> Result<()> {
     }
 
     let exposed = cluster.brokers[0].metrics()? + &alone.metrics()?;
-    let documented = fs::read_to_string(workspace().join("docs/operations.md"))?;
+    let documented = fs::read_to_string(workspace().join("docs/monitoring.md"))?;
     let named = regex::Regex::new(r"`((?:lockgate|process)_[a-z_]+)[`{]")?;
     let named = named.captures_iter(&documented).map(|name| name[1].to_owned());
     let unknown: Vec<_> = named.filter(|name| !exposed.contains(&format!("\n{name}"))).collect();

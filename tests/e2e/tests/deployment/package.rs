@@ -4,9 +4,9 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use lockgate_interfaces::check;
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::packages::{self, Packages};
+use lockgate_interfaces::check;
 
 /// Writes the output of a program to a file.
 fn judged(program: &str, args: &[&str], file: &Path) -> Result<String> {

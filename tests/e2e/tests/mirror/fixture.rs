@@ -2,12 +2,11 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::{Mutex, MutexGuard};
 
 use anyhow::{Context, Result, ensure};
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::guide::Guide;
-use lockgate_harness::kafka::{Kafka, KafkaOptions};
+use lockgate_harness::kafka::Kafka;
 use lockgate_harness::kcat::{Kcat, KcatRecord};
 use lockgate_harness::mirror::{Mirror, PATIENCE};
 use lockgate_harness::operator::{Operator, login_of};
@@ -26,24 +25,16 @@ pub(crate) struct MirrorFixture {
     /// With the credentials of administrators.
     pub(crate) from: Kcat,
     pub(crate) to: Kcat,
-    _turn: MutexGuard<'static, ()>,
-}
-
-/// A small machine can run four processes at a time.
-fn one_at_a_time() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 
 impl MirrorFixture {
     pub(crate) fn start() -> Result<Self> {
-        let turn = one_at_a_time();
-        let (kafka, lockgate) = (Kafka::start(&KafkaOptions::default())?, Broker::start(&Options::default())?);
+        let (kafka, lockgate) = (Kafka::shared()?, Broker::start(&Options::default())?);
         let at_kafka = Operator::plain(kafka.plaintext_address())?;
         let at_lockgate = Operator::of(&lockgate)?;
         let from = Kcat::plain(kafka.plaintext_address());
         let to = Kcat::configured(&lockgate.data().join("admin/client.properties"));
-        Ok(Self { guide: Guide::read(GUIDE)?, kafka, lockgate, at_kafka, at_lockgate, from, to, _turn: turn })
+        Ok(Self { guide: Guide::read(GUIDE)?, kafka, lockgate, at_kafka, at_lockgate, from, to })
     }
 
     /// A folder with the files that the guide assumes.
@@ -106,6 +97,8 @@ impl MirrorFixture {
     pub(crate) fn until<T>(&self, mirror: &mut Mirror, what: &str, mut probe: impl FnMut() -> Option<T>) -> Result<T> {
         let mut ended = Ok(());
         let found = until(PATIENCE, what, || {
+            // The probes start processes, and MirrorMaker needs the processors.
+            std::thread::sleep(std::time::Duration::from_millis(300));
             ended = mirror.check();
             if ended.is_err() { Some(None) } else { probe().map(Some) }
         });

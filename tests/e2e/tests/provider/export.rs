@@ -10,7 +10,7 @@ use lockgate_client::admin::{
     ScramMechanism, ScramUpsert,
 };
 use lockgate_harness::broker::{Broker, Options, binary};
-use lockgate_harness::kafka::{Kafka, KafkaOptions};
+use lockgate_harness::kafka::Kafka;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::terraform::Terraform;
 use serde_json::Value;
@@ -233,7 +233,7 @@ fn export_of_lockgate_is_imported_without_changes() -> Result<()> {
 
 #[test]
 fn export_of_apache_kafka_is_imported_without_changes() -> Result<()> {
-    let kafka = Kafka::start(&KafkaOptions::default())?;
+    let kafka = Kafka::shared()?;
     let operator = Operator::plain(kafka.plaintext_address())?;
     takes_over(&operator, &["--bootstrap-servers", &kafka.plaintext_address().to_string()])?;
     let servers = kafka.sasl_address().to_string();

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use lockgate_harness::broker::{Broker, Options};
-use lockgate_harness::kafka::{Kafka, KafkaOptions};
+use lockgate_harness::kafka::{Kafka, SUPER_USER};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::workspace;
 use lockgate_harness::terraform::Terraform;
@@ -107,16 +107,15 @@ fn gone_after_the_lifecycle(access: Access) -> Result<()> {
 /// The same with Apache Kafka, to see that the provider manages any cluster.
 #[test]
 fn lifecycle_works_on_apache_kafka() -> Result<()> {
-    let properties = vec!["super.users=User:ANONYMOUS;User:boss".to_owned()];
-    let kafka = Kafka::start(&KafkaOptions { properties, ..KafkaOptions::default() })?;
+    let kafka = Kafka::shared()?;
     let server = kafka.plaintext_address().to_string();
     lifecycle(&format!("provider \"lockgate\" {{\n  bootstrap_servers = [{server:?}]\n}}\n"))?;
 
     let operator = Operator::plain(kafka.plaintext_address())?;
-    operator.user("boss", PASSWORD)?;
+    operator.user(SUPER_USER, PASSWORD)?;
     let server = kafka.sasl_address().to_string();
     let block = format!(
-        "provider \"lockgate\" {{\n  bootstrap_servers = [{server:?}]\n  sasl = {{\n    username = \"boss\"\n    password = \
+        "provider \"lockgate\" {{\n  bootstrap_servers = [{server:?}]\n  sasl = {{\n    username = {SUPER_USER:?}\n    password = \
          {PASSWORD:?}\n  }}\n}}\n"
     );
     let mut terraform = Terraform::new(&block)?;

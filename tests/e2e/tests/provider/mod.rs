@@ -2,24 +2,24 @@
 //! terraform command takes a second. `LOCKGATE_ACCESS` selects how the provider connects; see [`access::Access`].
 
 mod access;
-mod size;
-mod migration;
-mod interrupted_apply;
-mod fleet_resource;
-mod export;
-mod examples;
 mod acl;
 mod connection;
 mod data;
+mod examples;
+mod export;
 mod fixture;
+mod fleet_resource;
 mod functions;
 mod import;
+mod interrupted_apply;
 mod lifecycle;
+mod migration;
 mod mistakes;
 mod protection;
 mod quota;
 mod secrets;
 mod sharing;
+mod size;
 mod topic;
 mod user;
 mod visibility;

@@ -2,10 +2,10 @@
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
-use lockgate_tools::provider_size::{check_requests, measure};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::terraform::Terraform;
+use lockgate_tools::provider_size::{check_requests, measure};
 
 /// `make provider-size` measures ten thousand, with targets for the times.
 #[test]

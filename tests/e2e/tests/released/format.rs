@@ -6,12 +6,9 @@ use std::process::Command;
 use std::thread;
 
 use anyhow::{Result, ensure};
-use lockgate_harness::broker::{binary, free_ports};
+use lockgate_harness::broker::{TIME_SCALE, binary, free_ports};
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::program::workspace;
-
-/// Number of archives that are opened at once: a broker mostly waits for the leases of the previous one.
-const SIDE_BY_SIDE: usize = 4;
 
 fn archives() -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
@@ -27,9 +24,15 @@ fn archives() -> Result<Vec<PathBuf>> {
 }
 
 fn verify(archive: &Path) -> Result<()> {
-    let ports = free_ports::<3>().map(|port| port.to_string()).join(" ");
+    let ports = free_ports::<4>().map(|port| port.to_string()).join(" ");
     let mut verify = Command::new(workspace().join("tests/format/verify.sh"));
-    let report = stdout_of(verify.arg(archive).env("LOCKGATE", binary("lockgate")?).env("PORTS", ports))?;
+    let report = stdout_of(
+        verify
+            .arg(archive)
+            .env("LOCKGATE", binary("lockgate")?)
+            .env("PORTS", ports)
+            .env("LOCKGATE_TEST_TIME_SCALE", TIME_SCALE),
+    )?;
     ensure!(report.ends_with("complete\n"), "{report}");
     Ok(())
 }
@@ -39,12 +42,10 @@ fn verify(archive: &Path) -> Result<()> {
 #[test]
 fn stored_data_of_every_release_can_be_opened() -> Result<()> {
     let archives = archives()?;
-    ensure!(archives.len() >= 4, "archives are missing: {archives:?}");
-    for some in archives.chunks(SIDE_BY_SIDE) {
-        thread::scope(|scope| {
-            let opened: Vec<_> = some.iter().map(|archive| scope.spawn(|| verify(archive))).collect();
-            opened.into_iter().try_for_each(|opened| opened.join().map_err(|_| anyhow::anyhow!("it panicked"))?)
-        })?;
-    }
-    Ok(())
+    ensure!(archives.len() >= 7, "archives are missing: {archives:?}");
+    // All at once, because a broker mostly waits for the leases of the previous one.
+    thread::scope(|scope| {
+        let opened: Vec<_> = archives.iter().map(|archive| scope.spawn(|| verify(archive))).collect();
+        opened.into_iter().try_for_each(|opened| opened.join().map_err(|_| anyhow::anyhow!("it panicked"))?)
+    })
 }

@@ -4,7 +4,6 @@ use std::process::Command;
 
 use anyhow::Result;
 use kafka_protocol::messages::DescribeAclsRequest;
-use lockgate_schema::framing::frame;
 use lockgate_harness::authority::Authority;
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options, free_ports};
@@ -13,6 +12,7 @@ use lockgate_harness::issuer::Issuer;
 use lockgate_harness::requests::{PRODUCE, produce_request, produced};
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, Login};
+use lockgate_schema::framing::frame;
 use serde_json::json;
 
 use super::fixture::{Fixture, PATIENCE, assert_fails};

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use lockgate_ssh::{CommandOutput, HostKeyPolicy, Secret, SshAddress, SshError, SshSession, SshSettings};
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::sshd::{CLIENT_KEY, Sshd};
 use lockgate_harness::until;
+use lockgate_ssh::{CommandOutput, HostKeyPolicy, Secret, SshAddress, SshError, SshSession, SshSettings};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;

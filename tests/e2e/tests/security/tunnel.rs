@@ -7,13 +7,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use lockgate_ssh::{SshSession, SshSettings};
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::command::stdout_of;
-use lockgate_harness::kafka::{Kafka, KafkaOptions};
+use lockgate_harness::kafka::Kafka;
 use lockgate_harness::proxy::Proxy;
 use lockgate_harness::sshd::Sshd;
 use lockgate_harness::terraform::Terraform;
+use lockgate_ssh::{SshSession, SshSettings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -95,7 +95,7 @@ fn every_command_reaches_brokers_through_one_ssh_connection() -> Result<()> {
 #[test]
 fn apache_kafka_is_reached_through_ssh() -> Result<()> {
     let host = SshHost::start("")?;
-    let kafka = Kafka::start(&KafkaOptions::default())?;
+    let kafka = Kafka::shared()?;
     let server = format!("localhost:{}", kafka.plaintext_address().port());
     host.use_cluster(&["--bootstrap-servers", &server])?;
     let tunnels = host.sshd.tunnels();

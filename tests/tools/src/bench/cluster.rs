@@ -11,10 +11,10 @@ use lockgate_client::admin::NewTopic;
 use serde::Deserialize;
 
 use super::measure::{Latency, fill_page_cache, median, mib};
-use lockgate_harness::batch::Batch;
 use crate::bench_kafka::clients::librdkafka_produces;
 use crate::bench_kafka::fixture::Access;
 use crate::bench_kafka::report::Spread;
+use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options, Usage, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::kafka::{Kafka, KafkaNode, KafkaOptions, new_cluster_id};

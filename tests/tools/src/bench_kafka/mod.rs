@@ -11,13 +11,13 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-use lockgate_harness::program::workspace;
 use fixture::BenchmarkFixture;
+use lockgate_harness::program::workspace;
 use report::Report;
 
 /// MiB of records for each run of the unthrottled workloads.
 const MIB: usize = 1024;
-const USAGE: &str = "usage: bench-kafka [--write | --baseline PROGRAM] [MIB [WORKLOAD...]]";
+const USAGE: &str = "usage: bench kafka [--write | --baseline PROGRAM] [MIB [WORKLOAD...]]";
 
 /// Runs everything and prints the table; with `--write` it goes into the docs, with the picture and the figures as JSON.
 /// With names of workloads it runs those, and writes nothing. With `--baseline`, another build of the broker takes the

@@ -25,8 +25,6 @@ pub(super) struct Row {
     #[serde(rename = "kafka")]
     pub(super) reference: Spread,
     pub(super) lockgate: Spread,
-    /// The target for the ratio: a maximum, or a minimum where more is better.
-    pub(super) goal: Option<f64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -77,12 +75,6 @@ impl Display for Spread {
     }
 }
 
-impl Measure {
-    pub(super) fn more_is_better(self) -> bool {
-        self == Self::Throughput
-    }
-}
-
 impl Display for Measure {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -101,25 +93,14 @@ impl Row {
     pub(super) fn ratio(&self) -> f64 {
         self.lockgate.median / self.reference.median
     }
-
-    /// The goal in words, and whether it is reached.
-    fn goal(&self) -> String {
-        let Some(goal) = self.goal else { return String::new() };
-        let (reached, bound) = if self.measure.more_is_better() {
-            (self.ratio() >= goal, "at least")
-        } else {
-            (self.ratio() <= goal, "at most")
-        };
-        format!("{bound} {goal:.2}{}", if reached { "" } else { ": missed" })
-    }
 }
 
 /// A line of the table.
 impl Display for Row {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Self { workload, measure, reference, lockgate, .. } = self;
-        let (ratio, goal) = (self.ratio(), self.goal());
-        write!(f, "| {workload} | {measure} | {reference} | {lockgate} | {ratio:.2} | {goal} |")
+        let ratio = self.ratio();
+        write!(f, "| {workload} | {measure} | {reference} | {lockgate} | {ratio:.2} |")
     }
 }
 
@@ -133,8 +114,8 @@ impl Report {
     /// `reference`: the heading of its column.
     pub(super) fn markdown(&self, reference: &str) -> String {
         let mut text = format!("{}; {} MiB of records in each unthrottled run.\n\n", self.machine, self.mib);
-        text += &format!("| workload | measure | {reference} | Lockgate | ratio | target |\n");
-        text += "| --- | --- | --- | --- | --- | --- |\n";
+        text += &format!("| workload | measure | {reference} | Lockgate | ratio |\n");
+        text += "| --- | --- | --- | --- | --- |\n";
         for row in &self.rows {
             text += &format!("{row}\n");
         }

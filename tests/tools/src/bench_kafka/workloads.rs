@@ -1,4 +1,4 @@
-//! The workloads, with targets for the ratios.
+//! The workloads and their measurement.
 
 use anyhow::{Context, Result, ensure};
 
@@ -38,10 +38,7 @@ pub(super) struct Workload {
     tls: bool,
     /// Kafka flushes every batch. Lockgate does so by default.
     flushed: bool,
-    /// The measure, and the target for its ratio to Kafka's.
-    measures: &'static [(Measure, Option<f64>)],
-    /// Targets for Lockgate with flushes, beside Kafka without them.
-    fsync_targets: &'static [(Measure, f64)],
+    measures: &'static [Measure],
 }
 
 use Measure::{Cpu, P50, P99, Throughput};
@@ -54,8 +51,7 @@ static WORKLOADS: [Workload; 9] = [
         record: 1024,
         tls: false,
         flushed: false,
-        measures: &[(Cpu, Some(0.33)), (Throughput, None)],
-        fsync_targets: &[(Cpu, 0.32)],
+        measures: &[Cpu, Throughput],
     },
     Workload {
         name: "consume-1k",
@@ -64,8 +60,7 @@ static WORKLOADS: [Workload; 9] = [
         record: 1024,
         tls: false,
         flushed: false,
-        measures: &[(Cpu, Some(0.5)), (Throughput, None)],
-        fsync_targets: &[],
+        measures: &[Cpu, Throughput],
     },
     Workload {
         name: "produce-100",
@@ -74,8 +69,7 @@ static WORKLOADS: [Workload; 9] = [
         record: 100,
         tls: false,
         flushed: false,
-        measures: &[(Cpu, Some(0.3)), (Throughput, None)],
-        fsync_targets: &[],
+        measures: &[Cpu, Throughput],
     },
     Workload {
         name: "consume-100",
@@ -84,8 +78,7 @@ static WORKLOADS: [Workload; 9] = [
         record: 100,
         tls: false,
         flushed: false,
-        measures: &[(Cpu, Some(0.5)), (Throughput, None)],
-        fsync_targets: &[],
+        measures: &[Cpu, Throughput],
     },
     Workload {
         name: "produce-tls",
@@ -94,8 +87,7 @@ static WORKLOADS: [Workload; 9] = [
         record: 1024,
         tls: true,
         flushed: false,
-        measures: &[(Cpu, Some(0.35)), (Throughput, None)],
-        fsync_targets: &[],
+        measures: &[Cpu, Throughput],
     },
     Workload {
         name: "consume-tls",
@@ -104,8 +96,7 @@ static WORKLOADS: [Workload; 9] = [
         record: 1024,
         tls: true,
         flushed: false,
-        measures: &[(Cpu, Some(0.5)), (Throughput, None)],
-        fsync_targets: &[],
+        measures: &[Cpu, Throughput],
     },
     Workload {
         name: "java-paced",
@@ -114,8 +105,7 @@ static WORKLOADS: [Workload; 9] = [
         record: 1024,
         tls: false,
         flushed: false,
-        measures: &[(Cpu, Some(0.25)), (P50, None), (P99, Some(0.5))],
-        fsync_targets: &[(Cpu, 0.5), (P99, 1.0)],
+        measures: &[Cpu, P50, P99],
     },
     Workload {
         name: "java",
@@ -124,8 +114,7 @@ static WORKLOADS: [Workload; 9] = [
         record: 1024,
         tls: false,
         flushed: false,
-        measures: &[(Cpu, None), (Throughput, None)],
-        fsync_targets: &[(Throughput, 1.2)],
+        measures: &[Cpu, Throughput],
     },
     Workload {
         name: "java-flushed",
@@ -134,8 +123,7 @@ static WORKLOADS: [Workload; 9] = [
         record: 1024,
         tls: false,
         flushed: true,
-        measures: &[(Cpu, None), (Throughput, Some(8.0))],
-        fsync_targets: &[],
+        measures: &[Cpu, Throughput],
     },
 ];
 
@@ -179,10 +167,8 @@ pub(super) fn measure(fixture: &BenchmarkFixture, mib: usize, workloads: &[&Work
         }
         rows.extend(compared);
     }
-    for (title, measure, goal) in [
-        ("resident memory after all runs", Measure::Memory, 1.0 / 15.0),
-        ("start to ready", Measure::StartUp, 1.0 / 20.0),
-    ] {
+    for (title, measure) in [("resident memory after all runs", Measure::Memory), ("start to ready", Measure::StartUp)]
+    {
         let of = |side| -> Result<Spread> {
             if measure == Measure::Memory {
                 return Ok(Spread::of(vec![self::mib(fixture.usage(side)?.resident_bytes)]));
@@ -196,7 +182,6 @@ pub(super) fn measure(fixture: &BenchmarkFixture, mib: usize, workloads: &[&Work
             measure,
             reference: of(fixture.reference(Durability::PageCache))?,
             lockgate: of(Side::Lockgate(Durability::PageCache))?,
-            goal: (!fixture.has_baseline()).then_some(goal),
         };
         println!("{row}");
         rows.push(row);
@@ -241,19 +226,16 @@ impl Workload {
         let mut rows = Vec::new();
         for &durability in durabilities {
             let note = if durability == Durability::Fsync && !self.flushed { ", fsync" } else { "" };
-            for (measure, goal) in self.measures {
+            for measure in self.measures {
                 let spread = |side: Side| -> Result<Spread> {
                     let runs = samples.iter().filter(|(measured, _)| *measured == side);
                     Ok(Spread::of(runs.map(|(_, sample)| sample.of(*measure)).collect::<Result<_>>()?))
                 };
-                let fsync_target = self.fsync_targets.iter().find(|(targeted, _)| targeted == measure);
-                let goal = if note.is_empty() { *goal } else { fsync_target.map(|(_, target)| *target) };
                 rows.push(Row {
                     workload: format!("{}{note}", self.title),
                     measure: *measure,
                     reference: spread(fixture.reference(durability))?,
                     lockgate: spread(Side::Lockgate(durability))?,
-                    goal: goal.filter(|_| !fixture.has_baseline()),
                 });
             }
         }

@@ -14,9 +14,9 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 
-use lockgate_harness::program::workspace;
 use expectations::{Expectations, ExpectedOutcome};
 use fixture::{BrokerSetup, ConformanceFixture};
+use lockgate_harness::program::workspace;
 
 /// The result of a single test.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,9 +13,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use lockgate_harness::program::workspace;
 use differences::Differences;
 use flatten::Fields;
+use lockgate_harness::program::workspace;
 pub use pair::{Access, Client, Pair};
 pub use peer::Peer;
 

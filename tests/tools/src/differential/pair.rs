@@ -11,7 +11,7 @@ use super::peer::Peer;
 use super::scenarios::topics::make;
 use super::settle;
 use lockgate_harness::broker::{Broker, Options, free_ports};
-use lockgate_harness::kafka::{Kafka, KafkaOptions};
+use lockgate_harness::kafka::Kafka;
 use lockgate_harness::operator::admin_login;
 use lockgate_harness::requests::{committed, init_producer_id};
 use lockgate_harness::until;
@@ -55,15 +55,7 @@ pub struct Pair {
 
 impl Pair {
     pub fn start() -> Result<Self> {
-        let kafka = Kafka::start(&KafkaOptions {
-            properties: vec![
-                "auto.create.topics.enable=false".to_owned(),
-                "group.initial.rebalance.delay.ms=0".to_owned(),
-                // As many as Lockgate has: the descriptions of transactions contain the partition.
-                "offsets.topic.num.partitions=50".to_owned(),
-            ],
-            ..KafkaOptions::default()
-        })?;
+        let kafka = Kafka::shared()?;
         let [sasl] = free_ports();
         let lockgate = Broker::start(&Options {
             plaintext: true,

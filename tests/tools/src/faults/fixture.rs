@@ -19,8 +19,6 @@ use lockgate_harness::until;
 
 /// Time with load before and after the faults (s).
 const CALM: Duration = Duration::from_secs(2);
-/// Time limit for creating a topic.
-const MAKING: Duration = Duration::from_secs(30);
 /// Delay before a broker that ended by itself is started again, like a service manager does.
 const RESTART: Duration = Duration::from_secs(1);
 /// Files are written and deleted often, so that a paused broker finds its files deleted.
@@ -46,6 +44,8 @@ impl FaultFixture {
         let cluster = Cluster::of_store(BROKERS, |broker| Options {
             environment: environments[broker].clone(),
             cluster: settings.clone(),
+            // The durations of the faults are chosen around the real failover time.
+            real_timing: true,
             ..Options::default()
         })?;
         Ok(Self { cluster, clocks, base: plan.clocks, restarts: [None; BROKERS] })
@@ -59,17 +59,18 @@ impl FaultFixture {
             // of the first.
             let exists = |error: &anyhow::Error| error.to_string().contains("exists");
             let mut last = None;
-            let made = until(MAKING, "a topic is made", || match operator.topic(topic, partitions, &[]) {
-                Ok(_) => Some(()),
-                Err(error) if exists(&error) => Some(()),
-                Err(error) => {
-                    last = Some(error);
-                    None
-                }
-            });
+            let made =
+                until(plan.recovery_timeout, "a topic is created", || match operator.topic(topic, partitions, &[]) {
+                    Ok(_) => Some(()),
+                    Err(error) if exists(&error) => Some(()),
+                    Err(error) => {
+                        last = Some(error);
+                        None
+                    }
+                });
             made.with_context(|| format!("{topic}: {last:?}"))?;
         }
-        let load = Load::start(&self.cluster, folder)?;
+        let load = Load::start(&self.cluster, folder, plan.recovery_timeout)?;
         thread::sleep(CALM);
         let began = Instant::now();
         let mut under_way = vec![false; plan.steps.len()];

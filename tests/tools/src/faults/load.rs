@@ -12,19 +12,16 @@ use lockgate_harness::operator::admin_login;
 use lockgate_harness::program::{installed, workspace};
 use lockgate_harness::until;
 
-/// Time limit for each operation after the end of all faults (s).
-const PATIENCE: u64 = 30;
-/// Time limit for all of them.
-const ALL: Duration = Duration::from_secs(100);
-
 /// Killed when dropped.
 pub(super) struct Load {
     client: Child,
     history: PathBuf,
+    timeout: Duration,
 }
 
 impl Load {
-    pub(super) fn start(cluster: &Cluster, folder: &Path) -> Result<Self> {
+    /// `timeout`: for each operation after the end of all faults.
+    pub(super) fn start(cluster: &Cluster, folder: &Path, timeout: Duration) -> Result<Self> {
         let broker = cluster.brokers.first().context("a cluster without brokers")?;
         let login = admin_login(broker)?;
         let history = folder.join("history");
@@ -34,19 +31,22 @@ impl Load {
             .env("LG_CA", broker.ca_path())
             .env("LG_USER", login.user)
             .env("LG_PASSWORD", login.password)
-            .env("LG_PATIENCE", PATIENCE.to_string())
+            .env("LG_TIMEOUT", timeout.as_secs().to_string())
             .stdin(Stdio::piped())
             .stdout(File::create(&history)?)
             .stderr(File::create(folder.join("client.log"))?)
             .spawn()?;
-        Ok(Self { client, history })
+        Ok(Self { client, history, timeout })
     }
 
     /// Lets all clients complete, and returns the path of the history. If a client does not end, the history has no end
     /// either.
     pub(super) fn finish(mut self) -> Result<PathBuf> {
         drop(self.client.stdin.take());
-        let _ = until(ALL, "the clients end", || self.client.try_wait().ok().flatten());
+        // The clients stop, and then read the topics.
+        let _ = until(self.timeout * 3 + Duration::from_secs(10), "the clients end", || {
+            self.client.try_wait().ok().flatten()
+        });
         Ok(self.history.clone())
     }
 }

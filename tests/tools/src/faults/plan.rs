@@ -19,6 +19,7 @@ const BEGIN: Duration = Duration::from_secs(6);
 const LONGEST: Duration = Duration::from_secs(10);
 /// Longer than a failover and than the minimum age of garbage.
 const PAUSE: Duration = Duration::from_secs(9);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One fault with a duration.
 #[derive(Clone, Debug, PartialEq)]
@@ -51,6 +52,8 @@ pub struct FaultPlan {
     pub blackout: bool,
     /// The brokers acknowledge by their journals.
     pub journal: bool,
+    /// Time limit for each operation of the clients after the end of all faults.
+    pub recovery_timeout: Duration,
 }
 
 impl FaultPlan {
@@ -71,7 +74,7 @@ impl FaultPlan {
             }
         }
         steps.sort_by_key(|step| step.begins);
-        Self { clocks, steps, blackout: rng.random_bool(0.25), journal: false }
+        Self { clocks, steps, blackout: rng.random_bool(0.25), journal: false, recovery_timeout: RECOVERY_TIMEOUT }
     }
 
     /// The same for brokers with journals. One broker keeps its memory, as the journal's promise requires.

@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::json;
 
-use lockgate_harness::program::installed;
+use lockgate_harness::program::{QUICK_JVM, installed};
 
 /// Time limit of one tool: twice the timeout of Kafka's admin client.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -38,7 +38,8 @@ impl Jvm {
         let classes = format!("{}:{}", folder.join("classes").display(), folder.join("lib/*").display());
         let complaints = tempfile::NamedTempFile::new()?;
         let mut child = Command::new("java")
-            .args(["-Xmx512m", "-XX:TieredStopAtLevel=1", "--add-opens=java.base/java.lang=ALL-UNNAMED"])
+            .args(QUICK_JVM)
+            .args(["-Xmx512m", "--add-opens=java.base/java.lang=ALL-UNNAMED"])
             // Warnings are off, because they contain addresses and times. Errors that the tools log are part of the
             // compared output.
             .args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-Dorg.slf4j.simpleLogger.showThreadName=false"])

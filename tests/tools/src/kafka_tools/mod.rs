@@ -13,10 +13,10 @@ use anyhow::{Context, Result, ensure};
 
 use crate::differential::differences::Differences;
 use crate::differential::{Access, Difference, Pair, Report};
-use lockgate_harness::program::workspace;
 use fixture::Step;
 pub use fixture::ToolFixture;
 use jvm::Jvm;
+use lockgate_harness::program::workspace;
 
 /// The command lines about one subject, in their order.
 pub struct Scenario {

@@ -5,8 +5,8 @@ mod running;
 mod terraform;
 
 use anyhow::Result;
-use lockgate_interfaces::check;
 use lockgate_harness::program::workspace;
+use lockgate_interfaces::check;
 
 #[test]
 fn terraform_modules_keep_variables_outputs_and_resources() -> Result<()> {

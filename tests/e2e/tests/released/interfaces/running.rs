@@ -6,11 +6,11 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use lockgate_interfaces::listed;
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::program::workspace;
 use lockgate_harness::until;
+use lockgate_interfaces::listed;
 use serde_json::{Deserializer, Value};
 
 /// Commands in an order that gives each something to show. `FOLDER` is an empty folder.

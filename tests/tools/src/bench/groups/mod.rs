@@ -11,13 +11,13 @@ use anyhow::Result;
 use uuid::Uuid;
 
 use super::measure::{Cost, growth};
+use classic::Classic;
+use consumer::Consumer;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::commit;
 use lockgate_harness::until;
 use lockgate_harness::wire::Connection;
-use classic::Classic;
-use consumer::Consumer;
 use members::{Sharing, connect};
 
 /// The initial rebalance delay of classic groups.

@@ -24,8 +24,8 @@ use super::offsets::{commit, fetch};
 use super::topics::{self, make};
 use super::transactions::{Producer, add, add_offsets, commit_offset, end, init, transactional, write};
 use super::users;
-use lockgate_harness::batch::Batch;
 use crate::differential::Peer;
+use lockgate_harness::batch::Batch;
 use lockgate_harness::requests::{fetch_request, produce_request, topic_name};
 use lockgate_harness::wire::{Connection, Login, check};
 

@@ -11,8 +11,8 @@ use kafka_protocol::messages::{
 };
 
 use super::topics::{FOREVER, make};
-use lockgate_harness::batch::{Batch, seal};
 use crate::differential::Peer;
+use lockgate_harness::batch::{Batch, seal};
 use lockgate_harness::requests::{fetch_request, init_producer_id, produce, produce_request, topic_name};
 
 fn batch(values: &[&'static str]) -> Bytes {

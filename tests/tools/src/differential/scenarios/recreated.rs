@@ -9,8 +9,8 @@ use uuid::Uuid;
 use super::cluster::metadata_of;
 use super::offsets::{commit, fetch};
 use super::topics::{FOREVER, deletion, make};
-use lockgate_harness::batch::Batch;
 use crate::differential::Peer;
+use lockgate_harness::batch::Batch;
 use lockgate_harness::requests::{fetch_request, produce};
 
 fn fetch_by_id(topic: Uuid, offset: i64) -> FetchRequest {

@@ -17,8 +17,8 @@ use kafka_protocol::messages::{
 
 use super::groups::{group_id, text};
 use super::topics::make;
-use lockgate_harness::batch::Batch;
 use crate::differential::Peer;
+use lockgate_harness::batch::Batch;
 use lockgate_harness::requests::{PRODUCE, fetch_request, produce_request, topic_name};
 use lockgate_harness::wire::Connection;
 

@@ -18,8 +18,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
 use super::records::write;
-use lockgate_harness::requests::{commit, topic_name};
 use crate::kafka_tools::ToolFixture;
+use lockgate_harness::requests::{commit, topic_name};
 use lockgate_harness::wire::{Connection, check};
 
 /// Version of the consumers' own messages inside JoinGroup and SyncGroup.

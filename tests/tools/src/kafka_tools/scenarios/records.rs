@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 
+use crate::kafka_tools::ToolFixture;
 use lockgate_harness::batch::Batch;
 use lockgate_harness::requests::produce;
-use crate::kafka_tools::ToolFixture;
 use lockgate_harness::wire::Connection;
 
 /// Time of the first record that [`write`] writes (milliseconds since 1970): 2023-11-14T22:13:20Z.

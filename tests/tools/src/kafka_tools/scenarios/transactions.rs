@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::Result;
 use kafka_protocol::messages::{DescribeTransactionsRequest, InitProducerIdRequest};
 
+use crate::kafka_tools::ToolFixture;
 use lockgate_harness::batch::Batch;
 use lockgate_harness::requests::{
     PRODUCE, add_to_transaction, end_transaction, produce_request, produced, transactional_id, when_loaded,
 };
-use crate::kafka_tools::ToolFixture;
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check};
 
