@@ -1,4 +1,4 @@
-// The console in a browser. tests/tests/console.rs starts the cluster and sets the environment.
+// The console in a browser. tests/e2e/tests/console.rs starts the cluster and sets the environment.
 "use strict";
 
 const { test } = require("node:test");

@@ -1,4 +1,4 @@
-// The ways into the console, and what is refused.
+// Logins to the console, and refused requests.
 "use strict";
 
 const assert = require("node:assert/strict");

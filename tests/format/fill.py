@@ -66,7 +66,7 @@ def topics():
 
 
 def small_appends():
-    """So many flushes that the broker begins its write-ahead log."""
+    """Flushes often enough that the broker starts its write-ahead log."""
     producer = Producer({**login, "linger.ms": 0})
     for n in range(600):
         producer.produce("grown", partition=n % 3, value=f"small {n}")

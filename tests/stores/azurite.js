@@ -11,7 +11,7 @@ const { spawn } = require('child_process')
 const ACCOUNT = 'devstoreaccount1'
 const KEY = 'Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw=='
 const CONTAINER = 'lockgate'
-const PATIENCE_MS = 60_000
+const TIMEOUT_MS = 60_000
 const HOST = process.env.LOCKGATE_TEST_HOST ?? '127.0.0.1'
 
 const freePort = () =>
@@ -43,7 +43,7 @@ async function main([folder, command, ...args]) {
   const options = ['--silent', '--inMemoryPersistence', '--disableTelemetry', '--blobHost', HOST, '--blobPort', port]
   const azurite = spawn(process.execPath, [program, ...options], { stdio: ['ignore', 'ignore', 'inherit'] })
   try {
-    const end = Date.now() + PATIENCE_MS
+    const end = Date.now() + TIMEOUT_MS
     let status
     while ((status = await createContainer(port).catch((error) => error.message)) !== 201) {
       if (Date.now() > end) throw new Error(`azurite makes no container: ${status}`)

@@ -68,7 +68,7 @@ const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms))
 async function until(condition, what, deadline = DEADLINE) {
   const end = Date.now() + deadline
   while (!(await condition())) {
-    assert(Date.now() < end, `waited in vain until ${what()}`)
+    assert(Date.now() < end, `timed out waiting until ${what()}`)
     await sleep(20)
   }
 }

@@ -90,7 +90,7 @@ async def until(condition, what, *members):
         for member in members:
             if member.task.done():
                 member.task.result()
-        assert time.monotonic() < end, f"waited in vain until {what}"
+        assert time.monotonic() < end, f"timed out waiting until {what}"
         await asyncio.sleep(0.02)
 
 
@@ -130,7 +130,7 @@ async def group():
 async def idempotent():
     topic = s.PREFIX + "idempotent"
     producer = aiokafka.AIOKafkaProducer(**settings(s.CUT, enable_idempotence=True, linger_ms=5, retry_backoff_ms=20))
-    # Unlike the other clients this one does not try again while it starts.
+    # Unlike the other clients, this one does not retry during bootstrap.
     for attempt in range(50):
         try:
             await producer.start()
@@ -162,7 +162,7 @@ async def admin():
     async def soon(condition, what):
         end = time.monotonic() + s.DEADLINE
         while not await condition():
-            assert time.monotonic() < end, f"waited in vain until {what}"
+            assert time.monotonic() < end, f"timed out waiting until {what}"
             await asyncio.sleep(0.05)
 
     async def listed():

@@ -25,7 +25,7 @@ def settings(**extra):
 
 
 class Consumer:
-    """A member, and what happened to its assignment."""
+    """A group member that records its assignments."""
 
     def __init__(self, group, topics, **extra):
         protocol = {"group_protocol": "consumer"} if extra.get("group_protocol") is None else {}
@@ -47,7 +47,7 @@ class Consumer:
         messages = self.inner.consume(100, timeout=0.1)
         values = []
         for message in messages:
-            # While the broker is away, brokers are down and members have nothing to say.
+            # Connection errors are expected while the broker is down.
             if message.error() is None:
                 values.append(message.value())
             elif message.error().fatal():
@@ -67,7 +67,7 @@ class Consumer:
                 time.sleep(0.1)
 
     def assigned(self):
-        # Asked by the thread that polls: two threads in one consumer may wait for each other for ever.
+        # Called by the polling thread: two threads in one consumer can deadlock.
         self.held = sorted((p.topic, p.partition) for p in self.inner.assignment())
         return len(self.held)
 
@@ -106,7 +106,7 @@ def kinds():
     client = ca.AdminClient(settings())
     listed = client.list_consumer_groups().result(20)
     ends = time.monotonic() + s.DEADLINE
-    # A broker that is just taking groups over says so instead of listing them, and this client leaves the asking again to us.
+    # A coordinator that is still loading returns an error, which this client does not retry.
     while listed.errors and time.monotonic() < ends:
         time.sleep(0.2)
         listed = client.list_consumer_groups().result(20)
@@ -141,11 +141,11 @@ def group():
 
 
 def regex():
-    """An expression finds topics that come later, and none that may not be seen."""
+    """A regex subscription finds new topics, and no unauthorized ones."""
     m = member("regex", ["^.*re-[0-9]+"])
     wait([m], lambda: m.assigned == 1, lambda: f"the first topic is found: {m.assigned}")
     produce("re-1", 0, 1)
-    # Made meanwhile by the test.
+    # Created meanwhile by the test.
     wait([m], lambda: m.assigned == 3, lambda: f"the second topic is found: {m.consumer.events}")
     topics = {topic for topic, _ in m.consumer.held}
     assert topics == {s.PREFIX + "re-1", s.PREFIX + "re-2"}, topics
@@ -154,7 +154,7 @@ def regex():
 
 
 def static_member():
-    """A static member that comes back has its partitions, and nobody else notices."""
+    """A static member gets its partitions back without a rebalance."""
     fixed = {"group_instance_id": "fixed"}
     a, b = member("static", [s.PREFIX + "static"], **fixed), member("static", [s.PREFIX + "static"])
     wait([a, b], lambda: (a.assigned, b.assigned) == (2, 2), lambda: (a.assigned, b.assigned))

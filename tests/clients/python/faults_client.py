@@ -1,4 +1,4 @@
-"""Load with a memory, for a cluster that goes wrong: what is sent, acknowledged, read and committed goes to standard output
+"""Load for a cluster under faults. Everything that is sent, acknowledged, read and committed goes to standard output
 as JSON lines. When standard input closes, the load ends, and both topics are read from their start to their end."""
 
 import json
@@ -11,7 +11,7 @@ import time
 import confluent_kafka as ck
 
 PLAIN, TRANSACTIONAL, GROUP = "plain", "transactional", "readers"
-# Of a request, so that a broker that stands still is left soon; then of everything that has to end after the load.
+# The request timeout is short, so that clients soon leave a paused broker.
 TIMEOUT_MS = 4000
 RECOVERY_TIMEOUT = float(os.environ["LG_TIMEOUT"])
 
@@ -43,7 +43,7 @@ def settings(**extra):
 
 
 class Sender:
-    """Sends records, and notes what becomes of them."""
+    """Sends records, and logs their delivery reports."""
 
     def __init__(self, topic, partitions, **extra):
         self.topic, self.partitions = topic, partitions
@@ -81,7 +81,7 @@ def transact(name):
     """Transactions, one after the other, with the same transactional id for ever."""
     number = 0
     while not stopping.is_set():
-        # Within the timeout of a transaction, as librdkafka wants it.
+        # librdkafka requires a message timeout below the transaction timeout.
         extra = {"transaction_timeout_ms": 20000, "message_timeout_ms": 15000}
         sender = Sender(TRANSACTIONAL, 6, transactional_id=name, **extra)
         try:
@@ -91,7 +91,7 @@ def transact(name):
                 one_transaction(sender, f"{name}.{number}")
                 time.sleep(0.05)
         except ck.KafkaException as error:
-            # Whoever comes next with the same id ends what is left.
+            # The next producer with this id ends the open transaction.
             note("producer_lost", producer=name, reason=error.args[0].str())
     sender = ck.Producer(settings(transactional_id=name))
     try:
@@ -101,7 +101,7 @@ def transact(name):
 
 
 def until_done(call):
-    """Again while the error says that this helps."""
+    """Retries while the error is retriable."""
     end = time.monotonic() + RECOVERY_TIMEOUT
     while True:
         try:
@@ -162,7 +162,7 @@ def commit(consumer, member):
 
 
 def read_all(topic, isolation):
-    """From the start to what is the end of the log now, also where the last records are none that a reader gets."""
+    """Reads up to the current log end, even if the last records are markers or aborted."""
     consumer = ck.Consumer(
         settings(group_id="none", enable_auto_commit=False, isolation_level=isolation, enable_partition_eof=True)
     )

@@ -92,7 +92,7 @@ def idempotent():
         ),
         stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
     )
-    # -E: being cut off is no reason to give up. Its complaints must not fill the pipe.
+    # -E: do not exit on a lost connection. Its errors must not fill the pipe.
     threading.Thread(target=process.stderr.read, daemon=True).start()
     for i in range(s.IDEMPOTENT_RECORDS):
         process.stdin.write(f"{i}\n")

@@ -1,4 +1,4 @@
-"""Clients that log in with tokens, and that authenticate again when their session is about to end.
+"""Clients that log in with tokens, and reauthenticate before their session expires.
 
 Besides what scenarios.py wants, LG_TOKEN_URL says where tokens are.
 """
@@ -21,7 +21,7 @@ SECONDS = float(os.environ.get("LG_SECONDS", "16"))
 
 
 def fetch():
-    """A token and when it ends."""
+    """A token and its expiry time."""
     with urllib.request.urlopen(urllib.request.Request(TOKEN_URL, data=b"", method="POST"), timeout=10) as answer:
         token = json.load(answer)
     return token["access_token"], time.time() + token["expires_in"]
@@ -39,7 +39,7 @@ def confluent(errors, **extra):
 
 
 def produce_for_a_while(settings):
-    """Produces all the time while sessions end and begin anew; every record arrives once and no error is seen."""
+    """Produces all the time while sessions expire and are renewed; every record arrives once and no error is seen."""
     errors = []
     producer = ck.Producer(confluent(errors, **settings) | {"linger.ms": 5, "enable.idempotence": True, "retries": 0x7FFF})
     sent, end = 0, time.monotonic() + SECONDS

@@ -28,7 +28,7 @@ def settings(**extra):
 
 
 def leave_open():
-    """Writes in a transaction and goes away without ending it; a record outside of any transaction comes behind it."""
+    """Leaves a transaction open, followed by a non-transactional record."""
     left = ck.Producer(settings(**{"transactional.id": s.PREFIX + "left", "transaction.timeout.ms": LONG_MS}))
     left.init_transactions(30)
     left.begin_transaction()
@@ -40,7 +40,7 @@ def leave_open():
 
 
 def values(isolation):
-    """What a consumer of this isolation sees up to where it may read."""
+    """The records that are visible at this isolation level."""
     consumer = ck.Consumer(
         settings(
             **{

@@ -1,4 +1,4 @@
-"""What every Python client is put through, and how it reports: one JSON line per scenario.
+"""The scenarios of all Python clients, and their report: one JSON line per scenario.
 
 The environment says where the broker is: LG_BOOTSTRAP, LG_CA, LG_USER, LG_PASSWORD, LG_MECHANISM, LG_PREFIX (of topics
 and groups) and, for the scenario `idempotent`, LG_CUT (an address whose connections are cut now and then).
@@ -51,7 +51,7 @@ def first_difference(left, right):
 def wait_until(condition, what, deadline=DEADLINE):
     end = time.monotonic() + deadline
     while not condition():
-        assert time.monotonic() < end, f"waited in vain until {what()}"
+        assert time.monotonic() < end, f"timed out waiting until {what()}"
         time.sleep(0.02)
 
 

@@ -1,4 +1,4 @@
-"""confluent-kafka (librdkafka) and kafka-python with transactions, and exactly-once under a broker that keeps dying."""
+"""confluent-kafka (librdkafka) and kafka-python with transactions, and exactly-once while the broker is killed repeatedly."""
 
 import os
 import sys
@@ -35,7 +35,7 @@ def settings(**extra):
 
 
 def producer(name, **extra):
-    # librdkafka wants the timeout of its messages within that of its transactions.
+    # librdkafka requires a message timeout below the transaction timeout.
     extra = {"transaction_timeout_ms": 30000, "message_timeout_ms": 20000} | extra
     made = ck.Producer(settings(transactional_id=s.PREFIX + name, **extra))
     made.init_transactions(30)
@@ -43,7 +43,7 @@ def producer(name, **extra):
 
 
 def read(topic, isolation="read_committed"):
-    """Every value of a topic, up to where a reader of this isolation may go."""
+    """Every value of a topic, as visible at this isolation level."""
     consumer = ck.Consumer(
         settings(
             group_id=s.PREFIX + str(uuid.uuid4()),
@@ -195,7 +195,7 @@ def kafka_python():
 
 
 class Worker(threading.Thread):
-    """Consumes, transforms and produces in transactions; begins anew after whatever went wrong."""
+    """Consumes, transforms and produces in transactions; restarts after any error."""
 
     def __init__(self, number, done):
         super().__init__(daemon=True)
@@ -288,7 +288,7 @@ def exactly_once():
 
 
 def decided(topic):
-    """Waits until no transaction is open anywhere in a topic: who reads what is committed gets to its end."""
+    """Waits until no transaction is open in a topic, so that read_committed reaches its end."""
     admin = ck.admin.AdminClient(settings())
     partitions = [ck.TopicPartition(topic, index) for index in admin.list_topics(topic, 20).topics[topic].partitions]
     latest = {place: ck.admin.OffsetSpec.latest() for place in partitions}
@@ -305,7 +305,7 @@ def decided(topic):
 
 
 def spread():
-    """Transactions over all partitions, committed and aborted in turn, while brokers go and come."""
+    """Transactions over all partitions, committed and aborted in turn, while brokers restart."""
     topic = s.PREFIX + "spread"
     made, committed, unclear = producer("spread"), set(), set()
     partitions = made.list_topics(topic, 20).topics[topic].partitions
@@ -334,7 +334,7 @@ def spread():
                 unclear -= values
             else:
                 made = producer("spread")
-    # Whatever is open still is ended by this.
+    # This ends any open transaction.
     producer("spread")
     decided(topic)
     found = read(topic)

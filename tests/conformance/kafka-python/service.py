@@ -5,7 +5,7 @@ The original starts brokers. Here one runs already, and these classes only answe
 
 
 class ExternalService:
-    """A broker that somebody else started and will stop."""
+    """An externally managed broker."""
 
     def __init__(self, host, port):
         self.host = host

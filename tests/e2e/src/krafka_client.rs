@@ -85,7 +85,7 @@ async fn codecs() -> Result<()> {
         ensure!(seen.len() == CODEC_RECORDS, "{} records of {name}", seen.len());
         for (i, record) in seen.iter().enumerate() {
             ensure!(record.key_str() == Some(&format!("key-{i}")), "{name}: record {i} has key {:?}", record.key_str());
-            ensure!(record.value_str() == Some(&value(i)), "{name}: record {i} has another value");
+            ensure!(record.value_str() == Some(&value(i)), "{name}: wrong value in record {i}");
             let headers = [Some(Bytes::from(i.to_string())), Some(Bytes::from("again"))];
             ensure!(record.headers_by_key("h") == [headers[0].as_ref(), headers[1].as_ref()], "{name}: headers of {i}");
         }
@@ -151,7 +151,7 @@ impl Member {
 async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) -> Result<()> {
     let end = Instant::now() + DEADLINE;
     while !condition().await {
-        ensure!(Instant::now() < end, "waited in vain until {what}");
+        ensure!(Instant::now() < end, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     Ok(())
@@ -178,7 +178,7 @@ async fn group() -> Result<()> {
     let b = Member::join(&topic).await?;
     until("both have two partitions", async || (a.assigned().await, b.assigned().await) == (2, 2)).await?;
     produce(&producer, &topic, 100..200).await?;
-    until("all 200 records are there", async || a.count().await + b.count().await >= 200).await?;
+    until("all 200 records have arrived", async || a.count().await + b.count().await >= 200).await?;
     let mut values = b.leave().await?;
     ensure!(values.len() == 50, "B has {} records", values.len());
     until("A has all partitions again", async || a.assigned().await == 4).await?;
@@ -237,13 +237,13 @@ async fn admin() -> Result<()> {
     })
     .await?;
     let configs = admin.describe_configs([ConfigResource::topic(&topic)], Default::default()).await?;
-    ensure!(format!("{configs:?}").contains("60000"), "the config is not there: {configs:?}");
+    ensure!(format!("{configs:?}").contains("60000"), "config missing: {configs:?}");
     let (brokers, wanted) = (admin.describe_cluster(Default::default()).await?.brokers.len(), env("LG_BOOTSTRAP")?);
     ensure!(brokers == wanted.split(',').count(), "{brokers} brokers instead of {wanted}");
     for (_, deleted) in admin.delete_topics([topic.as_str()], Default::default()).await? {
         deleted?;
     }
-    until("the topic is gone", async || {
+    until("the topic is deleted", async || {
         let listed = admin.list_topics(Default::default()).await;
         listed.is_ok_and(|topics| !format!("{topics:?}").contains(&topic))
     })

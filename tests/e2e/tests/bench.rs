@@ -35,7 +35,7 @@ fn failover_interrupts_producers_for_limited_time() -> Result<()> {
     for (pauses, seconds) in limits {
         ensure!(pauses.moved < Duration::from_secs(seconds), "more than {seconds} s: {figures:?}");
         // A broker is removed after 6 s without heartbeats, so its producers are interrupted for longer.
-        ensure!(pauses.others < Duration::from_secs(5), "shards of others were interrupted: {figures:?}");
+        ensure!(pauses.others < Duration::from_secs(5), "shards of other brokers were interrupted: {figures:?}");
     }
     Ok(())
 }

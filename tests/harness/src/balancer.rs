@@ -10,7 +10,7 @@ use anyhow::Result;
 
 use crate::proxy::pump;
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Stops accepting connections when it is dropped.
 pub struct Balancer {
@@ -43,12 +43,12 @@ impl Drop for Balancer {
     fn drop(&mut self) {
         self.ended.store(true, Ordering::Relaxed);
         // Wakes the accepting thread, so that it sees the flag.
-        let _ = TcpStream::connect_timeout(&self.address, PATIENCE);
+        let _ = TcpStream::connect_timeout(&self.address, TIMEOUT);
     }
 }
 
 fn lead(client: TcpStream, port: u16, machines: &[Ipv4Addr]) {
-    let reach = |machine: &Ipv4Addr| TcpStream::connect_timeout(&SocketAddr::from((*machine, port)), PATIENCE).ok();
+    let reach = |machine: &Ipv4Addr| TcpStream::connect_timeout(&SocketAddr::from((*machine, port)), TIMEOUT).ok();
     let Some(server) = machines.iter().find_map(reach) else { return };
     let (Ok(questions), Ok(answers)) = (client.try_clone(), server.try_clone()) else { return };
     thread::spawn(move || pump(questions, server));

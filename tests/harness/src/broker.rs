@@ -19,7 +19,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::until;
 
 /// How long a start or stop may take on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Factor for the failover time and related durations of a cluster. Only development builds apply it. With less, a busy
 /// machine would let leases expire.
@@ -160,7 +160,7 @@ impl Broker {
 
     /// Starts the process again without waiting until it is ready.
     pub fn launch(&mut self) -> Result<()> {
-        ensure!(self.child.is_none(), "the broker runs already");
+        ensure!(self.child.is_none(), "the broker is already running");
         let binary = binary(&self.program)?;
         let log = File::options().create(true).append(true).open(self.log_path())?;
         let child = Command::new(&binary)
@@ -183,7 +183,7 @@ impl Broker {
         let http = self.http_port;
         let mut ended = None;
         let child = self.child.as_mut().context("no process")?;
-        until(PATIENCE, "the broker becomes ready", || {
+        until(TIMEOUT, "the broker becomes ready", || {
             ended = child.try_wait().ok().flatten();
             let answer = http_get(http, "/readyz");
             if answer.as_ref().is_ok_and(|(status, _)| *status != 200) {
@@ -196,7 +196,7 @@ impl Broker {
         .with_context(|| self.log_tail())?;
         if let Some(status) = ended {
             self.child = None;
-            anyhow::bail!("the broker ended with {status} instead of becoming ready\n{}", self.log_tail());
+            anyhow::bail!("the broker exited with {status} before it was ready\n{}", self.log_tail());
         }
         Ok(())
     }
@@ -220,20 +220,20 @@ impl Broker {
     pub fn stop(&mut self) -> Result<ExitStatus> {
         let mut child = self.child.take().context("no process")?;
         kill_process(pid(&child)?, Signal::TERM)?;
-        let ended = until(PATIENCE, "the broker stops", || child.try_wait().ok().flatten());
+        let ended = until(TIMEOUT, "the broker stops", || child.try_wait().ok().flatten());
         if ended.is_err() {
             child.kill()?;
         }
         ended.with_context(|| self.log_tail())
     }
 
-    /// Sends SIGSTOP: the process is paused until [`Broker::go_on`].
+    /// Sends SIGSTOP: the process is paused until [`Broker::resume`].
     pub fn pause(&self) -> Result<()> {
         self.signal(Signal::STOP)
     }
 
     /// SIGCONT.
-    pub fn go_on(&self) -> Result<()> {
+    pub fn resume(&self) -> Result<()> {
         self.signal(Signal::CONT)
     }
 
@@ -388,9 +388,9 @@ pub fn binary(name: &str) -> Result<PathBuf> {
         Some(folder) => PathBuf::from(folder),
         None => {
             let exe = std::env::current_exe()?;
-            let folder = exe.parent().context("a binary lies in a folder")?;
+            let folder = exe.parent().context("the program has no parent folder")?;
             let folder =
-                if folder.ends_with("deps") { folder.parent().context("deps lies in a folder")? } else { folder };
+                if folder.ends_with("deps") { folder.parent().context("deps has no parent folder")? } else { folder };
             folder.to_owned()
         }
     };

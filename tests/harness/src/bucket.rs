@@ -16,7 +16,7 @@ use crate::broker::free_ports;
 use crate::program::installed;
 use crate::until;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The only bucket, created at the start.
 pub const BUCKET: &str = "lockgate";
 
@@ -47,7 +47,7 @@ impl Bucket {
             .spawn()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let bucket = Self { child, address: SocketAddr::from((host, port)), runtime };
-        until(PATIENCE, "the store makes a bucket", || bucket.ask(Method::PUT, "").ok())?;
+        until(TIMEOUT, "the store creates a bucket", || bucket.ask(Method::PUT, "").ok())?;
         Ok(bucket)
     }
 
@@ -83,7 +83,7 @@ impl Bucket {
             // Without a connection pool, which would outlive the runtime of this call.
             let answer = Client::builder(TokioExecutor::new()).build_http().request(request).await?;
             let status = answer.status();
-            let body = answer.into_body().collect().await.context("the answer breaks off")?.to_bytes();
+            let body = answer.into_body().collect().await.context("truncated response")?.to_bytes();
             ensure!(status.is_success(), "{uri}: {status} {}", String::from_utf8_lossy(&body));
             Ok(body)
         })

@@ -115,7 +115,7 @@ impl Cloud {
     }
 
     /// Whether the machine has reported `ready` or `drained` to its group, or sent `alerts`.
-    pub fn has_heard(&self, machine: Ipv4Addr, news: &str) -> bool {
+    pub fn has_received(&self, machine: Ipv4Addr, news: &str) -> bool {
         locked(&self.state).notified.contains(&(instance(machine.into()), news.to_owned()))
     }
 }
@@ -159,7 +159,7 @@ fn serve(stream: &TcpStream, state: &Mutex<State>) -> Result<()> {
 /// Whether a machine shows its own identity to the bucket.
 fn is_identified(request: &Request) -> bool {
     let signed = request.header("authorization").is_some_and(|text| text.contains("/eu-central-1/s3/aws4_request"));
-    has_shown(request, OTHER_TOKEN) || (signed && request.header("x-amz-security-token") == Some("session"))
+    has_token(request, OTHER_TOKEN) || (signed && request.header("x-amz-security-token") == Some("session"))
 }
 
 fn package(request: &Request, state: &Mutex<State>) -> Option<Vec<u8>> {
@@ -182,11 +182,11 @@ fn make(request: &Request, state: &Mutex<State>) -> Result<Option<String>> {
 
 fn amazon(machine: IpAddr, request: &Request, state: &Mutex<State>) -> Result<Option<String>> {
     if request.method == "PUT" && request.path == "/latest/api/token" {
-        request.header("x-aws-ec2-metadata-token-ttl-seconds").context("no lifetime of the token")?;
+        request.header("x-aws-ec2-metadata-token-ttl-seconds").context("missing token TTL")?;
         return Ok(Some(TOKEN.to_owned()));
     }
     let Some(name) = request.path.strip_prefix("/latest/meta-data/") else { return complete(request, state) };
-    ensure!(request.header("x-aws-ec2-metadata-token") == Some(TOKEN), "version 1 is turned off");
+    ensure!(request.header("x-aws-ec2-metadata-token") == Some(TOKEN), "IMDSv1 is disabled");
     let ending = locked(state).ending.contains(&machine);
     Ok(match name {
         "instance-id" => Some(instance(machine)),
@@ -204,8 +204,8 @@ fn amazon(machine: IpAddr, request: &Request, state: &Mutex<State>) -> Result<Op
 
 /// `CompleteLifecycleAction` of EC2 Auto Scaling.
 fn complete(request: &Request, state: &Mutex<State>) -> Result<Option<String>> {
-    let signed = request.header("authorization").context("nobody has signed this")?;
-    ensure!(signed.contains("/eu-central-1/autoscaling/aws4_request"), "it is signed for something else: {signed}");
+    let signed = request.header("authorization").context("unsigned request")?;
+    ensure!(signed.contains("/eu-central-1/autoscaling/aws4_request"), "wrong signature scope: {signed}");
     let query: Vec<_> = request.path.split(['?', '&']).filter_map(|part| part.split_once('=')).collect();
     let value = |name: &str| query.iter().find(|(found, _)| *found == name).map(|(_, value)| (*value).to_owned());
     if value("Action").as_deref() != Some("CompleteLifecycleAction") {
@@ -216,13 +216,13 @@ fn complete(request: &Request, state: &Mutex<State>) -> Result<Option<String>> {
     Ok(Some(String::new()))
 }
 
-fn has_shown(request: &Request, token: &str) -> bool {
+fn has_token(request: &Request, token: &str) -> bool {
     request.header("authorization").and_then(|shown| shown.strip_prefix("Bearer ")) == Some(token)
 }
 
 /// A Key Vault of Azure's and Google's Secret Manager, with one secret.
 fn secret(request: &Request) -> Result<Option<String>> {
-    ensure!(has_shown(request, OTHER_TOKEN), "whoever has no token reads no secret");
+    ensure!(has_token(request, OTHER_TOKEN), "reading a secret needs a token");
     Ok(match request.path.as_str() {
         "/secrets/alerts?api-version=7.4" => Some(json!({ "value": SECRET }).to_string()),
         "/v1/projects/acme/secrets/alerts/versions/latest:access" => {
@@ -233,7 +233,7 @@ fn secret(request: &Request) -> Result<Option<String>> {
 }
 
 fn alerts(machine: IpAddr, request: &Request, state: &Mutex<State>) -> Result<Option<String>> {
-    ensure!(has_shown(request, SECRET), "the alert has no secret");
+    ensure!(has_token(request, SECRET), "the alert has no secret");
     locked(state).notified.insert((instance(machine), "alerts".to_owned()));
     Ok(Some(String::new()))
 }
@@ -241,7 +241,7 @@ fn alerts(machine: IpAddr, request: &Request, state: &Mutex<State>) -> Result<Op
 /// The instance, its tokens, and the scheduled events of its scale set. An instance that approves its termination is
 /// drained.
 fn azure(machine: IpAddr, request: &Request, state: &Mutex<State>) -> Result<Option<String>> {
-    ensure!(request.header("metadata") == Some("true"), "without its header anybody on the machine could be sent here");
+    ensure!(request.header("metadata") == Some("true"), "missing metadata header");
     let path = request.path.split('?').next().unwrap_or_default();
     Ok(match (request.method.as_str(), path) {
         ("GET", "/metadata/instance/compute") => {
@@ -268,7 +268,7 @@ fn azure(machine: IpAddr, request: &Request, state: &Mutex<State>) -> Result<Opt
 
 /// The instance and its service account. There is no termination event: the group shuts the instance down.
 fn google(machine: IpAddr, request: &Request) -> Result<Option<String>> {
-    ensure!(request.header("metadata-flavor") == Some("Google"), "without its header anybody could be sent here");
+    ensure!(request.header("metadata-flavor") == Some("Google"), "missing metadata header");
     let path = request.path.split('?').next().unwrap_or_default();
     Ok(match path.trim_start_matches("/computeMetadata/v1/instance/") {
         "zone" => Some(format!("projects/123456789/zones/europe-west1-{}", ["b", "c", "d"][zone(machine)])),

@@ -26,7 +26,7 @@ const PREFIX: &str = "cluster";
 /// The prefixes that a broker may use. It must not need others.
 const BROKER: [&str; 6] = ["public/", "admin/", "private/", "controller/", "shards/", "probe/"];
 
-/// How many brokers the tests with foreign clients run against: `LOCKGATE_BROKERS`, or one (see `make test-cluster`).
+/// How many brokers the tests with third-party clients run against: `LOCKGATE_BROKERS`, or one (see `make test-cluster`).
 pub fn size() -> usize {
     std::env::var("LOCKGATE_BROKERS").ok().and_then(|count| count.parse().ok()).unwrap_or(1)
 }
@@ -37,7 +37,7 @@ pub struct Cluster {
     /// The proxy between each broker and the store. None if the bucket is a folder.
     pub proxies: Vec<StoreProxy>,
     /// Latency that is added to every request of a broker to the store.
-    distance: Duration,
+    latency: Duration,
     /// The network between the brokers. None if the bucket is a folder.
     pub network: Option<PeerNetwork>,
     store: Option<Bucket>,
@@ -68,8 +68,8 @@ impl Cluster {
     }
 
     /// The same on an S3-compatible store that adds this latency to every request.
-    pub fn start_far_away(count: usize, distance: Duration, options: &Options) -> Result<Self> {
-        Self { distance, ..Self::on_store()? }.filled(count, |_| options.clone())
+    pub fn start_with_latency(count: usize, latency: Duration, options: &Options) -> Result<Self> {
+        Self { latency, ..Self::on_store()? }.filled(count, |_| options.clone())
     }
 
     /// The same with options of each, by its number.
@@ -83,8 +83,8 @@ impl Cluster {
     }
 
     fn empty() -> Self {
-        let (brokers, proxies, distance) = (Vec::new(), Vec::new(), Duration::ZERO);
-        Self { brokers, proxies, distance, network: None, store: None, folder: None }
+        let (brokers, proxies, latency) = (Vec::new(), Vec::new(), Duration::ZERO);
+        Self { brokers, proxies, latency, network: None, store: None, folder: None }
     }
 
     fn filled(mut self, count: usize, options: impl Fn(usize) -> Options) -> Result<Self> {
@@ -105,14 +105,14 @@ impl Cluster {
     }
 
     fn member(&mut self, index: usize, mut options: Options) -> Result<Options> {
-        let bucket = self.folder.as_ref().context("a broker alone stays alone")?.path().join("bucket");
+        let bucket = self.folder.as_ref().context("cannot add brokers to a single broker")?.path().join("bucket");
         let [port] = free_ports();
         options.process = Arc::default();
         let url = match &self.store {
             None => format!("file://{}", bucket.display()),
             Some(_) => {
-                let (proxy, url) = self.way_in(&BROKER)?;
-                proxy.set(Faults { distance: self.distance, ..Faults::default() });
+                let (proxy, url) = self.restricted_proxy(&BROKER)?;
+                proxy.set(Faults { latency: self.latency, ..Faults::default() });
                 self.proxies.push(proxy);
                 let login = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].map(|name| (name, "test".to_owned()));
                 options.environment.extend(login);
@@ -134,7 +134,7 @@ impl Cluster {
     }
 
     /// Another proxy to the store, which allows only these folders. Also returns the cluster's URL through it.
-    pub fn way_in(&self, folders: &[&str]) -> Result<(StoreProxy, String)> {
+    pub fn restricted_proxy(&self, folders: &[&str]) -> Result<(StoreProxy, String)> {
         let store = self.store.as_ref().context("the bucket is a folder")?;
         let proxy = StoreProxy::start(store.address(), BUCKET, PREFIX)?;
         proxy.allow_only(folders);
@@ -206,7 +206,7 @@ impl Cluster {
                 found.extend(batches);
             }
         }
-        bail!("nobody leads partition {partition} of {topic}")
+        bail!("partition {partition} of {topic} has no leader")
     }
 
     /// The ends of all brokers' logs, for failures.
@@ -239,7 +239,7 @@ impl Cluster {
         let address = stored["address"].as_str().context("no address")?;
         let is_it =
             |broker: &Broker| std::fs::read_to_string(broker.config_path()).is_ok_and(|text| text.contains(address));
-        self.brokers.iter().position(is_it).context("the controller is no broker of this cluster")
+        self.brokers.iter().position(is_it).context("the controller is not a broker of this cluster")
     }
 }
 

@@ -73,9 +73,9 @@ impl FleetFile {
     pub fn done(&self, args: &[&str]) -> Result<String> {
         let began = Instant::now();
         let Output { status, stdout, stderr } = self.command(args).output()?;
-        let (printed, complaints) = (String::from_utf8(stdout)?, String::from_utf8_lossy(&stderr));
-        ensure!(status.success(), "fleet {args:?}: {status}\n{printed}{complaints}");
-        ensure!(!printed.contains(SECRET) && !complaints.contains(SECRET), "fleet {args:?} prints a secret");
+        let (printed, error_output) = (String::from_utf8(stdout)?, String::from_utf8_lossy(&stderr));
+        ensure!(status.success(), "fleet {args:?}: {status}\n{printed}{error_output}");
+        ensure!(!printed.contains(SECRET) && !error_output.contains(SECRET), "fleet {args:?} prints a secret");
         println!("fleet {args:?}: {:.1?}", began.elapsed());
         Ok(printed)
     }
@@ -83,7 +83,11 @@ impl FleetFile {
     /// The exit status and the errors of a command that fails.
     pub fn refused(&self, args: &[&str]) -> Result<(Option<i32>, String)> {
         let output = self.command(args).output()?;
-        ensure!(!output.status.success(), "fleet {args:?} went well: {}", String::from_utf8_lossy(&output.stdout));
+        ensure!(
+            !output.status.success(),
+            "fleet {args:?} succeeded unexpectedly: {}",
+            String::from_utf8_lossy(&output.stdout)
+        );
         Ok((output.status.code(), String::from_utf8(output.stderr)?))
     }
 
@@ -100,8 +104,8 @@ impl FleetFile {
         }
         let status = child.wait()?;
         let run = FleetRun { lines, duration: began.elapsed() };
-        let complaints = std::fs::read_to_string(errors.path())?;
-        ensure!(status.success(), "fleet {args:?}: {status}\n{complaints}\n{}", run.text());
+        let error_output = std::fs::read_to_string(errors.path())?;
+        ensure!(status.success(), "fleet {args:?}: {status}\n{error_output}\n{}", run.text());
         println!("fleet {args:?}: {:.1?}, {:.1?} of them for uploads", run.duration, run.uploading());
         Ok(run)
     }

@@ -31,8 +31,8 @@ impl Key {
     fn new(id: String) -> Result<Self> {
         let random = SystemRandom::new();
         let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
-        let octets = EcdsaKeyPair::generate_pkcs8(algorithm, &random).ok().context("no key could be made")?;
-        let pair = EcdsaKeyPair::from_pkcs8(algorithm, octets.as_ref(), &random).ok().context("the key is bad")?;
+        let octets = EcdsaKeyPair::generate_pkcs8(algorithm, &random).ok().context("key generation failed")?;
+        let pair = EcdsaKeyPair::from_pkcs8(algorithm, octets.as_ref(), &random).ok().context("invalid key")?;
         Ok(Self { id, pair })
     }
 
@@ -64,7 +64,7 @@ struct State {
     /// Lifetime of the tokens that clients fetch (seconds).
     lifetime: i64,
     down: bool,
-    handed_out: usize,
+    tokens_issued: usize,
     made: usize,
 }
 
@@ -101,7 +101,7 @@ impl Issuer {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
         let key = Key::new("key-0".to_owned())?;
-        let state = Arc::new(Mutex::new(State { key, lifetime: 300, down: false, handed_out: 0, made: 1 }));
+        let state = Arc::new(Mutex::new(State { key, lifetime: 300, down: false, tokens_issued: 0, made: 1 }));
         let shared = state.clone();
         let scheme = if tls.is_some() { "https" } else { "http" };
         std::thread::spawn(move || {
@@ -164,8 +164,8 @@ impl Issuer {
     }
 
     /// The number of tokens that clients fetched.
-    pub fn handed_out(&self) -> usize {
-        self.state().handed_out
+    pub fn tokens_issued(&self) -> usize {
+        self.state().tokens_issued
     }
 
     /// A token that another issuer signed, with the same key id.
@@ -199,7 +199,7 @@ fn answer(mut stream: impl Read + Write, state: &Mutex<State>) -> Result<()> {
         _ if state.down => ("503 Service Unavailable", json!({"error": "down"})),
         "/keys" => ("200 OK", json!({"keys": [state.key.jwk()]})),
         "/token" => {
-            state.handed_out += 1;
+            state.tokens_issued += 1;
             let lifetime = state.lifetime;
             let claims = json!({
                 "iss": ISSUER, "aud": AUDIENCE, "sub": "app", "scope": SCOPE, "iat": now(), "exp": now() + lifetime,

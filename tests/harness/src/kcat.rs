@@ -94,8 +94,8 @@ impl Kcat {
             .context("kcat could not be started: is it installed?")?;
         child.stdin.take().context("standard input")?.write_all(input.as_bytes())?;
         let output = child.wait_with_output()?;
-        let complaints = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "kcat {args:?}: {}\n{complaints}", output.status);
+        let error_output = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "kcat {args:?}: {}\n{error_output}", output.status);
         Ok(String::from_utf8(output.stdout)?)
     }
 }

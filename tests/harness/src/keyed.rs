@@ -12,17 +12,17 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::batch::now_ms;
-use crate::ledger::{ProduceError, Target};
 use crate::records::{Record, Sender, encode};
 use crate::requests::{
     PRODUCE, add_to_transaction, end_transaction, init_producer_id, init_transactions, produce_request, produced,
 };
 use crate::wire::Connection;
+use crate::workload::{ProduceError, Target};
 
 /// Keys that only one producer writes.
 const KEYS: usize = 40;
 /// Prefix of values in aborted transactions.
-pub const DOOMED: &[u8; 5] = b"abort";
+pub const ABORTED_PREFIX: &[u8; 5] = b"abort";
 
 /// The kind of records that a producer writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub struct TopicHistory {
 pub type Shared = Arc<Mutex<TopicHistory>>;
 
 pub fn lock(account: &Shared) -> MutexGuard<'_, TopicHistory> {
-    account.lock().expect("no thread of the load panics")
+    account.lock().expect("no load thread panics")
 }
 
 /// Starts a producer that writes until `draining`, and then completes its last batch or transaction.
@@ -178,7 +178,7 @@ impl Producer {
             Some(under_way) => under_way,
             None => self.begin(),
         };
-        let done = self.go_on(connection, &mut under_way);
+        let done = self.resume(connection, &mut under_way);
         if done.is_err() {
             self.transaction = Some(under_way);
             return done;
@@ -198,7 +198,7 @@ impl Producer {
         Transaction { end, added: false, batches_left: self.rng.random_range(1..4), placed: Vec::new() }
     }
 
-    fn go_on(&mut self, connection: &mut Connection, under_way: &mut Transaction) -> Result<(), ProduceError> {
+    fn resume(&mut self, connection: &mut Connection, under_way: &mut Transaction) -> Result<(), ProduceError> {
         let id = self.id.unwrap_or((-1, -1));
         if !under_way.added {
             let code = add_to_transaction(connection, &self.name, id, &self.topic).map_err(|_| ProduceError::Broken)?;
@@ -253,7 +253,7 @@ impl Producer {
         let rng = &mut self.rng;
         self.sent += 1;
         let filler = if self.kind == Kind::Unkeyed { 2000..6000 } else { 0..300 };
-        let what = if doomed { DOOMED } else { b"value" };
+        let what = if doomed { ABORTED_PREFIX } else { b"value" };
         let mut value = what.to_vec();
         value.extend(format!("/{}/{}/", self.name, self.sent).bytes());
         value.resize(value.len() + rng.random_range(filler), b'-');

@@ -53,12 +53,12 @@ impl Lab {
     /// Boots machines with these names. Prints a message and returns `None` if that is not possible here.
     pub fn boot(names: &[&'static str]) -> Result<Option<Self>> {
         if !rustix::process::geteuid().is_root() {
-            println!("SKIPPED: only root can make machines");
+            println!("SKIPPED: creating machines needs root");
             return Ok(None);
         }
         let turn = File::create(installed("lab")?.join("turn"))?;
         turn.lock()?;
-        sweep();
+        remove_leftovers();
         let folder = tempfile::Builder::new().prefix(FOLDERS).tempdir()?;
         let key = folder.path().join("key");
         stdout_of(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&key))?;
@@ -167,7 +167,7 @@ impl Lab {
     pub fn refused(&self, playbook: &str, args: &[&str]) -> Result<String> {
         let output = self.playing(playbook, args)?.output()?;
         let text = text_of(&output);
-        ensure!(!output.status.success(), "{playbook} {args:?} went well:\n{text}");
+        ensure!(!output.status.success(), "{playbook} {args:?} succeeded unexpectedly:\n{text}");
         Ok(text)
     }
 
@@ -203,7 +203,7 @@ impl Drop for Lab {
             machine.power_off();
         }
         self.machines.clear();
-        sweep();
+        remove_leftovers();
     }
 }
 
@@ -260,7 +260,7 @@ impl Drop for Machine {
 }
 
 /// Removes resources of machines, also those of killed tests: only one lab runs at a time.
-fn sweep() {
+fn remove_leftovers() {
     let _ = ip(&["link", "delete", BRIDGE]);
     // Control groups: the kernel removes their files.
     let groups = ["/sys/fs/cgroup", "-depth", "-type", "d", "-path", "*/lab-*", "-delete"];
@@ -277,7 +277,7 @@ fn text_of(output: &Output) -> String {
 }
 
 fn path(path: &Path) -> Result<&str> {
-    path.to_str().context("a path that is not text")
+    path.to_str().context("path is not UTF-8")
 }
 
 fn ip(args: &[&str]) -> Result<()> {

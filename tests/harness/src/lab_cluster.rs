@@ -9,9 +9,9 @@ use anyhow::{Context, Result, ensure};
 use crate::broker::binary;
 use crate::bucket::{BUCKET, Bucket};
 use crate::command::stdout_of;
-use crate::flow::{Flow, each_once};
 use crate::kcat::Kcat;
 use crate::lab::{Lab, Machine};
+use crate::sequence::{SequenceProducer, each_once};
 
 /// The user of the clients.
 pub const USER: &str = "billing";
@@ -66,7 +66,7 @@ impl LabCluster {
         let mut create = self.lockgate(&["user", "create", USER, "--mechanism", "SCRAM-SHA-256"])?;
         let mut create = create.stdin(Stdio::piped()).spawn()?;
         create.stdin.take().context("standard input")?.write_all(PASSWORD.as_bytes())?;
-        ensure!(create.wait()?.success(), "no user was made");
+        ensure!(create.wait()?.success(), "no user was created");
         let principal = format!("User:{USER}");
         for resource in [["--topic", TOPIC], ["--group", USER]] {
             self.done(&[&["acl", "create", "--principal", &principal, "--operation", "All"], &resource[..]].concat())?;
@@ -76,19 +76,19 @@ impl LabCluster {
     }
 
     /// Starts a new flow to the topic `orders`. Clients read the certificate authorities when they start.
-    pub fn flow(&self) -> Result<Flow> {
+    pub fn flow(&self) -> Result<SequenceProducer> {
         if self.done(&["topic", "list"])?.contains("orders ") {
             self.done(&["topic", "delete", TOPIC, "--yes"])?;
         }
         self.done(&["topic", "create", TOPIC, "--partitions", "6"])?;
-        Flow::start(&self.user()?, TOPIC)
+        SequenceProducer::start(&self.user()?, TOPIC)
     }
 
     /// Ends the flow, and checks that it is complete.
-    pub fn delivered(&self, flow: Flow) -> Result<()> {
+    pub fn delivered(&self, flow: SequenceProducer) -> Result<()> {
         let count = flow.finish().with_context(|| self.lab.journals())?;
         each_once(&self.user()?.read(TOPIC)?, count)?;
-        println!("{count} records, each there once");
+        println!("{count} records, each stored once");
         Ok(())
     }
 

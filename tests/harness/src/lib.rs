@@ -2,17 +2,16 @@
 //! connections, and readers of the broker's files. Everything is synchronous and has time limits.
 
 pub mod authority;
+pub mod availability;
 pub mod balancer;
 pub mod batch;
 pub mod broker;
 pub mod bucket;
-pub mod claims;
 pub mod cloud;
 pub mod cluster;
 pub mod command;
 pub mod emulator;
 pub mod fleet_file;
-pub mod flow;
 pub mod guide;
 pub mod http;
 pub mod issuer;
@@ -21,26 +20,27 @@ pub mod kcat;
 pub mod keyed;
 pub mod lab;
 pub mod lab_cluster;
-pub mod ledger;
 pub mod mirror;
 pub mod operator;
 pub mod packages;
 pub mod peer_network;
 pub mod program;
 pub mod proxy;
-pub mod pulse;
 pub mod records;
 pub mod requests;
 pub mod samples;
 pub mod scan;
 pub mod scram;
 pub mod segments;
+pub mod sequence;
+pub mod slow_requests;
 pub mod sshd;
 pub mod state_server;
 pub mod store_proxy;
 pub mod terraform;
 pub mod volume;
 pub mod wire;
+pub mod workload;
 
 use std::time::{Duration, Instant};
 

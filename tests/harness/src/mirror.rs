@@ -12,7 +12,7 @@ use crate::program::{QUICK_JVM, installed, workspace};
 use crate::until;
 
 /// Three JVMs at once take minutes to start on a loaded machine. The limit only ends a test that would hang.
-pub const PATIENCE: Duration = Duration::from_secs(900);
+pub const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// The process, killed when dropped.
 pub struct Mirror {
@@ -50,7 +50,7 @@ impl Mirror {
         let pid = Pid::from_raw(i32::try_from(self.child.id())?).context("process id 0")?;
         kill_process(pid, Signal::TERM)?;
         let child = &mut self.child;
-        until(PATIENCE, "MirrorMaker stops", || child.try_wait().ok().flatten()).with_context(|| self.log())?;
+        until(TIMEOUT, "MirrorMaker stops", || child.try_wait().ok().flatten()).with_context(|| self.log())?;
         Ok(())
     }
 
@@ -62,9 +62,9 @@ impl Mirror {
     }
 
     /// Waits for a text in the output.
-    pub fn until_said(&mut self, phrase: &str) -> Result<()> {
+    pub fn wait_for_output(&mut self, phrase: &str) -> Result<()> {
         let mut ended = Ok(());
-        let output = until(PATIENCE, phrase, || {
+        let output = until(TIMEOUT, phrase, || {
             ended = self.check();
             (ended.is_err() || self.log().contains(phrase)).then_some(())
         });

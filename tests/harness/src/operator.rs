@@ -61,7 +61,7 @@ impl Operator {
                 .collect::<BTreeMap<_, _>>(),
         };
         let made = self.wait(self.admin.create_topics(&[topic], false))?;
-        let id = made.into_values().next().context("no answer for the topic")??.topic_id;
+        let id = made.into_values().next().context("the response lacks the topic")??.topic_id;
         Ok(Uuid::from_bytes(id.context("no topic id")?.0))
     }
 

@@ -38,7 +38,7 @@ impl PeerNetwork {
 
     /// Adds a broker with this address and process id. Returns the port where the other brokers reach it.
     pub fn join(&self, listens: SocketAddr, process: Arc<AtomicU32>) -> Result<u16> {
-        let runtime = self.runtime.as_ref().expect("it is there until dropped");
+        let runtime = self.runtime.as_ref().expect("set until dropped");
         let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
         let port = listener.local_addr()?.port();
         let number = {
@@ -70,7 +70,7 @@ async fn accept(listener: TcpListener, listens: SocketAddr, to: usize, shared: A
         let Ok((client, address)) = listener.accept().await else { continue };
         let shared = shared.clone();
         tokio::spawn(async move {
-            let Some(from) = shared.who_connects(address.port(), port) else { return };
+            let Some(from) = shared.connecting_broker(address.port(), port) else { return };
             let Ok(server) = TcpStream::connect(listens).await else { return };
             let _ = (client.set_nodelay(true), server.set_nodelay(true));
             let ((client_reads, client_writes), (server_reads, server_writes)) =
@@ -106,7 +106,7 @@ async fn pump(
 
 impl Shared {
     /// The number of the broker whose process has a connection from this port to that one.
-    fn who_connects(&self, client: u16, server: u16) -> Option<usize> {
+    fn connecting_broker(&self, client: u16, server: u16) -> Option<usize> {
         let socket = format!("socket:[{}]", inode_of(client, server)?);
         let processes = self.processes.read().expect("no panic under the lock");
         processes.iter().position(|process| has_open(process.load(Ordering::Relaxed), &socket))

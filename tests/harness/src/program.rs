@@ -13,14 +13,14 @@ use crate::wire::Login;
 use crate::{longer, until};
 
 /// Time limit of one program.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 
 /// JVM flags for short runs on few cores: no optimizing compiler, and no threads for garbage collection.
 pub const QUICK_JVM: [&str; 3] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"];
 
 /// The output of a program for one scenario.
 #[derive(Debug, Deserialize)]
-pub struct Verdict {
+pub struct ScenarioResult {
     pub scenario: String,
     pub ok: bool,
     pub detail: serde_json::Value,
@@ -80,43 +80,43 @@ pub fn java_client(version: &str) -> Result<Vec<PathBuf>> {
 }
 
 /// Runs scenarios. Fails unless each is reported as passed.
-pub fn run(command: &[PathBuf], scenarios: &[&str], surroundings: &ProgramEnvironment) -> Result<Vec<Verdict>> {
+pub fn run(command: &[PathBuf], scenarios: &[&str], environment: &ProgramEnvironment) -> Result<Vec<ScenarioResult>> {
     let (program, args) = command.split_first().context("no program")?;
     let output = tempfile::NamedTempFile::new()?;
     let errors = tempfile::NamedTempFile::new()?;
     let mut child = Command::new(program)
         .args(args)
         .args(scenarios)
-        .env("LG_BOOTSTRAP", &surroundings.bootstrap)
-        .env("LG_CUT", &surroundings.cut)
-        .env("LG_CA", &surroundings.ca)
-        .env("LG_USER", &surroundings.login.user)
-        .env("LG_PASSWORD", &surroundings.login.password)
-        .env("LG_MECHANISM", surroundings.mechanism)
-        .env("LG_PREFIX", &surroundings.prefix)
+        .env("LG_BOOTSTRAP", &environment.bootstrap)
+        .env("LG_CUT", &environment.cut)
+        .env("LG_CA", &environment.ca)
+        .env("LG_USER", &environment.login.user)
+        .env("LG_PASSWORD", &environment.login.password)
+        .env("LG_MECHANISM", environment.mechanism)
+        .env("LG_PREFIX", &environment.prefix)
         .env("LG_LONGER", longer::<u32>(1).to_string())
         .stdin(Stdio::null())
         .stdout(output.reopen()?)
         .stderr(errors.reopen()?)
         .spawn()
         .with_context(|| program.display().to_string())?;
-    let ended = until(PATIENCE * longer::<u32>(1), "the client program ends", || child.try_wait().ok().flatten());
+    let ended = until(TIMEOUT * longer::<u32>(1), "the client program ends", || child.try_wait().ok().flatten());
     if ended.is_err() {
         let _ = child.kill();
         let _ = child.wait();
     }
     let text = std::fs::read_to_string(output.path())?;
-    let complaints = String::from_utf8_lossy(&std::fs::read(errors.path())?).into_owned();
-    let complaints = &complaints[complaints.ceil_char_boundary(complaints.len().saturating_sub(4000))..];
-    ended.with_context(|| format!("{text}\n{complaints}"))?;
-    let mut verdicts = Vec::new();
+    let error_output = String::from_utf8_lossy(&std::fs::read(errors.path())?).into_owned();
+    let error_output = &error_output[error_output.ceil_char_boundary(error_output.len().saturating_sub(4000))..];
+    ended.with_context(|| format!("{text}\n{error_output}"))?;
+    let mut outcomes = Vec::new();
     for line in text.lines().filter(|line| line.starts_with('{')) {
-        let verdict: Verdict = serde_json::from_str(line).with_context(|| line.to_owned())?;
+        let verdict: ScenarioResult = serde_json::from_str(line).with_context(|| line.to_owned())?;
         let detail = verdict.detail.as_str().map(str::to_owned).unwrap_or_else(|| verdict.detail.to_string());
-        ensure!(verdict.ok, "{} fails after {} s: {detail}\n{complaints}", verdict.scenario, verdict.seconds);
-        verdicts.push(verdict);
+        ensure!(verdict.ok, "{} fails after {} s: {detail}\n{error_output}", verdict.scenario, verdict.seconds);
+        outcomes.push(verdict);
     }
-    let reported: Vec<&str> = verdicts.iter().map(|verdict| verdict.scenario.as_str()).collect();
-    ensure!(reported == scenarios, "{reported:?} were reported instead of {scenarios:?}\n{text}\n{complaints}");
-    Ok(verdicts)
+    let reported: Vec<&str> = outcomes.iter().map(|verdict| verdict.scenario.as_str()).collect();
+    ensure!(reported == scenarios, "{reported:?} were reported instead of {scenarios:?}\n{text}\n{error_output}");
+    Ok(outcomes)
 }

@@ -87,7 +87,7 @@ impl Shared {
 }
 
 /// A proxy that delays the server's first response. It runs until the program ends.
-pub fn distant(target: SocketAddr, delay: Duration) -> Result<SocketAddr> {
+pub fn delaying_proxy(target: SocketAddr, delay: Duration) -> Result<SocketAddr> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let address = listener.local_addr()?;
     thread::spawn(move || {

@@ -34,7 +34,7 @@ pub fn topic_name(topic: &str) -> TopicName {
 /// Retries like clients while a broker that has just started loads its coordinators.
 pub fn when_loaded<A>(mut ask: impl FnMut() -> Result<A>, code: impl Fn(&A) -> i16) -> Result<A> {
     let not_yet = [ResponseError::CoordinatorLoadInProgress, ResponseError::CoordinatorNotAvailable];
-    until(Duration::from_secs(20), "the coordinator has read its log", || match ask() {
+    until(Duration::from_secs(20), "the coordinator has loaded its log", || match ask() {
         Ok(answer) if not_yet.iter().any(|error| error.code() == code(&answer)) => None,
         answer => Some(answer),
     })?
@@ -58,7 +58,7 @@ pub fn produce_request(topic: &str, partition: i32, acks: i16, batch: Bytes) -> 
 /// Error code and base offset of a produce response with one partition.
 pub fn produced(answer: &ProduceResponse) -> Result<(i16, i64)> {
     let partition = answer.responses.first().and_then(|topic| topic.partition_responses.first());
-    let partition = partition.context("a produce answer without a partition")?;
+    let partition = partition.context("Produce response without a partition")?;
     Ok((partition.error_code, partition.base_offset))
 }
 
@@ -124,7 +124,7 @@ pub fn fetch_with(connection: &mut Connection, request: &FetchRequest) -> Result
     let answer = connection.call(request, FETCH)?;
     check(answer.error_code, "Fetch")?;
     let partition = answer.responses.first().and_then(|topic| topic.partitions.first());
-    let partition = partition.context("a fetch answer without a partition")?;
+    let partition = partition.context("Fetch response without a partition")?;
     let aborted = partition.aborted_transactions.iter().flatten();
     Ok(FetchResult {
         code: partition.error_code,
@@ -145,7 +145,7 @@ pub fn log_start(connection: &mut Connection, topic: &str) -> Result<i64> {
     let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
     let answer = connection.call(&request, 6)?;
     let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
-    let partition = partition.context("a ListOffsets answer without a partition")?;
+    let partition = partition.context("ListOffsets response without a partition")?;
     check(partition.error_code, "ListOffsets")?;
     Ok(partition.offset)
 }
@@ -170,7 +170,7 @@ pub fn add_to_transaction(connection: &mut Connection, id: &str, producer: (i64,
     let answer = connection.call(&request, 3)?;
     let topic = answer.results_by_topic_v3_and_below.first();
     let partition = topic.and_then(|topic| topic.results_by_partition.first());
-    Ok(partition.context("an answer without a partition")?.partition_error_code)
+    Ok(partition.context("response without a partition")?.partition_error_code)
 }
 
 /// Returns the error code.
@@ -202,7 +202,7 @@ pub fn commit(connection: &mut Connection, group: &str, topic: &str, offset: i64
     let commit = || {
         let answer = connection.call(&request, 8)?;
         let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
-        Ok(partition.context("a commit answer without a partition")?.error_code)
+        Ok(partition.context("OffsetCommit response without a partition")?.error_code)
     };
     check(when_loaded(commit, |code| *code)?, "OffsetCommit")
 }
@@ -216,7 +216,7 @@ pub fn committed(connection: &mut Connection, group: &str, topic: &str) -> Resul
     let answer = when_loaded(|| connection.call(&request, 7), |answer| answer.error_code)?;
     check(answer.error_code, "OffsetFetch")?;
     let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
-    let partition = partition.context("an offset answer without a partition")?;
+    let partition = partition.context("OffsetFetch response without a partition")?;
     ensure!(partition.error_code == 0, "OffsetFetch: error {}", partition.error_code);
     Ok(partition.committed_offset)
 }

@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 use kafka_protocol::ResponseError;
 
 use crate::batch::{now_ms, parse};
-use crate::ledger::ProduceError;
 use crate::records::{Record, decode};
 use crate::requests::{FetchResult, fetch_request, fetch_with, log_start};
 use crate::wire::Connection;
+use crate::workload::ProduceError;
 
 /// Size of one fetch. It is small, so that a scan takes several fetches while the log changes.
 const FETCH_BYTES: i32 = 256 << 10;
 /// Time limit for reaching the end offset.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of reading a partition once.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ pub fn scan(connection: &mut Connection, topic: &str, committed: bool) -> Result
         bytes += size;
         if behind > next {
             (next, moved) = (behind, Instant::now());
-        } else if next < reached && moved.elapsed() > PATIENCE {
+        } else if next < reached && moved.elapsed() > TIMEOUT {
             return Err(ProduceError::Wrong(format!("a reader is stuck at {next}, below {reached}")));
         } else {
             thread::sleep(Duration::from_millis(1));

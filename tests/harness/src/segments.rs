@@ -32,7 +32,7 @@ pub fn stored_batches(data: &Path, topic: Uuid, partition: i32) -> Result<Vec<St
         let (found, size) = parse(bytes.clone());
         ensure!(
             bytes[size..].iter().all(|&byte| byte == 0),
-            "{}: {} bytes from {size} on are no batch",
+            "{}: {} bytes at {size} are not a batch",
             path.display(),
             bytes.len() - size
         );

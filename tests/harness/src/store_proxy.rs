@@ -25,7 +25,7 @@ use tokio::sync::watch;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Faults {
     /// Latency that is added to every request, as over a distance.
-    pub distance: Duration,
+    pub latency: Duration,
     /// Upper bound of an additional random delay.
     pub delay: Duration,
     /// Fraction of requests that get 503 SlowDown and are not applied.
@@ -47,7 +47,7 @@ impl fmt::Display for Faults {
         let part = |part: f64, what: &str| (part > 0.0).then(|| format!("{:.0} % {what}", part * 100.0));
         let wrong = [
             self.cut.map(|cut| format!("{cut:?}s").to_lowercase()),
-            (!self.distance.is_zero()).then(|| format!("{} ms away", self.distance.as_millis())),
+            (!self.latency.is_zero()).then(|| format!("{} ms away", self.latency.as_millis())),
             (!self.delay.is_zero()).then(|| format!("up to {} ms late", self.delay.as_millis())),
             part(self.slow_down, "slow down"),
             part(self.errors, "errors"),
@@ -180,17 +180,17 @@ impl Shared {
             return Ok(refusal(StatusCode::FORBIDDEN, "AccessDenied"));
         }
         let faults = self.faults.borrow().clone();
-        let delay = faults.distance + faults.delay.mul_f64(rand::rng().random());
+        let delay = faults.latency + faults.delay.mul_f64(rand::rng().random());
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
         self.reachable().await?;
         let reads = matches!(parts.method, Method::GET | Method::HEAD);
-        if happens(faults.slow_down) || faults.refuses_writes && !reads {
+        if with_probability(faults.slow_down) || faults.refuses_writes && !reads {
             return Ok(refusal(StatusCode::SERVICE_UNAVAILABLE, "SlowDown"));
         }
-        if happens(faults.errors) {
-            return Ok(match parts.headers.contains_key(IF_NONE_MATCH) && !reads && happens(0.5) {
+        if with_probability(faults.errors) {
+            return Ok(match parts.headers.contains_key(IF_NONE_MATCH) && !reads && with_probability(0.5) {
                 true => refusal(StatusCode::CONFLICT, "ConditionalRequestConflict"),
                 false => refusal(StatusCode::INTERNAL_SERVER_ERROR, "InternalError"),
             });
@@ -206,7 +206,7 @@ impl Shared {
         let received = answer.body().size_hint().exact().unwrap_or_default();
         self.count(method, keys.first().map_or("", String::as_str), sent, received);
         self.reachable().await?;
-        if happens(faults.lost_answers) { Err(LostRequest) } else { Ok(answer) }
+        if with_probability(faults.lost_answers) { Err(LostRequest) } else { Ok(answer) }
     }
 
     /// Requests that wait for the end of a cut fail as well.
@@ -266,7 +266,7 @@ fn place(key: &str) -> String {
     named.collect::<Vec<_>>().join("/")
 }
 
-fn happens(part: f64) -> bool {
+fn with_probability(part: f64) -> bool {
     part > 0.0 && rand::rng().random_bool(part.min(1.0))
 }
 

@@ -14,7 +14,7 @@ use crate::state_server::StateServer;
 use crate::until;
 
 /// Default time limit of a command.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 const REQUIRED: &str =
     "terraform {\n  required_providers {\n    lockgate = {\n      source = \"lockgate/lockgate\"\n    }\n  }\n}\n";
@@ -23,7 +23,7 @@ const REQUIRED: &str =
 pub struct Terraform {
     folder: tempfile::TempDir,
     variables: Vec<(String, String)>,
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// Exit status and output of a command, without colour codes.
@@ -35,7 +35,7 @@ pub struct CommandOutput {
 
 impl CommandOutput {
     pub fn succeeded(self) -> Result<Self> {
-        ensure!(self.code == 0, "terraform ended with {}\n{}", self.code, self.text);
+        ensure!(self.code == 0, "terraform exited with {}\n{}", self.code, self.text);
         Ok(self)
     }
 
@@ -45,7 +45,7 @@ impl CommandOutput {
     }
 
     pub fn includes(&self, sentence: &str) -> Result<()> {
-        ensure!(self.flat().contains(sentence), "terraform does not say {sentence:?}, but\n{}", self.text);
+        ensure!(self.flat().contains(sentence), "terraform's output lacks {sentence:?}:\n{}", self.text);
         Ok(())
     }
 
@@ -61,7 +61,7 @@ impl CommandOutput {
 pub struct RunningCommand {
     child: Child,
     output: tempfile::NamedTempFile,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl RunningCommand {
@@ -71,8 +71,8 @@ impl RunningCommand {
     }
 
     /// Waits until the output contains a text this many times. Fails if the command ends before.
-    pub fn until_said(&mut self, phrase: &str, times: usize) -> Result<()> {
-        let enough = until(PATIENCE, phrase, || {
+    pub fn wait_for_output(&mut self, phrase: &str, times: usize) -> Result<()> {
+        let enough = until(TIMEOUT, phrase, || {
             let ended = self.child.try_wait().ok().flatten().is_some();
             let enough = self.text().is_ok_and(|text| text.matches(phrase).count() >= times);
             (ended || enough).then_some(enough && !ended)
@@ -105,7 +105,7 @@ impl RunningCommand {
     }
 
     pub fn wait(mut self) -> Result<CommandOutput> {
-        let ended = until(self.patience, "the command ends", || self.child.try_wait().ok().flatten());
+        let ended = until(self.timeout, "the command ends", || self.child.try_wait().ok().flatten());
         let text = self.text()?;
         let code = ended.with_context(|| text.clone())?.code().unwrap_or(-1);
         Ok(CommandOutput { code, text })
@@ -155,7 +155,7 @@ impl Terraform {
         let terraform = Self::new(config)?;
         terraform.write("backend.tf", &server.backend())?;
         let provider = terraform.provider();
-        let folder = provider.parent().context("a binary lies in a folder")?;
+        let folder = provider.parent().context("the program has no parent folder")?;
         std::fs::create_dir_all(folder)?;
         std::fs::copy(binary("terraform-provider-lockgate")?, &provider)?;
         let mirror = terraform.folder.path().join("mirror");
@@ -173,8 +173,8 @@ impl Terraform {
     }
 
     /// Sets the time limit for the following commands.
-    pub fn patience(&mut self, patience: Duration) {
-        self.patience = patience;
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
     }
 
     /// A folder with a copy of the `.tf` files of another.
@@ -192,9 +192,9 @@ impl Terraform {
 
     fn empty() -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("lockgate-tf-").tempdir()?;
-        let terraform = Self { folder, variables: Vec::new(), patience: PATIENCE };
+        let terraform = Self { folder, variables: Vec::new(), timeout: TIMEOUT };
         let provider = binary("terraform-provider-lockgate")?;
-        let folder = provider.parent().context("a binary lies in a folder")?;
+        let folder = provider.parent().context("the program has no parent folder")?;
         // With an override terraform uses the binary directly, without `init` and without a registry.
         let rc =
             format!("provider_installation {{\n  dev_overrides {{\n    \"lockgate/lockgate\" = {folder:?}\n  }}\n}}\n");
@@ -288,7 +288,7 @@ impl Terraform {
         }
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
         let child = command.spawn().with_context(|| format!("{program} could not be started: is it installed?"))?;
-        Ok(RunningCommand { child, output, patience: self.patience })
+        Ok(RunningCommand { child, output, timeout: self.timeout })
     }
 
     pub fn apply(&self) -> Result<CommandOutput> {

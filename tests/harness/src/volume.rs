@@ -129,7 +129,7 @@ impl NestedVolumes {
 }
 
 fn path(path: &Path) -> Result<&str> {
-    path.to_str().context("a path that is not text")
+    path.to_str().context("path is not UTF-8")
 }
 
 fn run(program: &str, args: &[&str]) -> Result<()> {

@@ -22,7 +22,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use crate::scram::Exchange;
 
 /// Timeout of every read and write, so that a broker without a response fails a test instead of blocking it.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A user's name and password.
 #[derive(Clone, Debug)]
@@ -112,9 +112,13 @@ impl Connection {
     pub fn answer<R: Request>(&mut self, version: i16, correlation: i32) -> Result<R::Response> {
         let mut frame = self.read_frame()?;
         let header = ResponseHeader::decode(&mut frame, R::Response::header_version(version))?;
-        ensure!(header.correlation_id == correlation, "answer {} instead of {correlation}", header.correlation_id);
+        ensure!(
+            header.correlation_id == correlation,
+            "correlation id {} instead of {correlation}",
+            header.correlation_id
+        );
         let response = R::Response::decode(&mut frame, version)?;
-        ensure!(!frame.has_remaining(), "{} bytes follow the answer", frame.remaining());
+        ensure!(!frame.has_remaining(), "{} trailing bytes in the response", frame.remaining());
         Ok(response)
     }
 
@@ -144,7 +148,7 @@ impl Connection {
     }
 
     /// Timeout of the following reads.
-    pub fn set_patience(&self, limit: Duration) -> io::Result<()> {
+    pub fn set_timeout(&self, limit: Duration) -> io::Result<()> {
         self.socket().set_read_timeout(Some(limit))
     }
 
@@ -164,10 +168,10 @@ impl Connection {
 }
 
 fn tcp(address: SocketAddr) -> Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
+    let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     Ok(stream)
 }
 

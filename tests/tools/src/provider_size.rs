@@ -14,13 +14,13 @@ use lockgate_harness::state_server::StateServer;
 use lockgate_harness::terraform::Terraform;
 
 /// Time limit of one terraform command, with tens of thousands of resources on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const TIMEOUT: Duration = Duration::from_secs(3600);
 /// Topics whose configs the provider requests at once.
 const PAGE: usize = 1_000;
 /// The broker's internal topics.
 const INTERNAL: usize = 2;
 /// Greatest number of requests that only validate the creation of a topic. All topics here have the same configs.
-const QUESTIONS: u64 = 8;
+const MAX_VALIDATIONS: u64 = 8;
 /// Limit of the provider's resident memory (bytes).
 const RESIDENT: u64 = 300 << 20;
 
@@ -83,10 +83,10 @@ pub fn check_requests(phases: &[Phase], objects: usize) -> Result<()> {
         if phase.name == "apply" {
             for api in ["CreateTopics", "CreateAcls"] {
                 // In plan and apply each, the first workers also validate the creation of such a topic.
-                let questions = if api == "CreateTopics" { QUESTIONS } else { 0 };
+                let questions = if api == "CreateTopics" { MAX_VALIDATIONS } else { 0 };
                 ensure!(
                     (1..=objects as u64 + questions).contains(&asked(api)),
-                    "{api} was asked for {} times",
+                    "{api} was requested {} times",
                     asked(api)
                 );
             }
@@ -98,7 +98,7 @@ pub fn check_requests(phases: &[Phase], objects: usize) -> Result<()> {
                 [("Metadata", once), ("DescribeConfigs", pages), ("DescribeAcls", once), ("CreateTopics", (0, 0))];
             for (api, (least, most)) in wanted {
                 let count = asked(api);
-                ensure!((least..=most).contains(&count), "{}: {api} was asked for {count} times", phase.name);
+                ensure!((least..=most).contains(&count), "{}: {api} was requested {count} times", phase.name);
             }
         }
     }
@@ -107,7 +107,7 @@ pub fn check_requests(phases: &[Phase], objects: usize) -> Result<()> {
 
 fn terraform(config: &str) -> Result<Terraform> {
     let mut terraform = Terraform::with_state_at(&StateServer::start()?, config)?;
-    terraform.patience(PATIENCE);
+    terraform.set_timeout(TIMEOUT);
     Ok(terraform)
 }
 

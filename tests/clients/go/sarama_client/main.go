@@ -54,7 +54,7 @@ func settings() *sarama.Config {
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	config.Consumer.Group.Session.Timeout = 10 * time.Second
 	config.Consumer.Group.Heartbeat.Interval = 300 * time.Millisecond
-	// Without a retention this sarama commits with OffsetCommit 1, which Kafka 4 no longer knows; with one it uses 2.
+	// Without a retention this sarama commits with OffsetCommit 1, which Kafka 4 has removed; with one it uses 2.
 	config.Consumer.Offsets.Retention = 24 * time.Hour
 	config.Consumer.Offsets.CommitInterval = 50 * time.Millisecond
 	config.Consumer.Return.Errors = false
@@ -77,7 +77,7 @@ func demand(ok bool, format string, args ...interface{}) {
 
 func until(condition func() bool, what func() string) {
 	for end := time.Now().Add(deadline); !condition(); time.Sleep(20 * time.Millisecond) {
-		demand(time.Now().Before(end), "waited in vain until %s", what())
+		demand(time.Now().Before(end), "timed out waiting until %s", what())
 	}
 }
 
@@ -277,7 +277,7 @@ func adminScenario() {
 	check(admin.CreateTopic(topic, &sarama.TopicDetail{
 		NumPartitions: 2, ReplicationFactor: 1, ConfigEntries: map[string]*string{"retention.ms": &retention},
 	}, false))
-	// This sarama asks for configs with DescribeConfigs 0, which Kafka 4 no longer knows: it can only set them.
+	// This sarama asks for configs with DescribeConfigs 0, which Kafka 4 has removed: it can only set them.
 	retention = "120000"
 	check(admin.AlterConfig(sarama.TopicResource, topic, map[string]*string{"retention.ms": &retention}, false))
 	check(admin.CreatePartitions(topic, 3, nil, false))
@@ -295,7 +295,7 @@ func adminScenario() {
 	check(producer.Close())
 	client, err := sarama.NewClient(brokers(), settings())
 	check(err)
-	// This sarama's admin asks the controller, whoever leads the partition, and does not look at the answer.
+	// This sarama's admin sends this to the controller instead of the leader, and ignores the response.
 	leader, err := client.Leader(topic, 0)
 	check(err)
 	deleted, err := leader.DeleteRecords(&sarama.DeleteRecordsRequest{
@@ -309,7 +309,7 @@ func adminScenario() {
 	demand(start == 4, "the log starts at %d", start)
 	check(client.Close())
 
-	// ACLs are beyond it too: it speaks version 0 of their requests, which Kafka 4 no longer knows.
+	// ACLs are not tested: it sends version 0 of their requests, which Kafka 4 has removed.
 	groups, err := admin.ListConsumerGroups()
 	check(err)
 	demand(groups != nil, "the groups are not listed")

@@ -99,7 +99,7 @@ final class Administration {
             }
             producer.flush();
         }
-        // Old clients ask for acks=1, which come before records are safe, and with that readable.
+        // Old clients default to acks=1, which is acknowledged before records are durable and readable.
         Settings.until("the latest offset", () -> offset(admin, place, OffsetSpec.latest()) == 10);
         Settings.check(offset(admin, place, OffsetSpec.forTimestamp(1_700_000_000_004L)) == 4, "the offset of a time");
         long low = admin.deleteRecords(Collections.singletonMap(place, RecordsToDelete.beforeOffset(4)))

@@ -11,7 +11,7 @@ import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 
-/** Members come and go; every record is consumed once, and the next member goes on where the last one committed. */
+/** Members come and go; every record is consumed once, and the next member resumes at the committed offset. */
 final class Groups {
     private static final String TOPIC = Settings.PREFIX + "group";
     private static final String[] CLASSIC = {"session.timeout.ms", "10000", "heartbeat.interval.ms", "300"};
@@ -141,7 +141,7 @@ final class Groups {
         Settings.check(different.size() == count && different.first() == first, "repeated or lost: " + different);
     }
 
-    /** A static member that comes back within its session gets what it had, without a rebalance for the other. */
+    /** A static member that comes back within its session keeps its partitions, without a rebalance. */
     static String staticMember() throws Exception {
         drained("static");
         Member a = new Member("static", settings("a"));

@@ -22,7 +22,7 @@ import org.apache.kafka.common.security.auth.AuthenticateCallbackHandler;
 import org.apache.kafka.common.security.oauthbearer.OAuthBearerToken;
 import org.apache.kafka.common.security.oauthbearer.OAuthBearerTokenCallback;
 
-/** Tokens, authenticating again on an open connection, and client certificates. */
+/** Tokens, reauthentication on an open connection, and client certificates. */
 final class Logins {
     private Logins() {}
 
@@ -72,7 +72,7 @@ final class Logins {
         return produceForAWhile(byCertificate()) + " records";
     }
 
-    /** A client that the broker does not let in is told so, instead of trying until its time is over. */
+    /** A refused client gets an authentication error instead of a timeout. */
     static String refusedCertificate() throws Exception {
         try {
             produceForAWhile(byCertificate());

@@ -4,7 +4,7 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.concurrent.Callable;
 
-/** Kafka's own Java client against the broker: plays the scenarios that are named, and reports one JSON line for each. */
+/** Kafka's own Java client against the broker: runs the named scenarios, and reports one JSON line for each. */
 public final class Main {
     private static final Map<String, Callable<String>> SCENARIOS = new LinkedHashMap<>();
 

@@ -14,7 +14,7 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.header.internals.RecordHeader;
 
-/** Records come back as they went, in every codec, and once each from an idempotent producer whose connections are cut. */
+/** Records round-trip in every codec, and once each from an idempotent producer whose connections are cut. */
 final class Records {
     private static final List<String> CODECS = Arrays.asList("none", "gzip", "snappy", "lz4", "zstd");
     private static final int COUNT = 200;
@@ -55,7 +55,7 @@ final class Records {
         return CODECS.toString();
     }
 
-    /** Batches of three records each that were taken, in all forms that compressed records may have. */
+    /** Batches of three records each that were accepted, in all forms that compressed records may have. */
     static String forms() throws Exception {
         int count = Integer.parseInt(System.getenv("LG_FORMS")) * 3;
         List<ConsumerRecord<byte[], byte[]>> seen = read(new TopicPartition(Settings.PREFIX + "forms", 0), count);
@@ -90,7 +90,7 @@ final class Records {
         return IDEMPOTENT_COUNT + " acknowledged";
     }
 
-    /** So many records of a partition, and no more. */
+    /** Reads exactly this many records of a partition. */
     private static List<ConsumerRecord<byte[], byte[]>> read(TopicPartition place, int count) throws Exception {
         List<ConsumerRecord<byte[], byte[]>> seen = new ArrayList<>();
         try (KafkaConsumer<byte[], byte[]> consumer = Settings.binaryConsumer("reader")) {

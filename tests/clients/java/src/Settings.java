@@ -8,7 +8,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Where the broker is and who we are, from the environment; and clients made from it. */
+/** Connection settings from the environment, and clients that use them. */
 final class Settings {
     static final String PREFIX = System.getenv("LG_PREFIX");
     static final Duration DEADLINE = Duration.ofSeconds(60);
@@ -35,7 +35,7 @@ final class Settings {
         return settings;
     }
 
-    /** The base settings with more; names and values take turns. */
+    /** The base settings with more; names and values alternate. */
     static Properties with(String... more) {
         Properties settings = base();
         for (int at = 0; at < more.length; at += 2) {
@@ -83,7 +83,7 @@ final class Settings {
     static void until(String what, Condition condition) throws Exception {
         long end = System.nanoTime() + DEADLINE.toNanos();
         while (!condition.holds()) {
-            check(System.nanoTime() < end, "waited in vain: " + what);
+            check(System.nanoTime() < end, "timed out waiting until " + what);
             Thread.sleep(20);
         }
     }

@@ -67,7 +67,7 @@ final class Transactions {
             producer.commitTransaction();
             producer.beginTransaction();
             send(producer, topic, 30, 30);
-            // What is not sent yet, an abort drops.
+            // An abort drops unsent records.
             producer.flush();
             producer.abortTransaction();
             producer.beginTransaction();
@@ -134,7 +134,7 @@ final class Transactions {
                             new TopicPartition(source, record.partition()), new OffsetAndMetadata(record.offset() + 1));
                 }
                 producer.sendOffsetsToTransaction(next, consumer.groupMetadata());
-                // Each third attempt fails, and is made again from what was committed.
+                // Every third attempt fails, and is retried from the committed offsets.
                 if (transactions++ % 3 == 1) {
                     producer.abortTransaction();
                     consumer.assignment().forEach(place -> {

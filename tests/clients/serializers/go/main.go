@@ -1,4 +1,4 @@
-// Confluent's serializers for Go. tests/tests/schema_registry/serializers.rs describes the rounds.
+// Confluent's serializers for Go. tests/e2e/tests/schema_registry/serializers.rs describes the rounds.
 package main
 
 import (

@@ -8,7 +8,7 @@ import org.apache.flink.avro.shaded.org.apache.avro.generic.GenericRecordBuilder
 import org.apache.flink.formats.avro.registry.confluent.ConfluentRegistryAvroDeserializationSchema;
 import org.apache.flink.formats.avro.registry.confluent.ConfluentRegistryAvroSerializationSchema;
 
-/** Flink's serializer for Avro, on Confluent's client. tests/tests/schema_registry/serializers.rs describes the rounds. */
+/** Flink's serializer for Avro, on Confluent's client. tests/e2e/tests/schema_registry/serializers.rs describes the rounds. */
 public class Rounds {
     public static void main(String[] args) throws Exception {
         String urls = System.getenv("LG_URLS");

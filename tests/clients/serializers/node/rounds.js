@@ -1,4 +1,4 @@
-// Confluent's serializers for JavaScript. tests/tests/schema_registry/serializers.rs describes the rounds.
+// Confluent's serializers for JavaScript. tests/e2e/tests/schema_registry/serializers.rs describes the rounds.
 const assert = require("node:assert");
 const { create, createFileRegistry } = require("@bufbuild/protobuf");
 const { FileDescriptorProtoSchema, FieldDescriptorProto_Type } = require("@bufbuild/protobuf/wkt");

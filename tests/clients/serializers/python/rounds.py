@@ -1,4 +1,4 @@
-"""Confluent's serializers for Python. tests/tests/schema_registry/serializers.rs describes the rounds."""
+"""Confluent's serializers for Python. tests/e2e/tests/schema_registry/serializers.rs describes the rounds."""
 
 import itertools
 import json

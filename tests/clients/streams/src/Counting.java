@@ -102,7 +102,7 @@ public final class Counting {
             consumer.partitionsFor(OUT).forEach(info -> all.add(new TopicPartition(OUT, info.partition())));
             consumer.assign(all);
             consumer.seekToBeginning(all);
-            // A while longer than it takes, so that a repetition would be seen.
+            // Polls a little longer, to detect duplicates.
             for (int quiet = 0; quiet < 10 && System.nanoTime() < end; ) {
                 int before = seen;
                 for (ConsumerRecord<String, Long> record : consumer.poll(Duration.ofMillis(200))) {

@@ -46,9 +46,9 @@ public final class Tools {
 
     private static final Switch OUT = new Switch();
     private static final Switch ERR = new Switch();
-    /** What a tool wants to run when its JVM ends. */
+    /** The shutdown hooks of a tool. */
     private static final List<Runnable> HOOKS = new ArrayList<>();
-    /** Those of tools that go around `Exit`. */
+    /** For tools that bypass `Exit`. */
     private static final Map<Thread, Thread> JVM_HOOKS = jvmHooks();
     private static volatile Integer status;
 

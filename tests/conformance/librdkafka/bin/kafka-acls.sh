@@ -13,7 +13,7 @@ while [ $# -gt 0 ]; do
     --allow-host | --deny-host) options+=(--host "$2") && shift ;;
     --operation | --topic) options+=("$1" "$2") && shift ;;
     --bootstrap-server) shift ;;
-    *) echo "kafka-acls.sh: $1 is not known here" >&2 && exit 2 ;;
+    *) echo "kafka-acls.sh: unsupported argument $1" >&2 && exit 2 ;;
     esac
     shift
 done

@@ -9,7 +9,7 @@ while [ $# -gt 0 ]; do
     --topic) topic=$2 && shift ;;
     --partitions | --replication-factor | --config) options+=("$1" "$2") && shift ;;
     --bootstrap-server) shift ;;
-    *) echo "kafka-topics.sh: $1 is not known here" >&2 && exit 2 ;;
+    *) echo "kafka-topics.sh: unsupported argument $1" >&2 && exit 2 ;;
     esac
     shift
 done

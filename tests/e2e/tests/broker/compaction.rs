@@ -13,8 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use lockgate_harness::broker::{Broker, Options};
-use lockgate_harness::keyed::{self, AcknowledgedRecord, DOOMED, Kind, Shared, TopicHistory, lock};
-use lockgate_harness::ledger::{ProduceError, Target};
+use lockgate_harness::keyed::{self, ABORTED_PREFIX, AcknowledgedRecord, Kind, Shared, TopicHistory, lock};
 use lockgate_harness::longer;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::records::{Record, Sender, decode, encode};
@@ -22,6 +21,7 @@ use lockgate_harness::requests::produce;
 use lockgate_harness::scan::{Scan, scan};
 use lockgate_harness::segments::{segment_files, stored_batches};
 use lockgate_harness::wire::{Connection, tls_config};
+use lockgate_harness::workload::{ProduceError, Target};
 use rand::Rng;
 use uuid::Uuid;
 
@@ -144,7 +144,7 @@ fn promised(account: &TopicHistory) -> ExpectedRecords {
 
 impl Topic {
     /// Reads until the load is over, and checks the records against the recorded ones.
-    fn read_on(&self, target: &Target, account: &Shared, running: &AtomicBool) {
+    fn read_until_stopped(&self, target: &Target, account: &Shared, running: &AtomicBool) {
         let mut committed = true;
         while let Some(mut connection) = target.connect_while(running) {
             while running.load(Ordering::Relaxed) {
@@ -180,8 +180,8 @@ impl Topic {
                 ensure!(before == *record, "offset {offset} was {before:?}, and is {record:?}");
             }
             if committed {
-                let doomed = record.value.as_ref().is_some_and(|value| value.starts_with(DOOMED));
-                ensure!(!doomed && !account.doomed.contains(offset), "aborted, and read: {offset} {record:?}");
+                let doomed = record.value.as_ref().is_some_and(|value| value.starts_with(ABORTED_PREFIX));
+                ensure!(!doomed && !account.doomed.contains(offset), "an aborted record was read: {offset} {record:?}");
             }
         }
         ensure!(scan.log_start >= account.log_start, "the log start went back to {}", scan.log_start);
@@ -208,10 +208,10 @@ impl Topic {
         match (self.retention_ms, self.retention_bytes) {
             (Some(keep), _) => {
                 let young = gone.find(|(_, placed)| placed.record.timestamp + keep > scan.ended_ms);
-                ensure!(young.is_none(), "gone at {}, and younger than {keep} ms: {young:?}", scan.ended_ms);
+                ensure!(young.is_none(), "deleted at {} within the retention of {keep} ms: {young:?}", scan.ended_ms);
             }
             (None, Some(keep)) => {
-                ensure!(scan.bytes >= keep, "{} bytes are left, though {keep} are to be kept", scan.bytes);
+                ensure!(scan.bytes >= keep, "{} bytes are left, but retention is {keep} bytes", scan.bytes);
             }
             (None, None) => anyhow::bail!("the log starts at {}, without retention", scan.log_start),
         }
@@ -244,8 +244,8 @@ impl Topic {
         match (self.retention_ms, self.retention_bytes) {
             (Some(_), _) => {
                 let left = scan.records.iter().filter(|(_, record)| !is_nudge(record)).count();
-                ensure!(left == 0, "{left} records outlive their retention");
-                ensure!(size < SEGMENT_BYTES, "{size} bytes are left of nothing");
+                ensure!(left == 0, "{left} expired records were not deleted");
+                ensure!(size < SEGMENT_BYTES, "an empty partition uses {size} bytes");
             }
             (None, Some(keep)) => {
                 let most = keep + 2 * SEGMENT_BYTES;
@@ -402,7 +402,7 @@ fn is_cleaned(path: &Path) -> bool {
 /// during a replacement.
 fn kill_on(fixture: &mut Fixture, seconds: u64, rng: &mut impl Rng) -> Result<(usize, usize)> {
     let end = Instant::now() + Duration::from_secs(seconds);
-    let (mut kills, mut amidst) = (0, 0);
+    let (mut kills, mut during_replacement) = (0, 0);
     while Instant::now() < end {
         fixture.progress()?;
         thread::sleep(Duration::from_millis(rng.random_range(300..2500)));
@@ -411,12 +411,12 @@ fn kill_on(fixture: &mut Fixture, seconds: u64, rng: &mut impl Rng) -> Result<(u
             lockgate_harness::until(Duration::from_secs(20), "segments are replaced", replaces)?;
         }
         fixture.broker.kill()?;
-        amidst += usize::from(fixture.replaces());
+        during_replacement += usize::from(fixture.replaces());
         kills += 1;
         fixture.broker.start_again()?;
     }
     fixture.progress()?;
-    Ok((kills, amidst))
+    Ok((kills, during_replacement))
 }
 
 #[test]
@@ -432,9 +432,9 @@ fn compaction_and_retention_keep_and_remove_correct_records() -> Result<()> {
             producers.push(keyed::start(&fixture.target, topic.name, topic.kind, account, rng, number, &draining));
         }
         let (topic, target, account, reading) = (*topic, fixture.target.clone(), account.clone(), reading.clone());
-        readers.push(thread::spawn(move || topic.read_on(&target, &account, &reading)));
+        readers.push(thread::spawn(move || topic.read_until_stopped(&target, &account, &reading)));
     }
-    let (kills, amidst) = kill_on(&mut fixture, longer(LOAD_SECONDS), &mut keyed::rng(seed, usize::MAX))?;
+    let (kills, during_replacement) = kill_on(&mut fixture, longer(LOAD_SECONDS), &mut keyed::rng(seed, usize::MAX))?;
 
     draining.store(true, Ordering::Relaxed);
     lockgate_harness::until(Duration::from_secs(30), "the producers finish", || {
@@ -444,12 +444,12 @@ fn compaction_and_retention_keep_and_remove_correct_records() -> Result<()> {
     fixture.settle()?;
     reading.store(false, Ordering::Relaxed);
     for thread in producers.into_iter().chain(readers) {
-        thread.join().map_err(|_| anyhow!("a thread of the load panicked"))?;
+        thread.join().map_err(|_| anyhow!("a load thread panicked"))?;
     }
     fixture.no_faults()?;
     fixture.account_for_all()?;
-    ensure!(amidst > 0, "none of {kills} kills came while segments were replaced: the test tests little");
-    println!("{kills} kills, {amidst} of them while segments were replaced");
+    ensure!(during_replacement > 0, "none of {kills} kills hit a segment replacement");
+    println!("{kills} kills, {during_replacement} of them while segments were replaced");
     for (topic, _, account) in &fixture.topics {
         let account = lock(account);
         let (records, aborted) = (account.placed.len(), account.doomed.len());

@@ -11,7 +11,6 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
 use lockgate_harness::batch::{Batch, StoredBatch};
 use lockgate_harness::broker::{Broker, Options};
-use lockgate_harness::ledger::{GROUP, Ledger, Load, PARTITIONS, TOPIC, Target, read_all, records};
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::requests::{
     PRODUCE, commit, committed, fetch, init_producer_id, produce, produce_request, produced,
@@ -19,6 +18,7 @@ use lockgate_harness::requests::{
 use lockgate_harness::segments::stored_batches;
 use lockgate_harness::volume::{NestedVolumes, Volume};
 use lockgate_harness::wire::{Connection, tls_config};
+use lockgate_harness::workload::{GROUP, Load, PARTITIONS, TOPIC, Target, WorkloadHistory, read_all, records};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use uuid::Uuid;
@@ -39,15 +39,15 @@ fn logs_on_disk(broker: &Broker, topic: Uuid) -> Result<BTreeMap<i32, Vec<Stored
 }
 
 /// Checks all recorded results: with fetch requests, and on disk after a clean stop.
-fn settle(broker: &mut Broker, target: &Target, ledger: &Ledger, topic: Uuid) -> Result<()> {
+fn settle(broker: &mut Broker, target: &Target, history: &WorkloadHistory, topic: Uuid) -> Result<()> {
     let mut connection = target.connect()?;
-    ledger.check(&logs_by_fetch(&mut connection)?).context("as fetched")?;
+    history.check(&logs_by_fetch(&mut connection)?).context("as fetched")?;
     let offset = committed(&mut connection, GROUP, TOPIC)?;
-    ensure!(offset >= ledger.committed, "offset {} was committed, now it is {offset}", ledger.committed);
+    ensure!(offset >= history.committed, "offset {} was committed, now it is {offset}", history.committed);
     drop(connection);
     let status = broker.stop()?;
     ensure!(status.success(), "the broker stopped with {status}");
-    ledger.check(&logs_on_disk(broker, topic)?).context("as stored")
+    history.check(&logs_on_disk(broker, topic)?).context("as stored")
 }
 
 #[test]
@@ -73,30 +73,30 @@ fn sigkill_under_load_loses_nothing() -> Result<()> {
             operator.topic(&name, 1, &[]).ok().map(|_| name)
         });
         // Half of the topics are created before the kill. Some of the rest are being created.
-        lockgate_harness::until(Duration::from_secs(5), "a topic is made", || {
+        lockgate_harness::until(Duration::from_secs(5), "a topic is created", || {
             (cycle % 2 == 1 || making.is_finished()).then_some(())
         })?;
         thread::sleep(Duration::from_millis(rng.random_range(5..150)));
         broker.kill()?;
-        made.extend(making.join().map_err(|_| anyhow::anyhow!("the topic maker panicked"))?);
+        made.extend(making.join().map_err(|_| anyhow::anyhow!("the thread that creates topics panicked"))?);
         slowest = slowest.max(broker.start_again()?);
-        let committed_before = load.with(|ledger| ledger.committed);
+        let committed_before = load.with(|history| history.committed);
         let now = committed(&mut target.connect()?, GROUP, TOPIC)?;
         ensure!(now >= committed_before, "cycle {cycle}: offset {committed_before} was committed, now it is {now}");
     }
-    let ledger = load.finish().with_context(|| broker.log_tail())?;
-    ensure!(made.len() >= KILLS / 2, "only {} topics were made", made.len());
+    let history = load.finish().with_context(|| broker.log_tail())?;
+    ensure!(made.len() >= KILLS / 2, "only {} topics were created", made.len());
     let operator = Operator::of(&broker)?;
     let names: Vec<&str> = made.iter().map(String::as_str).collect();
     for (name, topic) in operator.wait(operator.admin().describe_topics(&names))? {
-        topic.with_context(|| format!("{name} was made, and is lost"))?;
+        topic.with_context(|| format!("the created topic {name} is lost"))?;
     }
-    settle(&mut broker, &target, &ledger, topic)?;
+    settle(&mut broker, &target, &history, topic)?;
     println!(
         "{KILLS} kills; {} batches acknowledged, {} records seen by a consumer, {} commits, {} topics; slowest start {slowest:?}",
-        ledger.acknowledged.len(),
-        ledger.seen.len(),
-        ledger.committed,
+        history.acknowledged.len(),
+        history.seen.len(),
+        history.committed,
         made.len()
     );
     Ok(())
@@ -130,12 +130,12 @@ fn power_cuts_under_load_lose_nothing() -> Result<()> {
         rig.cut_power(&mut broker, frozen)?;
         broker.start_again()?;
     }
-    let ledger = load.finish().with_context(|| broker.log_tail())?;
-    settle(&mut broker, &target, &ledger, topic)?;
+    let history = load.finish().with_context(|| broker.log_tail())?;
+    settle(&mut broker, &target, &history, topic)?;
     println!(
         "{POWER_CUTS} power cuts; {} batches acknowledged, {} commits",
-        ledger.acknowledged.len(),
-        ledger.committed
+        history.acknowledged.len(),
+        history.committed
     );
     Ok(())
 }
@@ -158,18 +158,18 @@ fn duplicate_batch_is_acknowledged_after_original_is_durable() -> Result<()> {
     let frozen = rig.hold_flushes()?;
     for connection in [&mut first, &mut second] {
         connection.send(&produce_request(TOPIC, 0, -1, batch(1)), PRODUCE)?;
-        connection.set_patience(Duration::from_millis(700))?;
+        connection.set_timeout(Duration::from_millis(700))?;
         let answer = connection.read_frame();
-        ensure!(answer.is_err(), "an answer came while nothing could be flushed: {answer:?}");
+        ensure!(answer.is_err(), "response before the flush: {answer:?}");
     }
     let fetched = fetch(&mut reader, TOPIC, 0, 0, 0)?;
-    ensure!(fetched.high_watermark == 1, "a record can be seen that is not durable: {}", fetched.high_watermark);
+    ensure!(fetched.high_watermark == 1, "a record is visible before it is durable: {}", fetched.high_watermark);
     rig.cut_power(&mut broker, frozen)?;
     broker.start_again()?;
 
     let mut third = target.connect()?;
     let fetched = fetch(&mut third, TOPIC, 0, 0, 0)?;
-    ensure!(fetched.high_watermark == 1, "the record outlived the power cut: the test's disk lost nothing");
+    ensure!(fetched.high_watermark == 1, "the unflushed record survived the simulated power cut");
     ensure!(produce(&mut third, TOPIC, 0, batch(1))? == 1, "the retry is stored behind the first record");
     ensure!(produce(&mut third, TOPIC, 0, batch(1))? == 1, "a second retry is a duplicate");
     let status = broker.stop()?;
@@ -192,7 +192,7 @@ fn fill(connection: &mut Connection, from: usize, bytes: usize) -> Result<(usize
             Some(error) => return Ok((number, error)),
         }
     }
-    bail!("the disk does not get full")
+    bail!("the disk does not fill up")
 }
 
 /// Checks that the log contains exactly these batches, and that a consumer gets them.
@@ -216,7 +216,7 @@ fn produces_again(connection: &mut Connection, number: usize) -> Result<()> {
         match ResponseError::try_from_code(code) {
             None if offset == number as i64 => return Ok(()),
             None => bail!("batch {number} has offset {offset}"),
-            Some(error) => ensure!(Instant::now() < end, "there is space again, but: {error:?}"),
+            Some(error) => ensure!(Instant::now() < end, "produce failed after space was freed: {error:?}"),
         }
         thread::sleep(Duration::from_millis(100));
     }
@@ -243,14 +243,14 @@ fn reserve_keeps_broker_working_on_full_disk() -> Result<()> {
     let target = target(&broker)?;
     let mut connection = target.connect()?;
     let (count, error) = fill(&mut connection, 0, 200_000)?;
-    ensure!(error == ResponseError::KafkaStorageError, "a full disk is {error:?}");
+    ensure!(error == ResponseError::KafkaStorageError, "wrong error for a full disk: {error:?}");
     ensure!(count > 20, "only {count} batches fit");
     exactly(&broker, &mut connection, topic, count)?;
-    commit(&mut connection, GROUP, TOPIC, 7).context("commits go on")?;
-    Operator::of(&broker)?.topic("another", 1, &[]).context("the catalog goes on")?;
+    commit(&mut connection, GROUP, TOPIC, 7).context("offset commits still work")?;
+    Operator::of(&broker)?.topic("another", 1, &[]).context("catalog changes still work")?;
     let operator = Operator::of(&broker)?;
     operator.wait(operator.admin().delete_topics(&["another"]))?;
-    ensure!(broker.is_running(), "the broker is gone");
+    ensure!(broker.is_running(), "the broker exited");
 
     broker.kill()?;
     broker.start_again().context("start on a full disk")?;
@@ -280,15 +280,15 @@ fn disk_without_free_space_does_not_damage_data() -> Result<()> {
     let (count, error) = fill(&mut connection, 10, 100_000)?;
     ensure!(
         matches!(error, ResponseError::KafkaStorageError | ResponseError::NotLeaderOrFollower),
-        "a full disk is {error:?}"
+        "wrong error for a full disk: {error:?}"
     );
     thread::sleep(Duration::from_millis(300));
-    ensure!(broker.is_running(), "the broker is gone");
+    ensure!(broker.is_running(), "the broker exited");
     let mut reader = target.connect()?;
     exactly(&broker, &mut reader, topic, count).context("on the full disk")?;
     std::fs::remove_file(&filler)?;
     produces_again(&mut reader, count)?;
-    exactly(&broker, &mut reader, topic, count + 1).context("after there was space again")?;
+    exactly(&broker, &mut reader, topic, count + 1).context("after space was freed")?;
     let status = broker.stop()?;
     ensure!(status.success(), "the broker stopped with {status}");
     broker.start_again()?;

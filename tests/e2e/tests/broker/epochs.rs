@@ -70,7 +70,7 @@ fn ask(connection: &mut Connection, first: i32, last: i32) -> Result<()> {
         };
         ensure!(found == wanted, "fetch of {offset} in {current}, {last_fetched}: {found:?} instead of {wanted:?}");
         let bounds = (fetched.high_watermark, fetched.log_start);
-        ensure!(fetched.code != 0 || bounds == (5, 0), "fetch of {offset} tells {bounds:?}");
+        ensure!(fetched.code != 0 || bounds == (5, 0), "fetch of {offset} returns {bounds:?}");
     }
     for (current, epoch, wanted) in [
         (-1, first - 1, (0, (first - 1, 0))),
@@ -114,15 +114,15 @@ fn consumers_detect_truncation_by_leader_epoch() -> Result<()> {
     append(&mut connection, 2)?;
     let fetched = read(&mut connection, 5, -1, last)?;
     ensure!(fetched.code == 0 && fetched.diverging == (last, 4), "{} {:?}", fetched.code, fetched.diverging);
-    ensure!(fetched.records.is_empty(), "records follow that are of another log");
-    ensure!(end_of(&mut connection, -1, last)? == (0, (last, 4)), "the old epoch has another end");
+    ensure!(fetched.records.is_empty(), "records were returned after the divergence");
+    ensure!(end_of(&mut connection, -1, last)? == (0, (last, 4)), "wrong end offset of the old epoch");
 
     // Deleted records cannot be compared, so no divergence is reported for them.
     delete_records(&mut connection, TOPIC, 2)?;
     let fetched = read(&mut connection, 1, -1, last - 1)?;
     let error = ResponseError::try_from_code(fetched.code);
     ensure!(error == Some(ResponseError::OffsetOutOfRange), "a fetch below the log start is {error:?}");
-    ensure!(read(&mut connection, 2, -1, first)?.diverging == NONE, "the rest is as it was");
+    ensure!(read(&mut connection, 2, -1, first)?.diverging == NONE, "the remaining records are unchanged");
     ensure!(end_of(&mut connection, -1, first - 1)? == (0, (first - 1, 2)), "earlier epochs end at the log start");
     Ok(())
 }

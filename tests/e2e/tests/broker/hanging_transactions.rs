@@ -17,7 +17,7 @@ const ID: &str = "txn-left";
 
 struct Fixture {
     broker: Broker,
-    surroundings: ProgramEnvironment,
+    environment: ProgramEnvironment,
 }
 
 impl Fixture {
@@ -33,13 +33,13 @@ impl Fixture {
         for topic in [TOPIC, "txn-aiokafka"] {
             operator.topic(topic, 1, &[])?;
         }
-        let surroundings = ProgramEnvironment::of(&broker, login, "SCRAM-SHA-512", PREFIX);
-        Ok(Self { broker, surroundings })
+        let environment = ProgramEnvironment::of(&broker, login, "SCRAM-SHA-512", PREFIX);
+        Ok(Self { broker, environment })
     }
 
     fn play(&self, scenarios: &[&str]) -> Result<()> {
         let program: PathBuf = workspace().join("tests/clients/python/open_transactions_client.py");
-        run(&[installed("venv/bin/python")?, program], scenarios, &self.surroundings)
+        run(&[installed("venv/bin/python")?, program], scenarios, &self.environment)
             .map(drop)
             .map_err(|error| error.context(self.broker.log_tail()))
     }
@@ -56,8 +56,8 @@ impl Fixture {
 
     fn answer(&self, args: &[&str]) -> Result<Value> {
         let output = self.command(args)?;
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{args:?}: {complaint}\n{}", self.broker.log_tail());
+        let error_text = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{args:?}: {error_text}\n{}", self.broker.log_tail());
         serde_json::from_slice(&output.stdout).with_context(|| format!("{args:?}"))
     }
 

@@ -81,7 +81,7 @@ impl AttackedBroker {
     }
 
     fn look(&mut self) -> Result<()> {
-        ensure!(self.broker.is_running(), "the broker is gone\n{}", self.broker.log_tail());
+        ensure!(self.broker.is_running(), "the broker exited\n{}", self.broker.log_tail());
         self.peak = self.peak.max(self.broker.usage()?.resident_bytes);
         Ok(())
     }
@@ -90,11 +90,14 @@ impl AttackedBroker {
     fn end(mut self, bound: u64) -> Result<()> {
         self.look()?;
         let done = self.round_trips.load(Ordering::Relaxed);
-        lockgate_harness::until(Duration::from_secs(10), "the honest client goes on", || {
+        lockgate_harness::until(Duration::from_secs(10), "the well-behaved client makes progress", || {
             (self.round_trips.load(Ordering::Relaxed) > done + 2 || self.honest.is_finished()).then_some(())
         })?;
         self.stop.store(true, Ordering::Relaxed);
-        self.honest.join().map_err(|_| anyhow::anyhow!("the honest client panicked"))?.context("the honest client")?;
+        self.honest
+            .join()
+            .map_err(|_| anyhow::anyhow!("the well-behaved client panicked"))?
+            .context("the well-behaved client")?;
         println!("resident memory {} MiB, at most {} MiB", self.before >> 20, self.peak >> 20);
         ensure!(self.peak <= self.before + bound, "resident memory grew from {} to {} bytes", self.before, self.peak);
         ensure!(!self.broker.log_text().contains("panicked"), "something panicked\n{}", self.broker.log_tail());
@@ -104,10 +107,10 @@ impl AttackedBroker {
     }
 }
 
-/// Sends bytes on a new connection, and reads until the broker closes it or `patience` is over.
-fn throw(address: SocketAddr, bytes: &[u8], patience: Duration) -> Result<Vec<u8>> {
+/// Sends bytes on a new connection, and reads until the broker closes it or `timeout` is over.
+fn send_until_closed(address: SocketAddr, bytes: &[u8], timeout: Duration) -> Result<Vec<u8>> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(patience))?;
+    stream.set_read_timeout(Some(timeout))?;
     let mut answer = Vec::new();
     // The broker may close the connection before everything is sent, which is a valid response too.
     if stream.write_all(bytes).is_ok() && stream.shutdown(Shutdown::Write).is_ok() {
@@ -171,7 +174,7 @@ fn malformed_frames_close_connection() -> Result<()> {
     let address = attacked.broker.plaintext_address();
     let apis = Connection::plain(address)?.api_versions()?;
     ensure!(apis.len() >= 30, "only {} APIs are offered", apis.len());
-    let mut thrown = 0;
+    let mut sent_garbage = 0;
     for &(key, min, max) in &apis {
         let first = if key == 0 { 3 } else { min };
         let mut versions = vec![first, max];
@@ -180,15 +183,15 @@ fn malformed_frames_close_connection() -> Result<()> {
             let frames = samples(key, version);
             ensure!(!frames.is_empty(), "there is no sample of API {key} version {version}");
             for wrong in frames.iter().flat_map(|frame| mutations(frame, &mut rng)) {
-                throw(address, &wrong, Duration::from_millis(200))?;
-                thrown += 1;
-                if thrown % 50 == 0 {
+                send_until_closed(address, &wrong, Duration::from_millis(200))?;
+                sent_garbage += 1;
+                if sent_garbage % 50 == 0 {
                     attacked.look()?;
                 }
             }
         }
     }
-    println!("{thrown} frames");
+    println!("{sent_garbage} frames");
     attacked.end(MEMORY)
 }
 
@@ -205,19 +208,22 @@ fn unsupported_versions_are_refused() -> Result<()> {
             body.put_i32(7);
             body.put_i16(-1);
             body.put_slice(&[0; 20]);
-            let answer = throw(address, &with_length(&body), Duration::from_secs(2))?;
+            let answer = send_until_closed(address, &with_length(&body), Duration::from_secs(2))?;
             let refused = (min..=max).contains(&version) || key == 18 || answer.is_empty();
             ensure!(refused, "API {key} version {version} is answered: {answer:?}");
         }
     }
     for key in (-5..200).filter(|key| !apis.iter().any(|api| api.0 == *key)) {
-        let answer =
-            throw(address, &with_length(&[&key.to_be_bytes()[..], &[0; 20]].concat()), Duration::from_secs(2))?;
+        let answer = send_until_closed(
+            address,
+            &with_length(&[&key.to_be_bytes()[..], &[0; 20]].concat()),
+            Duration::from_secs(2),
+        )?;
         ensure!(answer.is_empty(), "unknown API {key} is answered");
     }
     // Only ApiVersions responds to an unknown version, with version 0, so that old and new clients can negotiate.
     let body = [&18i16.to_be_bytes()[..], &77i16.to_be_bytes(), &7i32.to_be_bytes(), &[0xff, 0xff]].concat();
-    let answer = throw(address, &with_length(&body), Duration::from_secs(2))?;
+    let answer = send_until_closed(address, &with_length(&body), Duration::from_secs(2))?;
     ensure!(answer.len() > 14 && answer[4..10] == [0, 0, 0, 7, 0, 35], "ApiVersions 77 is answered with {answer:?}");
     attacked.look()?;
     attacked.end(MEMORY)
@@ -240,7 +246,7 @@ fn garbage_before_authentication_closes_connection() -> Result<()> {
             2 => garbage.splice(..0, [0, 0, 0, 30, 0, 18, 0, 0, 0, 0, 0, 1]).for_each(drop),
             _ => {}
         }
-        throw(address, &garbage, Duration::from_millis(200))?;
+        send_until_closed(address, &garbage, Duration::from_millis(200))?;
     }
     attacked.look()?;
     let tls = tls_config(&attacked.broker.ca_path())?;
@@ -254,7 +260,7 @@ fn garbage_before_authentication_closes_connection() -> Result<()> {
         for frame in samples(key, version) {
             for wrong in mutations(&frame, &mut rng).into_iter().step_by(3) {
                 let mut connection = Connection::tls(address, tls.clone())?;
-                connection.set_patience(Duration::from_millis(30))?;
+                connection.set_timeout(Duration::from_millis(30))?;
                 let _ = connection.send_raw(&wrong).is_ok() && connection.read_frame().is_ok();
             }
             attacked.look()?;
@@ -263,7 +269,7 @@ fn garbage_before_authentication_closes_connection() -> Result<()> {
     // A frame above the size limit before authentication is refused because of its length.
     let mut connection = Connection::tls(address, tls)?;
     connection.send_raw(&(65i32 << 10).to_be_bytes())?;
-    ensure!(connection.read_frame().is_err(), "a frame of 65 KiB is waited for before authentication");
+    ensure!(connection.read_frame().is_err(), "a frame of 65 KiB is not refused before authentication");
     attacked.end(MEMORY)
 }
 
@@ -329,7 +335,7 @@ fn announced_requests_do_not_occupy_memory() -> Result<()> {
         Ok(count) => count == 0,
         Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
     };
-    ensure!(ended, "a claimant is waited for, or half a request is answered");
+    ensure!(ended, "an incomplete request was answered, or its connection stayed open");
     attacked.look()?;
     attacked.end(MEMORY)
 }
@@ -375,7 +381,7 @@ fn create_topic(connection: &mut Connection, name: &str, partitions: i32, segmen
         .with_replication_factor(1)
         .with_configs(vec![config]);
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000);
-    Ok(connection.call(&request, 7)?.topics.first().context("no answer for the topic")?.error_code)
+    Ok(connection.call(&request, 7)?.topics.first().context("the response lacks the topic")?.error_code)
 }
 
 /// Connections leave some file descriptors free, and a topic that would need too many is refused.
@@ -390,7 +396,7 @@ fn storage_keeps_file_descriptors_with_many_connections() -> Result<()> {
     let address = broker.plaintext_address();
     let mut honest = Connection::plain(address)?;
     // Every batch starts a new segment, which needs another file for a moment.
-    ensure!(create_topic(&mut honest, "rolling", PARTITIONS, "1")? == 0, "a topic cannot be made");
+    ensure!(create_topic(&mut honest, "rolling", PARTITIONS, "1")? == 0, "cannot create a topic");
     let crowd = (0..FILES + 50).map(|_| TcpStream::connect(address)).collect::<Result<Vec<_>, _>>()?;
     lockgate_harness::until(Duration::from_secs(10), "connections refused", || {
         broker.log_text().contains("connections refused").then_some(())
@@ -406,7 +412,7 @@ fn storage_keeps_file_descriptors_with_many_connections() -> Result<()> {
     );
     let left = broker.open_files()?;
     ensure!(left <= open + 5, "{open} files were open, and {left} after a topic was refused");
-    ensure!(create_topic(&mut honest, "small", 2, "604800000")? == 0, "no topic can be made after one was refused");
+    ensure!(create_topic(&mut honest, "small", 2, "604800000")? == 0, "cannot create a topic after one was refused");
     produce_to_all(&mut honest, "small", 2)?;
     drop(crowd);
     lockgate_harness::until(Duration::from_secs(10), "new connections are served again", || {
@@ -416,13 +422,13 @@ fn storage_keeps_file_descriptors_with_many_connections() -> Result<()> {
     let (log, metrics) = (broker.log_text(), broker.metrics()?);
     ensure!(metrics.contains("\nlockgate_partitions_offline 0\n"), "partitions are offline\n{}", broker.log_tail());
     ensure!(!log.contains("partition failed") && !log.contains("cannot be opened"), "{}", broker.log_tail());
-    ensure!(log.matches("connections refused").count() == 1, "the log tells too much\n{}", broker.log_tail());
+    ensure!(log.matches("connections refused").count() == 1, "too many log lines\n{}", broker.log_tail());
     ensure!(broker.stop()?.success(), "no clean stop");
     Ok(())
 }
 
 /// Corrupts a valid batch at one place, and corrects the CRC unless that is the corrupted part.
-fn lies() -> Vec<(&'static str, BytesMut)> {
+fn corrupted_batches() -> Vec<(&'static str, BytesMut)> {
     let honest = || Batch::of(["one", "two", "three"]).encode();
     let put = |at: usize, bytes: &[u8], reseal: bool| {
         let mut batch = honest();
@@ -432,7 +438,7 @@ fn lies() -> Vec<(&'static str, BytesMut)> {
         }
         batch
     };
-    let mut lies = vec![
+    let mut corrupted_batches = vec![
         ("a count of 4", put(57, &4i32.to_be_bytes(), true)),
         ("a count of 2", put(57, &2i32.to_be_bytes(), true)),
         ("a count of 0", put(57, &0i32.to_be_bytes(), true)),
@@ -460,14 +466,14 @@ fn lies() -> Vec<(&'static str, BytesMut)> {
         ("a record that is larger than the batch", put(HEAD, &[0x7e], true)),
         ("a record with a negative size", put(HEAD, &[0x01], true)),
     ];
-    lies.push(("half a batch", {
+    corrupted_batches.push(("half a batch", {
         let half = honest();
         BytesMut::from(&half[..half.len() / 2])
     }));
-    lies.push(("two batches", BytesMut::from(&[&honest()[..], &honest()[..]].concat()[..])));
-    lies.push(("nothing at all", BytesMut::new()));
-    lies.push(("a gzip bomb", bomb()));
-    lies
+    corrupted_batches.push(("two batches", BytesMut::from(&[&honest()[..], &honest()[..]].concat()[..])));
+    corrupted_batches.push(("nothing at all", BytesMut::new()));
+    corrupted_batches.push(("a gzip bomb", bomb()));
+    corrupted_batches
 }
 
 /// A gigabyte of zeroes, compressed to a megabyte.
@@ -475,10 +481,10 @@ fn bomb() -> BytesMut {
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     let zeroes = vec![0; 1 << 20];
     for _ in 0..150 {
-        gzip.write_all(&zeroes).expect("memory takes everything");
+        gzip.write_all(&zeroes).expect("writing to memory cannot fail");
     }
     let mut batch = Batch::of(Vec::<Bytes>::new()).encode();
-    batch.extend_from_slice(&gzip.finish().expect("memory takes everything"));
+    batch.extend_from_slice(&gzip.finish().expect("writing to memory cannot fail"));
     let length = batch.len() as i32 - 12;
     batch[8..12].copy_from_slice(&length.to_be_bytes());
     batch[21..23].copy_from_slice(&1i16.to_be_bytes());
@@ -493,14 +499,14 @@ fn batches_with_wrong_headers_are_refused() -> Result<()> {
     let mut attacked = AttackedBroker::begin()?;
     Operator::of(&attacked.broker)?.topic("lies", 1, &[])?;
     let mut connection = Connection::plain(attacked.broker.plaintext_address())?;
-    for (stored, (lie, batch)) in lies().into_iter().enumerate() {
-        let answer = connection.call(&produce_request("lies", 0, -1, batch.freeze()), PRODUCE).context(lie)?;
+    for (stored, (corruption, batch)) in corrupted_batches().into_iter().enumerate() {
+        let answer = connection.call(&produce_request("lies", 0, -1, batch.freeze()), PRODUCE).context(corruption)?;
         let (code, _) = produced(&answer)?;
-        let error = ResponseError::try_from_code(code).with_context(|| format!("{lie} is taken"))?;
-        ensure!(REFUSALS.contains(&error), "{lie} is answered with {error:?}");
+        let error = ResponseError::try_from_code(code).with_context(|| format!("{corruption} was accepted"))?;
+        ensure!(REFUSALS.contains(&error), "{corruption} is answered with {error:?}");
         // The next valid batch gets the next offset, so the invalid one was not stored.
         let offset = produce(&mut connection, "lies", 0, Batch::of(["truth"]).encode().freeze())?;
-        ensure!(offset == stored as i64, "after {lie}: offset {offset} instead of {stored}");
+        ensure!(offset == stored as i64, "after {corruption}: offset {offset} instead of {stored}");
         attacked.look()?;
     }
     attacked.end(MEMORY)

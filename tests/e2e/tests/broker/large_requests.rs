@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_harness::broker::{Broker, Options};
-use lockgate_harness::claims::{ClaimLoad, ConnectionKind, HonestClient, Measure};
 use lockgate_harness::kafka::{Kafka, KafkaOptions};
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::requests::fetch;
+use lockgate_harness::slow_requests::{ClaimLoad, ConnectionKind, Measure, NormalClient};
 use lockgate_harness::until;
 use lockgate_harness::wire::tls_config;
 
@@ -34,9 +34,15 @@ fn ensure_unmoved(quiet: [Measure; 2], attacked: Measure) -> Result<()> {
     println!("before and after {quiet:?}\nattacked {attacked:?}");
     let slowest = |of: fn(&Measure) -> f64| quiet.iter().map(of).fold(0.0, f64::max) * RATIO;
     let rate = quiet.iter().map(|quiet| quiet.bytes_per_second).fold(f64::MAX, f64::min) / RATIO;
-    ensure!(attacked.bytes_per_second > rate, "throughput is below a {RATIO}th");
-    ensure!(attacked.median.as_secs_f64() < slowest(|quiet| quiet.median.as_secs_f64()), "the median is {RATIO} times");
-    ensure!(attacked.p99.as_secs_f64() < slowest(|quiet| quiet.p99.as_secs_f64()), "the slowest are {RATIO} times");
+    ensure!(attacked.bytes_per_second > rate, "throughput fell by more than a factor of {RATIO}");
+    ensure!(
+        attacked.median.as_secs_f64() < slowest(|quiet| quiet.median.as_secs_f64()),
+        "median latency rose by more than a factor of {RATIO}"
+    );
+    ensure!(
+        attacked.p99.as_secs_f64() < slowest(|quiet| quiet.p99.as_secs_f64()),
+        "tail latency rose by more than a factor of {RATIO}"
+    );
     Ok(())
 }
 
@@ -46,7 +52,7 @@ fn announced_requests_do_not_delay_clients_or_occupy_memory() -> Result<()> {
     Operator::of(&broker)?.topic("honest", 1, &[])?;
     let tls = tls_config(&broker.ca_path())?;
     let known = ConnectionKind::LoggedIn(broker.address(), tls.clone(), admin_login(&broker)?);
-    let mut honest = HonestClient::begin(&known, "honest")?;
+    let mut honest = NormalClient::begin(&known, "honest")?;
     let before = honest.measure(WINDOW)?;
     let (memory, files) = (resident(&broker)?, broker.open_files()?);
 
@@ -57,14 +63,14 @@ fn announced_requests_do_not_delay_clients_or_occupy_memory() -> Result<()> {
         (known, third),
     ];
     let attack = ClaimLoad::begin(&doors)?;
-    ensure!(attack.claims() > ATTACKERS as u64 * 9 / 10, "only {} requests are claimed", attack.claims());
+    ensure!(attack.claims() > ATTACKERS as u64 * 9 / 10, "only {} requests were announced", attack.claims());
     let attacked = honest.measure(WINDOW * 2).with_context(|| broker.log_tail())?;
     let peak = resident(&broker)?;
     println!("{} claims; resident memory {} MiB, {} MiB", attack.claims(), memory >> 20, peak >> 20);
     ensure!(peak < memory + ATTACKERS as u64 * PER_CONNECTION, "memory grew from {memory} to {peak} bytes");
     attack.end()?;
 
-    until(Duration::from_secs(30), "what the attackers held is free", || {
+    until(Duration::from_secs(30), "the attackers' resources are released", || {
         let (now, open) = (resident(&broker).ok()?, broker.open_files().ok()?);
         (open <= files + 2 && now < memory + KEPT).then_some(())
     })
@@ -76,7 +82,7 @@ fn announced_requests_do_not_delay_clients_or_occupy_memory() -> Result<()> {
 
 /// Kafka allocates the buffer for each request as soon as its size is known.
 #[test]
-#[ignore = "it says nothing about Lockgate: make conformance-kafka"]
+#[ignore = "tests Apache Kafka, not Lockgate: make conformance-kafka"]
 fn announced_requests_exhaust_memory_of_apache_kafka() -> Result<()> {
     // The heap of Kafka's own start script.
     let kafka = Kafka::start(&KafkaOptions { heap: "1G", ..KafkaOptions::default() })?;
@@ -86,7 +92,7 @@ fn announced_requests_exhaust_memory_of_apache_kafka() -> Result<()> {
     until(Duration::from_secs(30), "the topic is served", || {
         fetch(&mut reader, "honest", 0, 0, 0).is_ok_and(|fetched| fetched.code == 0).then_some(())
     })?;
-    let mut honest = HonestClient::begin(&door, "honest")?;
+    let mut honest = NormalClient::begin(&door, "honest")?;
     println!("before {:?}", honest.measure(WINDOW)?);
     let attack = ClaimLoad::begin(&[(door, ATTACKERS)])?;
     let attacked = honest.measure(WINDOW * 2);
@@ -95,6 +101,6 @@ fn announced_requests_exhaust_memory_of_apache_kafka() -> Result<()> {
     let log = kafka.log_text();
     let errors = log.lines().filter(|line| line.contains("OutOfMemoryError")).count();
     println!("OutOfMemoryError {errors} times; afterwards {}", described(&honest.measure(WINDOW)));
-    ensure!(errors > 0 || attacked.is_err(), "Apache Kafka bears it");
+    ensure!(errors > 0 || attacked.is_err(), "Apache Kafka did not run out of memory");
     Ok(())
 }

@@ -10,7 +10,7 @@ use lockgate_harness::requests::{commit, committed, delete_records, produce};
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, tls_config};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn login(broker: &Broker) -> Result<Connection> {
     Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(broker)?)
@@ -31,23 +31,23 @@ fn group_lag_metric_exists_until_group_is_deleted() -> Result<()> {
     }
     commit(&mut connection, "behind", "lag", 1)?;
     let lag = |records: i64| format!("lockgate_group_lag{{group=\"behind\",topic=\"lag\",partition=\"0\"}} {records}");
-    ensure!(has_line(&broker, &lag(2))?, "two records are not read:\n{}", broker.metrics()?);
-    ensure!(has_line(&broker, "lockgate_group_members{group=\"behind\"} 0")?, "nobody is in the group");
+    ensure!(has_line(&broker, &lag(2))?, "expected a lag of 2:\n{}", broker.metrics()?);
+    ensure!(has_line(&broker, "lockgate_group_members{group=\"behind\"} 0")?, "the group has no members");
     ensure!(has_line(&broker, "lockgate_group_state{group=\"behind\",state=\"Empty\"} 1")?, "the group is empty");
     ensure!(has_line(&broker, "lockgate_group_series_omitted 0")?, "there is room for one group");
     produce(&mut connection, "lag", 0, Batch::of(["d"]).encode().freeze())?;
-    ensure!(has_line(&broker, &lag(3))?, "three records are not read:\n{}", broker.metrics()?);
+    ensure!(has_line(&broker, &lag(3))?, "expected a lag of 3:\n{}", broker.metrics()?);
     // Deleted records cannot be read.
     delete_records(&mut connection, "lag", 3)?;
-    ensure!(has_line(&broker, &lag(1))?, "one record is left and not read:\n{}", broker.metrics()?);
+    ensure!(has_line(&broker, &lag(1))?, "expected a lag of 1:\n{}", broker.metrics()?);
     let described = operator.wait(operator.admin().group_lag("behind"))?;
     ensure!(described.len() == 1 && described[0].lag == Some(1), "{described:?}");
     delete_records(&mut connection, "lag", 4)?;
     ensure!(has_line(&broker, &lag(0))?, "the topic is empty:\n{}", broker.metrics()?);
     commit(&mut connection, "behind", "lag", 4)?;
-    ensure!(has_line(&broker, &lag(0))?, "everything is read:\n{}", broker.metrics()?);
+    ensure!(has_line(&broker, &lag(0))?, "expected a lag of 0:\n{}", broker.metrics()?);
     operator.wait(operator.admin().delete_groups(&["behind"]))?;
-    until(PATIENCE, "the group's series are gone", || {
+    until(TIMEOUT, "the group's metrics are removed", || {
         let metrics = broker.metrics().ok()?;
         (!metrics.contains("group=\"behind\"")).then_some(())
     })
@@ -62,7 +62,7 @@ fn recreated_topic_has_no_offsets_after_crash_at_any_time() -> Result<()> {
         let mut connection = login(&broker)?;
         ensure!(committed(&mut connection, "reader", "reborn")? == -1, "round {round}: offsets of another topic");
         commit(&mut connection, "reader", "reborn", 7)?;
-        ensure!(committed(&mut connection, "reader", "reborn")? == 7, "round {round}: what is committed is not there");
+        ensure!(committed(&mut connection, "reader", "reborn")? == 7, "round {round}: committed offsets are missing");
         for (_, deleted) in operator.wait(operator.admin().delete_topics(&["reborn"]))? {
             deleted?;
         }

@@ -12,11 +12,11 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use lockgate_harness::batch::{Batch, parse};
 use lockgate_harness::broker::{Broker, Options};
-use lockgate_harness::ledger::{read_all, records};
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::requests::{PRODUCE, init_producer_id, produce, produce_request, produced};
 use lockgate_harness::segments::segment_files;
 use lockgate_harness::wire::{Connection, tls_config};
+use lockgate_harness::workload::{read_all, records};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use uuid::Uuid;
@@ -150,7 +150,7 @@ fn torn_tail_is_cut_after_last_complete_batch() -> Result<()> {
         }
         writer.check(&mut connection)?;
     }
-    ensure!(cut_in_all > CUTS, "only {cut_in_all} batches were cut: the test tests nothing");
+    ensure!(cut_in_all > CUTS, "too few batches were truncated: {cut_in_all}");
     Ok(())
 }
 
@@ -175,7 +175,7 @@ fn damage_below_checkpoint_is_reported_and_not_cut() -> Result<()> {
     let (code, _) = produced(&connection.call(&request, PRODUCE)?)?;
     let error = ResponseError::try_from_code(code);
     ensure!(error == Some(ResponseError::KafkaStorageError), "producing to a damaged partition is {error:?}");
-    ensure!(broker.log_text().contains("partition offline"), "the log does not say it: {}", broker.log_tail());
+    ensure!(broker.log_text().contains("partition offline"), "the damage is not logged: {}", broker.log_tail());
     broker.kill()?;
 
     // With a copy of the files, everything is readable again.

@@ -16,12 +16,12 @@ use lockgate_harness::wire::Login;
 
 const PREFIX: &str = "kip848-";
 /// Time limit for a group to become stable on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct GroupFixture {
     cluster: Cluster,
     operator: Operator,
-    surroundings: ProgramEnvironment,
+    environment: ProgramEnvironment,
 }
 
 impl GroupFixture {
@@ -38,20 +38,20 @@ impl GroupFixture {
         for (name, partitions) in topics {
             operator.topic(name, *partitions, &[])?;
         }
-        let surroundings = ProgramEnvironment::of_cluster(&cluster, login, "SCRAM-SHA-512", PREFIX);
-        Ok(Self { cluster, operator, surroundings })
+        let environment = ProgramEnvironment::of_cluster(&cluster, login, "SCRAM-SHA-512", PREFIX);
+        Ok(Self { cluster, operator, environment })
     }
 
     /// Runs a scenario, and `meanwhile` at the same time.
     fn play(&mut self, scenario: &str, meanwhile: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
         let program = workspace().join("tests/clients/python/consumer_group_client.py");
         let command: Vec<PathBuf> = vec![installed("venv/bin/python")?, program];
-        let (scenario, surroundings) = (scenario.to_owned(), self.surroundings.clone());
-        let client = thread::spawn(move || run(&command, &[&scenario], &surroundings).map(drop));
+        let (scenario, environment) = (scenario.to_owned(), self.environment.clone());
+        let client = thread::spawn(move || run(&command, &[&scenario], &environment).map(drop));
         let beside = meanwhile(self);
         let played = client.join().map_err(|_| anyhow!("the client's thread panicked"))?;
         played.and(beside).with_context(|| self.cluster.log_tails())?;
-        ensure!(self.cluster.is_running(), "a broker is gone");
+        ensure!(self.cluster.is_running(), "a broker exited");
         Ok(())
     }
 
@@ -63,7 +63,7 @@ impl GroupFixture {
             let stable = metrics.lines().any(|line| line == "lockgate_groups{state=\"Stable\"} 1");
             stable && metrics.lines().any(|line| line == count)
         };
-        until(PATIENCE, "the group is stable", || self.cluster.brokers.iter().position(has_it))
+        until(TIMEOUT, "the group is stable", || self.cluster.brokers.iter().position(has_it))
     }
 }
 

@@ -31,7 +31,7 @@ const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
 struct Fixture {
     cluster: Cluster,
-    surroundings: ProgramEnvironment,
+    environment: ProgramEnvironment,
     /// Additional environment variables of the client.
     extra: Vec<String>,
 }
@@ -59,16 +59,16 @@ impl Fixture {
         ] {
             operator.topic(&format!("{PREFIX}{topic}"), partitions, &[])?;
         }
-        let surroundings = ProgramEnvironment::of_cluster(&cluster, login, "SCRAM-SHA-512", PREFIX);
-        Ok(Self { cluster, surroundings, extra: vec![format!("LG_SECONDS={PRODUCE_SECONDS}")] })
+        let environment = ProgramEnvironment::of_cluster(&cluster, login, "SCRAM-SHA-512", PREFIX);
+        Ok(Self { cluster, environment, extra: vec![format!("LG_SECONDS={PRODUCE_SECONDS}")] })
     }
 
     fn play(&self, version: &str, scenarios: &[&str]) -> Result<()> {
         let mut command = vec![PathBuf::from("/usr/bin/env")];
         command.extend(self.extra.iter().map(PathBuf::from));
         command.extend(java_client(version)?);
-        let verdicts = run(&command, scenarios, &self.surroundings).with_context(|| self.cluster.log_tails())?;
-        for verdict in verdicts {
+        let outcomes = run(&command, scenarios, &self.environment).with_context(|| self.cluster.log_tails())?;
+        for verdict in outcomes {
             println!("{version} {} in {} s: {}", verdict.scenario, verdict.seconds, verdict.detail);
         }
         Ok(())
@@ -153,7 +153,7 @@ fn java_client_reauthenticates_before_session_ends() -> Result<()> {
         let fixture = &fixture;
         let playing =
             [NEWEST, PREVIEW, OLDEST].map(|version| scope.spawn(|| fixture.play(version, &["oauth", "again"])));
-        playing.into_iter().try_for_each(|played| played.join().expect("it does not panic"))
+        playing.into_iter().try_for_each(|played| played.join().expect("no panic"))
     })?;
     for broker in &fixture.cluster.brokers {
         let metrics = broker.metrics()?;
@@ -176,7 +176,7 @@ fn client_certificate_is_mapped_to_principal() -> Result<()> {
     );
     // The listener has a fixed port, which brokers on one machine cannot share.
     let mut fixture = Fixture::start(1, &Options { listener: vec![listener], ..Options::default() })?;
-    fixture.surroundings.bootstrap = format!("localhost:{port}");
+    fixture.environment.bootstrap = format!("localhost:{port}");
     let of = |store: &std::path::Path| vec![format!("LG_KEYSTORE={}", store.display()), "LG_SECONDS=1".to_owned()];
     let (known, unknown) = (authority.client("Machine-7")?, stranger.client("Machine-7")?);
     let nobody = authority.client("Machine-8")?;
@@ -191,6 +191,6 @@ fn client_certificate_is_mapped_to_principal() -> Result<()> {
     fixture.extra = of(&nobody.store);
     let outcome = fixture.play(NEWEST, &["certificate"]).err().map(|refusal| format!("{refusal:#}"));
     let refused = outcome.as_ref().is_some_and(|refusal| refusal.contains("TopicAuthorizationException"));
-    ensure!(refused, "one whom no ACL names: {outcome:?}");
+    ensure!(refused, "principal without ACLs: {outcome:?}");
     Ok(())
 }

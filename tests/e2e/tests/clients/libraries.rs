@@ -62,10 +62,10 @@ impl ClientFixture {
         Ok(Self { cluster, proxies, prefix, user })
     }
 
-    fn surroundings(&self, client: &Client, login: &Login) -> ProgramEnvironment {
+    fn environment(&self, client: &Client, login: &Login) -> ProgramEnvironment {
         let cut: Vec<_> = self.proxies.iter().map(Proxy::bootstrap).collect();
-        let surroundings = ProgramEnvironment::of_cluster(&self.cluster, login.clone(), client.mechanism, &self.prefix);
-        ProgramEnvironment { cut: cut.join(","), ..surroundings }
+        let environment = ProgramEnvironment::of_cluster(&self.cluster, login.clone(), client.mechanism, &self.prefix);
+        ProgramEnvironment { cut: cut.join(","), ..environment }
     }
 
     /// Checks that every batch in the codec's topic has that codec, so the broker has not recompressed it.
@@ -86,22 +86,22 @@ impl ClientFixture {
     }
 }
 
-fn judge(client: &Client) -> Result<()> {
+fn run_and_check(client: &Client) -> Result<()> {
     let mut fixture = ClientFixture::start(client.name)?;
     put_through(client, &mut fixture).with_context(|| fixture.cluster.log_tails())
 }
 
 fn put_through(client: &Client, fixture: &mut ClientFixture) -> Result<()> {
     let admin = admin_login(&fixture.cluster.brokers[0])?;
-    run(&client.command, &["admin"], &fixture.surroundings(client, &admin))?;
-    let app = fixture.surroundings(client, &fixture.user);
+    run(&client.command, &["admin"], &fixture.environment(client, &admin))?;
+    let app = fixture.environment(client, &fixture.user);
     run(&client.command, &["codecs", "group"], &app)?;
     fixture.check_codecs(client)?;
     fixture.proxies.iter().for_each(|proxy| proxy.set_cutting(true));
     run(&client.command, &["idempotent"], &app)?;
     let cuts: usize = fixture.proxies.iter().map(Proxy::cuts).sum();
-    ensure!(cuts >= 3, "only {cuts} connections were cut: nothing was tried");
-    ensure!(fixture.cluster.is_running(), "a broker is gone");
+    ensure!(cuts >= 3, "too few connections were cut: {cuts}");
+    ensure!(fixture.cluster.is_running(), "a broker exited");
     // The last member has no member to hand its partitions to.
     let handing_over = fixture.cluster.brokers.len().max(2) - 1;
     for broker in &mut fixture.cluster.brokers[..handing_over] {
@@ -118,22 +118,22 @@ fn python(name: &'static str, program: &str, mechanism: &'static str) -> Result<
 
 #[test]
 fn kcat() -> Result<()> {
-    judge(&python("kcat", "kcat_client.py", "SCRAM-SHA-256")?)
+    run_and_check(&python("kcat", "kcat_client.py", "SCRAM-SHA-256")?)
 }
 
 #[test]
 fn confluent_kafka() -> Result<()> {
-    judge(&python("confluent", "confluent_client.py", "SCRAM-SHA-512")?)
+    run_and_check(&python("confluent", "confluent_client.py", "SCRAM-SHA-512")?)
 }
 
 #[test]
 fn kafka_python() -> Result<()> {
-    judge(&python("kafka-python", "kafka_python_client.py", "SCRAM-SHA-256")?)
+    run_and_check(&python("kafka-python", "kafka_python_client.py", "SCRAM-SHA-256")?)
 }
 
 #[test]
 fn aiokafka() -> Result<()> {
-    judge(&python("aiokafka", "aiokafka_client.py", "SCRAM-SHA-512")?)
+    run_and_check(&python("aiokafka", "aiokafka_client.py", "SCRAM-SHA-512")?)
 }
 
 fn java(version: &str, mechanism: &'static str) -> Result<Client> {
@@ -142,34 +142,39 @@ fn java(version: &str, mechanism: &'static str) -> Result<Client> {
 
 #[test]
 fn java_4_4() -> Result<()> {
-    judge(&java("4.4.0", "SCRAM-SHA-512")?)
+    run_and_check(&java("4.4.0", "SCRAM-SHA-512")?)
 }
 
 #[test]
 fn java_3_9() -> Result<()> {
-    judge(&java("3.9.1", "SCRAM-SHA-256")?)
+    run_and_check(&java("3.9.1", "SCRAM-SHA-256")?)
 }
 
 #[test]
 fn java_2_8() -> Result<()> {
-    judge(&java("2.8.2", "SCRAM-SHA-512")?)
+    run_and_check(&java("2.8.2", "SCRAM-SHA-512")?)
 }
 
 #[test]
 fn kafkajs() -> Result<()> {
     let command = vec![PathBuf::from("node"), installed("node/kafkajs_client.js")?];
-    judge(&Client { name: "kafkajs", command, codecs: &CODECS, mechanism: "SCRAM-SHA-512" })
+    run_and_check(&Client { name: "kafkajs", command, codecs: &CODECS, mechanism: "SCRAM-SHA-512" })
 }
 
 #[test]
 fn sarama() -> Result<()> {
     let command = vec![installed("sarama_client")?];
-    judge(&Client { name: "sarama", command, codecs: &["none", "gzip", "snappy", "lz4"], mechanism: "SCRAM-SHA-256" })
+    run_and_check(&Client {
+        name: "sarama",
+        command,
+        codecs: &["none", "gzip", "snappy", "lz4"],
+        mechanism: "SCRAM-SHA-256",
+    })
 }
 
 #[test]
 fn krafka() -> Result<()> {
     let command =
         vec![lockgate_harness::broker::binary("krafka-client").context("the krafka client is part of this crate")?];
-    judge(&Client { name: "krafka", command, codecs: &CODECS, mechanism: "SCRAM-SHA-512" })
+    run_and_check(&Client { name: "krafka", command, codecs: &CODECS, mechanism: "SCRAM-SHA-512" })
 }

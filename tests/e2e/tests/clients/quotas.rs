@@ -64,18 +64,18 @@ fn byte_rates_limit_producers_and_consumers() -> Result<()> {
     set(&operator, user(&app.user), "consumer_byte_rate", Some(MIB))?;
     let command: Vec<PathBuf> =
         vec![installed("venv/bin/python")?, workspace().join("tests/clients/python/quota_client.py")];
-    let surroundings = |login: &Login| ProgramEnvironment::of(&broker, login.clone(), "SCRAM-SHA-512", "quota-");
-    run(&command, &["fill"], &surroundings(&admin_login(&broker)?))?;
-    let app = surroundings(&app);
+    let environment = |login: &Login| ProgramEnvironment::of(&broker, login.clone(), "SCRAM-SHA-512", "quota-");
+    run(&command, &["fill"], &environment(&admin_login(&broker)?))?;
+    let app = environment(&app);
     let rates = thread::scope(|scope| {
         let both = ["produce", "consume"].map(|name| scope.spawn(|| run(&command, &[name], &app)));
         both.map(|client| client.join().expect("the client's thread does not panic"))
     });
-    for verdicts in rates {
-        let verdict = verdicts?.into_iter().next().context("no verdict")?;
+    for outcomes in rates {
+        let verdict = outcomes?.into_iter().next().context("no verdict")?;
         let rate = verdict.detail["rate"].as_f64().context("no rate")?;
         println!("{}: {:.3} MiB/s", verdict.scenario, rate / MIB);
-        ensure!((rate / MIB - 1.0).abs() < 0.1, "{} went at {rate} bytes a second", verdict.scenario);
+        ensure!((rate / MIB - 1.0).abs() < 0.1, "{}: unexpected rate of {rate} bytes/s", verdict.scenario);
     }
     let metrics = broker.metrics()?;
     for key in ["producer_byte_rate", "consumer_byte_rate"] {
@@ -97,13 +97,13 @@ fn byte_rate_holds_for_all_brokers_together() -> Result<()> {
     operator.allow(&app.user, AclResourceType::Topic, "quota-", &operations)?;
     set(&operator, user(&app.user), "producer_byte_rate", Some(MIB))?;
     let command = [installed("venv/bin/python")?, workspace().join("tests/clients/python/quota_client.py")];
-    let surroundings = ProgramEnvironment::of(&cluster.brokers[0], app, "SCRAM-SHA-512", "quota-");
-    let surroundings = ProgramEnvironment { bootstrap: cluster.bootstrap(), ..surroundings };
-    let verdicts = run(&command, &["spread"], &surroundings)?;
-    let rate = verdicts.first().and_then(|verdict| verdict.detail["rate"].as_f64()).context("no rate")?;
+    let environment = ProgramEnvironment::of(&cluster.brokers[0], app, "SCRAM-SHA-512", "quota-");
+    let environment = ProgramEnvironment { bootstrap: cluster.bootstrap(), ..environment };
+    let outcomes = run(&command, &["spread"], &environment)?;
+    let rate = outcomes.first().and_then(|verdict| verdict.detail["rate"].as_f64()).context("no rate")?;
     println!("three brokers: {:.3} MiB/s", rate / MIB);
     // The rate is lower only on a busy machine: the shares follow the clients' use.
-    ensure!((0.7..1.2).contains(&(rate / MIB)), "{rate} bytes a second went through");
+    ensure!((0.7..1.2).contains(&(rate / MIB)), "unexpected rate of {rate} bytes/s");
     Ok(())
 }
 
@@ -141,7 +141,7 @@ fn throttled_client_gets_throttle_time_and_changes_apply_at_once() -> Result<()>
     ensure!((1500..2300).contains(&waits[2].0), "{waits:?}");
 
     set(&operator, client(), "producer_byte_rate", Some(100_000_000.0))?;
-    ensure!(throttle(&mut connection, 200_000)? == 0, "the higher rate does not count");
+    ensure!(throttle(&mut connection, 200_000)? == 0, "the higher quota was not applied");
     set(&operator, client(), "producer_byte_rate", None)?;
 
     set(&operator, client(), "consumer_byte_rate", Some(100_000.0))?;
@@ -151,10 +151,10 @@ fn throttled_client_gets_throttle_time_and_changes_apply_at_once() -> Result<()>
     let bytes = first.responses[0].partitions[0].records.as_ref().map_or(0, Bytes::len);
     ensure!(bytes > 300_000 && first.throttle_time_ms > 2000, "{bytes} bytes, {} ms", first.throttle_time_ms);
     let empty = other.call(&read, FETCH)?;
-    ensure!(empty.responses.is_empty() && empty.throttle_time_ms > 1000, "a client in debt gets {empty:?}");
+    ensure!(empty.responses.is_empty() && empty.throttle_time_ms > 1000, "a throttled client gets {empty:?}");
     set(&operator, client(), "consumer_byte_rate", None)?;
     let status = broker_stop(broker)?;
-    ensure!(status, "the broker did not stop in order");
+    ensure!(status, "the broker did not stop cleanly");
     Ok(())
 }
 
@@ -190,12 +190,12 @@ fn request_mutation_and_connection_rates_are_enforced() -> Result<()> {
         "{code}, {wait} ms"
     );
     let (code, wait) = create("third", 5)?;
-    ensure!(code == 0 && wait > 3000, "an old version is only made to wait: {code}, {wait} ms");
+    ensure!(code == 0 && wait > 3000, "an old version must be throttled without an error: {code}, {wait} ms");
 
     // Quotas survive a restart.
     let local = QuotaEntity { ip: named("127.0.0.1"), ..QuotaEntity::default() };
     set(&operator, local.clone(), "connection_creation_rate", Some(3.0))?;
-    ensure!(broker.stop()?.success(), "the broker did not stop in order");
+    ensure!(broker.stop()?.success(), "the broker did not stop cleanly");
     broker.start_again()?;
     thread::sleep(Duration::from_millis(1100));
     let mut streams = Vec::new();

@@ -17,7 +17,7 @@ use lockgate_harness::{longer, until};
 const PREFIX: &str = "streams-";
 const USER: &str = "streams-app";
 const PASSWORD: &str = "correct horse battery staple";
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A process that is killed when dropped.
 struct Process(Child);
@@ -53,7 +53,7 @@ impl Process {
     }
 
     fn succeeds(&mut self, what: &str) -> Result<()> {
-        let status = until(PATIENCE * longer(1), what, || self.0.try_wait().ok().flatten())?;
+        let status = until(TIMEOUT * longer(1), what, || self.0.try_wait().ok().flatten())?;
         ensure!(status.success(), "{what}: {status}");
         Ok(())
     }

@@ -33,8 +33,8 @@ fn start(topics: &[&str]) -> Result<(Cluster, ProgramEnvironment)> {
     for topic in topics {
         operator.topic(&format!("{PREFIX}{topic}"), 3, &[])?;
     }
-    let surroundings = ProgramEnvironment::of_cluster(&cluster, login, "SCRAM-SHA-512", PREFIX);
-    Ok((cluster, surroundings))
+    let environment = ProgramEnvironment::of_cluster(&cluster, login, "SCRAM-SHA-512", PREFIX);
+    Ok((cluster, environment))
 }
 
 fn program() -> Result<Vec<PathBuf>> {
@@ -45,9 +45,9 @@ fn program() -> Result<Vec<PathBuf>> {
 #[test]
 fn clients_commit_abort_fence_and_time_out() -> Result<()> {
     let topics = ["plain", "fenced", "timeout", "offsets-in", "offsets-out", "kafka-python"];
-    let (cluster, surroundings) = start(&topics)?;
+    let (cluster, environment) = start(&topics)?;
     let scenarios = ["commit_and_abort", "fencing", "timeout", "offsets", "kafka_python"];
-    run(&program()?, &scenarios, &surroundings).map(drop).map_err(|error| error.context(cluster.log_tails()))
+    run(&program()?, &scenarios, &environment).map(drop).map_err(|error| error.context(cluster.log_tails()))
 }
 
 /// The first batch of a transaction waits for the coordinator, and later batches must not overtake it.
@@ -100,9 +100,9 @@ fn concurrent_batches_start_transaction_in_order() -> Result<()> {
 
 #[test]
 fn exactly_once_holds_while_broker_is_killed() -> Result<()> {
-    let (mut cluster, surroundings) = start(&["eos-in", "eos-out"])?;
+    let (mut cluster, environment) = start(&["eos-in", "eos-out"])?;
     let command = program()?;
-    let client = thread::spawn(move || run(&command, &["exactly_once"], &surroundings).map(drop));
+    let client = thread::spawn(move || run(&command, &["exactly_once"], &environment).map(drop));
     let mut kills: u32 = 0;
     while !client.is_finished() && kills < longer::<u32>(8) {
         thread::sleep(Duration::from_millis(rand::rng().random_range(1000..3500)));
@@ -113,7 +113,7 @@ fn exactly_once_holds_while_broker_is_killed() -> Result<()> {
     }
     let played = client.join().map_err(|_| anyhow!("the client's thread panicked"))?;
     played.map_err(|error| error.context(cluster.log_tails()))?;
-    ensure!(kills >= 4, "the broker was killed {kills} times only: the test tests little");
+    ensure!(kills >= 4, "too few kills of the broker: {kills}");
     println!("{kills} kills");
     Ok(())
 }

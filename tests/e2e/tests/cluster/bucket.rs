@@ -8,21 +8,21 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
-use lockgate_harness::flow::{Flow, each_once};
 use lockgate_harness::kcat::{Kcat, KcatRecord};
 use lockgate_harness::operator::Operator;
+use lockgate_harness::sequence::{SequenceProducer, each_once};
 use lockgate_harness::store_proxy::{Faults, StoreOutage};
 use lockgate_harness::until;
 
 const TOPIC: &str = "orders";
 /// Time limit for detecting an outage and for recovering from it, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// Far more than an idle cluster stores (bytes).
-const MOST_MEMORY: u64 = 256 << 20;
+const MAX_MEMORY: u64 = 256 << 20;
 
 /// Waits until `/readyz` has this status and text.
 fn until_ready(broker: &Broker, wanted: u16, reason: &str) -> Result<()> {
-    let answered = until(PATIENCE, &format!("/readyz answers {wanted} {reason:?}"), || {
+    let answered = until(TIMEOUT, &format!("/readyz answers {wanted} {reason:?}"), || {
         // Every request leaves a socket in TIME_WAIT for a minute.
         std::thread::sleep(Duration::from_millis(50));
         broker.health("/readyz").is_ok_and(|(status, why)| status == wanted && why.contains(reason)).then_some(())
@@ -36,7 +36,7 @@ fn cluster_reports_missing_bucket_and_recovers() -> Result<()> {
     cluster.settled()?;
     Operator::of(&cluster.brokers[0])?.topic(TOPIC, 4, &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
-    let flow = Flow::start(&kcat, TOPIC)?;
+    let flow = SequenceProducer::start(&kcat, TOPIC)?;
     std::thread::sleep(Duration::from_secs(2));
 
     let set = |faults: Faults| cluster.proxies.iter().for_each(|proxy| proxy.set(faults.clone()));
@@ -46,7 +46,7 @@ fn cluster_reports_missing_bucket_and_recovers() -> Result<()> {
     for broker in &cluster.brokers {
         until_ready(broker, 503, "the bucket does not answer")?;
         // Health checks that replace instances must not replace these brokers.
-        ensure!(broker.health("/healthz")?.0 == 200, "a broker without its bucket is not well");
+        ensure!(broker.health("/healthz")?.0 == 200, "a broker without its bucket must stay healthy");
     }
 
     set(Faults { refuses_writes: true, ..Faults::default() });
@@ -61,22 +61,22 @@ fn cluster_reports_missing_bucket_and_recovers() -> Result<()> {
     for broker in &cluster.brokers {
         until_ready(broker, 200, "")?;
         let resident = broker.usage()?.resident_bytes;
-        ensure!(resident < MOST_MEMORY, "{resident} bytes in memory");
+        ensure!(resident < MAX_MEMORY, "{resident} bytes in memory");
     }
-    ensure!(cluster.is_running(), "a broker ended");
+    ensure!(cluster.is_running(), "a broker exited");
     let count = flow.finish()?;
     each_once(&kcat.read(TOPIC)?, count)
 }
 
 #[test]
-#[ignore = "takes eleven minutes; make test-long has it"]
+#[ignore = "eleven minutes: make test-long"]
 fn ten_minutes_without_bucket_do_not_restart_brokers() -> Result<()> {
     const OUTAGE: Duration = Duration::from_secs(600);
     let mut cluster = Cluster::start_on_store(3, &Options::default())?;
     cluster.settled()?;
     Operator::of(&cluster.brokers[0])?.topic(TOPIC, 12, &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
-    let flow = Flow::start(&kcat, TOPIC)?;
+    let flow = SequenceProducer::start(&kcat, TOPIC)?;
     std::thread::sleep(Duration::from_secs(2));
     for (proxy, cut) in cluster.proxies.iter().zip([StoreOutage::Refuse, StoreOutage::Swallow, StoreOutage::Refuse]) {
         proxy.set(Faults { cut: Some(cut), ..Faults::default() });
@@ -95,8 +95,8 @@ fn ten_minutes_without_bucket_do_not_restart_brokers() -> Result<()> {
     let back = Instant::now();
     cluster.brokers.iter().try_for_each(|broker| until_ready(broker, 200, ""))?;
     println!("ready after {:.0} s; {resident:?} bytes in memory before", back.elapsed().as_secs_f64());
-    ensure!(resident.iter().all(|bytes| *bytes < MOST_MEMORY), "{resident:?} bytes in memory");
-    ensure!(cluster.is_running(), "a broker ended");
+    ensure!(resident.iter().all(|bytes| *bytes < MAX_MEMORY), "{resident:?} bytes in memory");
+    ensure!(cluster.is_running(), "a broker exited");
     let count = flow.finish()?;
     each_once(&kcat.read(TOPIC)?, count)
 }
@@ -119,7 +119,7 @@ fn space_of_deleted_topic_is_freed() -> Result<()> {
     let full = fill(&kcat, &shards)?;
 
     // An orphaned file, which no manifest references.
-    let written = until(PATIENCE, "a file is written", || {
+    let written = until(TIMEOUT, "a file is written", || {
         let files = files_below(&shards, "compacted").ok()?;
         files.into_iter().find(|file| !file.starts_with(shards.join("0")))
     })?;
@@ -129,7 +129,7 @@ fn space_of_deleted_topic_is_freed() -> Result<()> {
     let deleted = operator.wait(operator.admin().delete_topics(&[TOPIC]))?;
     ensure!(deleted.values().all(Result::is_ok), "{deleted:?}");
     until_empty(&kcat, &shards, full)?;
-    until(PATIENCE, "the lost file goes", || (!lost.exists()).then_some(()))?;
+    until(TIMEOUT, "the orphaned file is deleted", || (!lost.exists()).then_some(()))?;
     ensure!(fences.iter().all(|fence| fence.exists()), "earlier owners could write again");
     let kept = kcat.read("kept")?;
     ensure!(kept.iter().any(|record| record.value() == "what stays"), "{kept:?}");
@@ -154,10 +154,10 @@ fn space_of_expired_records_is_freed() -> Result<()> {
     let full = fill(&kcat, &shards)?;
     until_empty(&kcat, &shards, full)?;
     let left = kcat.read(TOPIC)?;
-    ensure!(left.is_empty(), "{} records outlive their retention", left.len());
+    ensure!(left.is_empty(), "{} expired records were not deleted", left.len());
     kcat.produce(TOPIC, 0, "none", "key:new\n")?;
-    let offset = kcat.read(TOPIC)?.first().context("what is young stays")?.offset;
-    ensure!(offset > 0, "offsets are given again");
+    let offset = kcat.read(TOPIC)?.first().context("the unexpired record is missing")?.offset;
+    ensure!(offset > 0, "offsets are reused");
     Ok(())
 }
 
@@ -179,7 +179,7 @@ fn fill(kcat: &Kcat, shards: &Path) -> Result<u64> {
 /// Waits until the shards take less than a tenth of this (bytes). Meanwhile it writes to other topics, because the last
 /// file of a shard stays until the next one is written.
 fn until_empty(kcat: &Kcat, shards: &Path, full: u64) -> Result<()> {
-    until(PATIENCE, "the bucket shrinks", || {
+    until(TIMEOUT, "the bucket shrinks", || {
         (0..4).try_for_each(|partition| kcat.produce("kept", partition, "none", "key:goes on\n")).ok()?;
         std::thread::sleep(Duration::from_secs(1));
         bytes_below(shards).is_ok_and(|left| left < full / 10).then_some(())
@@ -212,13 +212,13 @@ fn compaction_in_cluster_keeps_newest_record_of_each_key() -> Result<()> {
         let found = kcat.read(TOPIC)?;
         let last: HashMap<_, _> = found.iter().map(|record| (record.key.as_deref(), record.value())).collect();
         for (key, value) in newest.iter().enumerate() {
-            ensure!(last.get(&Some(&*key.to_string())) == Some(&value.as_str()), "{key} has another value");
+            ensure!(last.get(&Some(&*key.to_string())) == Some(&value.as_str()), "wrong value for {key}");
         }
         ensure!(offsets(&found).is_sorted() && found.last().is_some_and(|last| last.offset as usize + 1 >= RECORDS));
         Ok(found.len())
     };
     let mut left = read()?;
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while left > RECORDS / 4 {
         ensure!(Instant::now() < end, "{left} of {RECORDS} records are left");
         std::thread::sleep(Duration::from_secs(1));

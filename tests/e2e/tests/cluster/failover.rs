@@ -9,15 +9,15 @@ use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::broker::{Options, binary};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
-use lockgate_harness::flow::{Flow, each_once};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{ProgramEnvironment, installed, run, workspace};
+use lockgate_harness::sequence::{SequenceProducer, each_once};
 use lockgate_harness::wire::Login;
 
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 8;
 
-fn made_topic(cluster: &Cluster, by: usize) -> Result<()> {
+fn create_test_topic(cluster: &Cluster, by: usize) -> Result<()> {
     Operator::of(&cluster.brokers[by])?.topic(TOPIC, PARTITIONS, &[])?;
     Ok(())
 }
@@ -27,15 +27,15 @@ fn made_topic(cluster: &Cluster, by: usize) -> Result<()> {
 fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
     let options = Options { real_timing: true, ..Options::default() };
     let mut cluster = Cluster::start(3, &options)?;
-    made_topic(&cluster, 0)?;
+    create_test_topic(&cluster, 0)?;
     for broker in &cluster.brokers {
         let seen = Operator::of(broker)?;
         let topics = seen.wait(seen.admin().list_topics())?;
-        ensure!(topics.iter().any(|topic| topic.name == TOPIC), "what one broker made, another does not show");
+        ensure!(topics.iter().any(|topic| topic.name == TOPIC), "the new topic is missing on another broker");
     }
     let all = cluster.bootstrap();
     let kcat = cluster.kcat(&all)?;
-    let flow = Flow::start(&kcat, TOPIC)?;
+    let flow = SequenceProducer::start(&kcat, TOPIC)?;
     thread::sleep(Duration::from_secs(2));
 
     let controller = cluster.controller()?;
@@ -51,7 +51,7 @@ fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
     let leaving = (controller + 1) % 3;
     let stopping = Instant::now();
     let status = cluster.brokers[leaving].stop()?;
-    ensure!(status.success(), "a broker that was told to stop ended with {status}");
+    ensure!(status.success(), "a broker exited with {status} after SIGTERM");
     println!("drained and stopped in {:.1} s", stopping.elapsed().as_secs_f64());
     cluster.join(&options)?;
     thread::sleep(Duration::from_secs(3));
@@ -65,7 +65,7 @@ fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
         let groups = asked.wait(asked.admin().list_groups())?;
         ensure!(
             groups.iter().any(|group| group.group == "readers"),
-            "only its coordinator's part is listed: {groups:?}"
+            "groups of other coordinators are not listed: {groups:?}"
         );
     }
     Ok(())
@@ -75,7 +75,7 @@ fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
 fn consume_waits_for_a_failover() -> Result<()> {
     let mut cluster = Cluster::start(3, &Options::default())?;
     cluster.settled()?;
-    made_topic(&cluster, 0)?;
+    create_test_topic(&cluster, 0)?;
     let url = format!("file://{}", cluster.bucket().display());
     let lockgate = |args: &[&str]| {
         Command::new(binary("lockgate")?).args(["--cluster", &url]).args(args).output().context("no process")
@@ -120,7 +120,7 @@ fn commands_work_as_soon_as_brokers_are_ready() -> Result<()> {
             let stopped: Vec<_> = cluster.brokers.iter_mut().map(|broker| scope.spawn(move || broker.stop())).collect();
             stopped.into_iter().try_for_each(|stopped| {
                 let status = stopped.join().map_err(|_| anyhow::anyhow!("panicked"))??;
-                ensure!(status.success(), "a broker that was told to stop ended with {status}");
+                ensure!(status.success(), "a broker exited with {status} after SIGTERM");
                 Ok(())
             })
         })?;
@@ -135,7 +135,7 @@ fn commands_work_as_soon_as_brokers_are_ready() -> Result<()> {
                 .try_for_each(|started| started.join().map_err(|_| anyhow::anyhow!("panicked"))?.map(drop))
         })?;
         let read = lockgate(&["consume", TOPIC, "--from-beginning", "--exit-at-end", "--format", "%v "])?;
-        ensure!(read.split_whitespace().count() == 4, "what was written before the stop: {read}");
+        ensure!(read.split_whitespace().count() == 4, "records from before the stop are missing: {read}");
     }
     Ok(())
 }
@@ -157,12 +157,12 @@ fn transactions_span_all_brokers_while_one_is_killed() -> Result<()> {
     for topic in ["spread", "eos-in", "eos-out"] {
         operator.topic(&format!("{PREFIX}{topic}"), PARTITIONS, &[])?;
     }
-    let surroundings = ProgramEnvironment::of(&cluster.brokers[0], login, "SCRAM-SHA-512", PREFIX);
-    let surroundings = ProgramEnvironment { bootstrap: cluster.bootstrap(), ..surroundings };
+    let environment = ProgramEnvironment::of(&cluster.brokers[0], login, "SCRAM-SHA-512", PREFIX);
+    let environment = ProgramEnvironment { bootstrap: cluster.bootstrap(), ..environment };
     let program = vec![installed("venv/bin/python")?, workspace().join("tests/clients/python/transactions_client.py")];
     let play = |scenarios: &'static [&'static str]| {
-        let (program, surroundings) = (program.clone(), surroundings.clone());
-        thread::spawn(move || run(&program, scenarios, &surroundings))
+        let (program, environment) = (program.clone(), environment.clone());
+        thread::spawn(move || run(&program, scenarios, &environment))
     };
     let playing = [play(&["spread"]), play(&["exactly_once", "settled_offsets"])];
     thread::sleep(Duration::from_secs(6));

@@ -5,24 +5,24 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use lockgate_harness::availability::leaders;
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
-use lockgate_harness::flow::{Flow, each_once};
 use lockgate_harness::operator::Operator;
-use lockgate_harness::pulse::leaders;
 use lockgate_harness::requests::{
     PRODUCE, add_to_transaction, end_transaction, fetch_request, fetch_with, init_transactions, produce,
     produce_request, produced, transactional_id,
 };
+use lockgate_harness::sequence::{SequenceProducer, each_once};
 use lockgate_harness::store_proxy::{Faults, StoreOutage};
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check};
 
 const TOPIC: &str = "orders";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Added to every request to the store, so that no answer of the store can be faster.
-const DISTANCE: Duration = Duration::from_millis(150);
+const STORE_LATENCY: Duration = Duration::from_millis(150);
 
 fn options() -> Options {
     Options { plaintext: true, cluster: vec!["acknowledge = \"journal\"".to_owned()], ..Options::default() }
@@ -51,11 +51,11 @@ fn send_burst(cluster: &Cluster, leader: usize) -> Result<usize> {
 }
 
 #[test]
-fn records_that_only_brokers_have_survive_the_loss_of_their_leader() -> Result<()> {
-    let mut cluster = Cluster::start_far_away(3, DISTANCE, &options())?;
+fn journaled_records_survive_loss_of_leader() -> Result<()> {
+    let mut cluster = Cluster::start_with_latency(3, STORE_LATENCY, &options())?;
     cluster.settled()?;
     Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
-    let owner = until(PATIENCE, "the partition has a leader", || leader(&cluster))?;
+    let owner = until(TIMEOUT, "the partition has a leader", || leader(&cluster))?;
     let mut connection = Connection::plain(cluster.brokers[owner].plaintext_address())?;
     let mut sent = 0;
     let mut send = |connection: &mut Connection| -> Result<Duration> {
@@ -64,14 +64,16 @@ fn records_that_only_brokers_have_survive_the_loss_of_their_leader() -> Result<(
         sent += 1;
         Ok(began.elapsed())
     };
-    until(PATIENCE, "the journal acknowledges", || send(&mut connection).ok().filter(|took| *took < DISTANCE))?;
+    until(TIMEOUT, "the journal acknowledges", || send(&mut connection).ok().filter(|took| *took < STORE_LATENCY))?;
     // The members do not get all of it, and have to acknowledge again after the gap.
     let burst = send_burst(&cluster, owner)?;
-    until(PATIENCE, "the journal acknowledges again", || send(&mut connection).ok().filter(|took| *took < DISTANCE))?;
+    until(TIMEOUT, "the journal acknowledges again", || {
+        send(&mut connection).ok().filter(|took| *took < STORE_LATENCY)
+    })?;
     let mut waited = (0..100).map(|_| send(&mut connection)).collect::<Result<Vec<_>>>()?;
     waited.sort();
     println!("acknowledged after {:?}, 99th percentile {:?}", waited[50], waited[98]);
-    ensure!(waited[50] < DISTANCE / 2, "half of the records took {:?} and more", waited[50]);
+    ensure!(waited[50] < STORE_LATENCY / 2, "median latency is {:?}", waited[50]);
 
     // From now on, the bucket cannot have what is acknowledged.
     cluster.proxies[owner].set(Faults { cut: Some(StoreOutage::Refuse), ..Faults::default() });
@@ -80,8 +82,8 @@ fn records_that_only_brokers_have_survive_the_loss_of_their_leader() -> Result<(
     // On a busy machine, a broker may be late and count as failed. Then only the bucket could acknowledge.
     while cut.elapsed() < Duration::from_millis(1_500) && send(&mut connection).is_ok() {}
     cluster.brokers[owner].kill()?;
-    until(PATIENCE, "another broker leads the partition", || leader(&cluster).filter(|now| *now != owner))?;
-    let stored = until(PATIENCE, "the partition can be read", || cluster.batches(TOPIC, 0).ok())?;
+    until(TIMEOUT, "another broker leads the partition", || leader(&cluster).filter(|now| *now != owner))?;
+    let stored = until(TIMEOUT, "the partition can be read", || cluster.batches(TOPIC, 0).ok())?;
     let sent = sent + burst;
     let expected = sent..=sent + 1;
     ensure!(expected.contains(&stored.len()), "{sent} records were acknowledged, and {} are stored", stored.len());
@@ -95,7 +97,7 @@ fn acknowledged_records_survive_restarts_of_all_brokers() -> Result<()> {
     let mut cluster = Cluster::start(3, &options())?;
     Operator::of(&cluster.brokers[0])?.topic(TOPIC, 8, &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
-    let flow = Flow::start(&kcat, TOPIC)?;
+    let flow = SequenceProducer::start(&kcat, TOPIC)?;
     for broker in 0..3 {
         thread::sleep(Duration::from_secs(3));
         match broker {
@@ -123,7 +125,7 @@ impl OpenTransaction {
         const TRANSACTIONAL: i16 = 0x10;
         let mut coordinator = Connection::plain(cluster.brokers[coordinator].plaintext_address())?;
         let mut ids = (0..).map(|number| format!("{name}-{number}"));
-        let (id, producer) = until(PATIENCE, "the broker coordinates an id", || {
+        let (id, producer) = until(TIMEOUT, "the broker coordinates an id", || {
             let id = ids.next()?;
             let (code, producer) = init_transactions(&mut coordinator, &id).ok()?;
             (code == 0).then_some((id, producer))
@@ -154,7 +156,7 @@ fn lose_markers() -> Result<bool> {
     let mut cluster = Cluster::start_on_store(2, &options())?;
     cluster.settled()?;
     Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
-    let owner = until(PATIENCE, "the partition has a leader", || leader(&cluster))?;
+    let owner = until(TIMEOUT, "the partition has a leader", || leader(&cluster))?;
     let mut connection = Connection::plain(cluster.brokers[owner].plaintext_address())?;
     let mut begin = |name| OpenTransaction::begin(&cluster, name, 1 - owner, &mut connection);
     let (mut committed, mut aborted, _running) = (begin("committed")?, begin("aborted")?, begin("running")?);
@@ -169,7 +171,7 @@ fn lose_markers() -> Result<bool> {
     cluster.brokers.iter_mut().try_for_each(|broker| broker.launch())?;
 
     let read_committed = fetch_request(TOPIC, 0, 0, 0, 1 << 20).with_isolation_level(1);
-    let fetched = until(PATIENCE, "both transactions have ended", || {
+    let fetched = until(TIMEOUT, "both transactions have ended", || {
         let mut connection = Connection::plain(cluster.brokers[leader(&cluster)?].plaintext_address()).ok()?;
         fetch_with(&mut connection, &read_committed).ok().filter(|fetched| fetched.last_stable >= 2)
     })

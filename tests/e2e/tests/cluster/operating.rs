@@ -93,7 +93,7 @@ fn group_describe_shows_lag_of_all_partitions() -> Result<()> {
     write("k:read\n")?;
     kcat.read_as("readers", "orders")?;
     write("k:not\nk:read\n")?;
-    until(Duration::from_secs(60), "two records are not read in each partition", || {
+    until(Duration::from_secs(60), "expected a lag of 2 in each partition", || {
         std::thread::sleep(Duration::from_millis(200));
         let metrics: String = cluster.brokers.iter().filter_map(|broker| broker.metrics().ok()).collect();
         let lags = metrics.lines().filter(|line| line.starts_with("lockgate_group_lag{group=\"readers\""));

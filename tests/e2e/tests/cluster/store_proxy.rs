@@ -40,7 +40,7 @@ fn proxy_enforces_roles_counts_requests_and_injects_faults() -> Result<()> {
     ensure!(proxy.take_counted().is_empty());
 
     proxy.set(Faults { overwrites: true, ..Faults::default() });
-    ensure!(ask(&proxy, "PUT", "a/public/ca.pem", ABSENT, "other")? == 200, "and then does not");
+    ensure!(ask(&proxy, "PUT", "a/public/ca.pem", ABSENT, "other")? == 200, "the proxy must ignore conditions now");
     ensure!(&bucket.get("a/public/ca.pem")?[..] == b"other");
     proxy.set(Faults { slow_down: 1.0, ..Faults::default() });
     ensure!(ask(&proxy, "DELETE", "a/public/ca.pem", "", "")? == 503);
@@ -48,10 +48,10 @@ fn proxy_enforces_roles_counts_requests_and_injects_faults() -> Result<()> {
         proxy.set(Faults { cut: Some(cut), ..Faults::default() });
         ensure!(ask(&proxy, "DELETE", "a/public/ca.pem", "", "").is_err());
     }
-    ensure!(bucket.list("a/public/")? == ["a/public/ca.pem"], "nothing of this was applied");
+    ensure!(bucket.list("a/public/")? == ["a/public/ca.pem"], "refused writes must not be applied");
     proxy.set(Faults { lost_answers: 1.0, ..Faults::default() });
     ensure!(ask(&proxy, "DELETE", "a/public/ca.pem", "", "").is_err());
-    ensure!(bucket.list("a/public/")?.is_empty(), "but this was");
+    ensure!(bucket.list("a/public/")?.is_empty(), "a write must be applied although its response is lost");
 
     proxy.set(Faults::default());
     proxy.allow_only(&["public/", "admin/"]);

@@ -19,7 +19,7 @@ const CLIENT: [&str; 1] = ["public/"];
 /// for some seconds, so the command is repeated.
 fn topic(url: &str, args: &[&str]) -> Result<(bool, String)> {
     let lockgate = binary("lockgate")?;
-    until(Duration::from_secs(60), "a broker lets operators in", || {
+    until(Duration::from_secs(60), "a broker accepts the admin's login", || {
         let output = Command::new(&lockgate).args(["--cluster", url, "topic"]).args(args).envs(LOGIN).output().ok()?;
         let text = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
         (!text.contains("No server could be reached")).then_some((output.status.success(), text))
@@ -50,7 +50,7 @@ fn only_read(proxy: &StoreProxy) -> Result<()> {
 #[test]
 fn cluster_url_needs_access_to_two_folders_only() -> Result<()> {
     let mut cluster = Cluster::start_on_store(2, &Options::default())?;
-    let (proxy, url) = cluster.way_in(&OPERATOR)?;
+    let (proxy, url) = cluster.restricted_proxy(&OPERATOR)?;
     let (made, text) = topic(&url, &["create", "by-hand"])?;
     ensure!(made, "{text}");
     let terraform = terraform(&url, "connect = \"20s\"")?;
@@ -60,7 +60,7 @@ fn cluster_url_needs_access_to_two_folders_only() -> Result<()> {
     ensure!(found.contains("by-hand") && found.contains("by-terraform"), "{found}");
     only_read(&proxy)?;
 
-    let (_proxy, as_client) = cluster.way_in(&CLIENT)?;
+    let (_proxy, as_client) = cluster.restricted_proxy(&CLIENT)?;
     let (done, text) = topic(&as_client, &["list"])?;
     ensure!(!done && text.contains("/admin/admin.json may not be read") && text.contains("only operators"), "{text}");
 
@@ -68,7 +68,7 @@ fn cluster_url_needs_access_to_two_folders_only() -> Result<()> {
     let gone = cluster.brokers[0].bootstrap();
     cluster.brokers[0].kill()?;
     topics(&url)?;
-    until(Duration::from_secs(60), "the addresses follow the brokers", || {
+    until(Duration::from_secs(60), "the published addresses are updated", || {
         std::thread::sleep(Duration::from_millis(100));
         cluster.object("public/cluster.json").is_ok_and(|text| !text.contains(&gone)).then_some(())
     })?;
@@ -78,7 +78,7 @@ fn cluster_url_needs_access_to_two_folders_only() -> Result<()> {
 #[test]
 fn topic_is_planned_without_bucket_and_apply_names_missing_file() -> Result<()> {
     let cluster = Cluster::start_on_store(1, &Options::default())?;
-    let (_proxy, url) = cluster.way_in(&[""])?;
+    let (_proxy, url) = cluster.restricted_proxy(&[""])?;
     let endpoint = url.split('?').nth(1).unwrap_or_default();
     let terraform = terraform(&format!("s3://not-made-yet/prod?{endpoint}"), "ready = \"3s\"")?;
     terraform.plans("1 to add, 0 to change, 0 to destroy")?;

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use lockgate_tools::conformance::expectations::Expectations;
 use lockgate_tools::conformance::kafka_python::KafkaPython;
 use lockgate_tools::conformance::librdkafka::{GroupProtocol, Librdkafka};
-use lockgate_tools::conformance::{Selection, Suite, judge, list_path};
+use lockgate_tools::conformance::{Selection, Suite, list_path, run_and_check};
 
 /// Quick tests of librdkafka, over produce, fetch, groups, offsets and administration.
 const LIBRDKAFKA: &[&str] = &[
@@ -48,7 +48,7 @@ const KAFKA_PYTHON: &[&str] = &[
     "test_ssl_handshake",
 ];
 
-fn judge_part(suite: &dyn Suite, brokers: usize, patterns: &[&str]) -> Result<()> {
+fn check_subset(suite: &dyn Suite, brokers: usize, patterns: &[&str]) -> Result<()> {
     let list = Expectations::read(&list_path(suite.name(), brokers))?;
     for pattern in patterns {
         let listed = list.passed().any(|test| test.contains(pattern));
@@ -56,7 +56,7 @@ fn judge_part(suite: &dyn Suite, brokers: usize, patterns: &[&str]) -> Result<()
     }
     let patterns = patterns.iter().map(|pattern| pattern.to_string()).collect();
     let selection = Selection { brokers, patterns, ..Selection::default() };
-    let summary = judge(suite, &selection)?;
+    let summary = run_and_check(suite, &selection)?;
     println!("{}", summary.line(suite.name()));
     ensure!(summary.broken.is_empty(), "not as listed: {:#?}", summary.broken);
     Ok(())
@@ -76,8 +76,8 @@ const CLUSTER: &[&str] = &[
 #[test]
 fn suites() -> Result<()> {
     // One after the other: their time limits assume an idle machine.
-    judge_part(&KafkaPython::built()?, 1, KAFKA_PYTHON)?;
-    judge_part(&Librdkafka::built(GroupProtocol::Classic)?, 1, LIBRDKAFKA)?;
-    judge_part(&Librdkafka::built(GroupProtocol::Consumer)?, 1, CONSUMER_PROTOCOL)?;
-    judge_part(&KafkaPython::built()?, 3, CLUSTER)
+    check_subset(&KafkaPython::built()?, 1, KAFKA_PYTHON)?;
+    check_subset(&Librdkafka::built(GroupProtocol::Classic)?, 1, LIBRDKAFKA)?;
+    check_subset(&Librdkafka::built(GroupProtocol::Consumer)?, 1, CONSUMER_PROTOCOL)?;
+    check_subset(&KafkaPython::built()?, 3, CLUSTER)
 }

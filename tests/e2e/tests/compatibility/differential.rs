@@ -13,7 +13,7 @@ use lockgate_tools::differential::{Pair, compare, reasons};
 #[test]
 fn responses_equal_apache_kafkas_except_listed_differences() -> Result<()> {
     let scenarios: Vec<_> = ALL.iter().filter(|scenario| SHORT.contains(&scenario.name)).collect();
-    ensure!(scenarios.len() == SHORT.len(), "a scenario has another name");
+    ensure!(scenarios.len() == SHORT.len(), "unknown scenario in SHORT");
     let pair = Pair::start()?;
     let report = compare(&pair, &scenarios).with_context(|| pair.log_tails())?;
     report.check()?;
@@ -33,7 +33,7 @@ fn users_get_both_mechanisms(operator: &Operator) -> Result<()> {
     for (_, result) in operator.wait(operator.admin().alter_users(upserts, &[]))? {
         result?;
     }
-    until(Duration::from_secs(20), "the user has both", || {
+    until(Duration::from_secs(20), "the user has both mechanisms", || {
         let described = operator.wait(operator.admin().describe_users(Some(&["both"]))).ok()?;
         let credentials = described.get("both")?.as_ref().ok()?;
         (credentials.len() == 2).then_some(())
@@ -44,7 +44,7 @@ fn users_get_both_mechanisms(operator: &Operator) -> Result<()> {
 fn every_difference_is_documented() -> Result<()> {
     let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let page = words(&std::fs::read_to_string(workspace().join("docs/compatibility.md"))?);
-    let untold: Vec<_> = reasons()?.into_iter().filter(|reason| !page.contains(&words(reason))).collect();
-    ensure!(untold.is_empty(), "docs/compatibility.md does not say:\n{}", untold.join("\n"));
+    let undocumented: Vec<_> = reasons()?.into_iter().filter(|reason| !page.contains(&words(reason))).collect();
+    ensure!(undocumented.is_empty(), "missing from docs/compatibility.md:\n{}", undocumented.join("\n"));
     Ok(())
 }

@@ -9,7 +9,7 @@ use lockgate_tools::kafka_tools::{compare, reasons};
 #[test]
 fn tools_print_same_as_with_apache_kafka_except_listed_differences() -> Result<()> {
     let scenarios: Vec<_> = ALL.iter().filter(|scenario| SHORT.contains(&scenario.name)).collect();
-    ensure!(scenarios.len() == SHORT.len(), "a scenario has another name");
+    ensure!(scenarios.len() == SHORT.len(), "unknown scenario in SHORT");
     let pair = Pair::start()?;
     let report = compare(&pair, &scenarios).with_context(|| pair.log_tails())?;
     report.check()?;
@@ -21,7 +21,7 @@ fn tools_print_same_as_with_apache_kafka_except_listed_differences() -> Result<(
 fn every_difference_is_documented() -> Result<()> {
     let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let page = words(&std::fs::read_to_string(workspace().join("docs/compatibility.md"))?);
-    let untold: Vec<_> = reasons()?.into_iter().filter(|reason| !page.contains(&words(reason))).collect();
-    ensure!(untold.is_empty(), "docs/compatibility.md does not say:\n{}", untold.join("\n"));
+    let undocumented: Vec<_> = reasons()?.into_iter().filter(|reason| !page.contains(&words(reason))).collect();
+    ensure!(undocumented.is_empty(), "missing from docs/compatibility.md:\n{}", undocumented.join("\n"));
     Ok(())
 }

@@ -22,7 +22,7 @@ use serde::Deserialize;
 const BROKERS: [&str; 3] = ["b1", "b2", "b3"];
 const CLIENTS: u16 = 9093;
 const OPERATIONS: u16 = 9644;
-const GONE: &str = "LockgateBrokerGone";
+const BROKER_GONE_ALERT: &str = "LockgateBrokerGone";
 
 /// The user-data that a cloud's module creates for its machines, and the names in it.
 #[derive(Deserialize)]
@@ -155,7 +155,7 @@ impl CloudMachines {
         thread::scope(|scope| {
             let applied = scope.spawn(|| self.ops("terraform apply -auto-approve"));
             for _ in BROKERS {
-                let wanted = until(Duration::from_secs(120), "Terraform makes a machine", || self.cloud.wanted());
+                let wanted = until(Duration::from_secs(120), "Terraform plans a machine", || self.cloud.wanted());
                 let (name, user_data) = wanted?;
                 self.make_broker(self.lab.machine(&name), &user_data)?;
             }
@@ -196,7 +196,7 @@ impl CloudMachines {
     }
 
     /// A machine with the content of the monitoring image and a mounted disk.
-    fn make_watch(&self, user_data: &str) -> Result<()> {
+    fn make_monitoring(&self, user_data: &str) -> Result<()> {
         let watch = self.lab.machine("watch");
         watch.send(&self.package, "/root/lockgate.deb")?;
         watch.run(
@@ -239,7 +239,7 @@ impl CloudMachines {
 /// The steps that machines of every cloud have in common. `serves`: whether a broker has reported to its cloud that it
 /// is ready; `leave`: the planned termination of a machine in this cloud; `publish`: makes the jump host's key known, and returns
 /// variables for clients.
-fn become_a_cluster(
+fn form_cluster(
     place: &CloudMachines,
     module: &str,
     zones: [&str; 3],
@@ -264,20 +264,24 @@ fn become_a_cluster(
     let host_key = place.make_jump_host(&user_data.jump_host)?;
     place.pass_jump_host(&publish(&host_key)?)?;
 
-    place.make_watch(&user_data.monitoring)?;
+    place.make_monitoring(&user_data.monitoring)?;
     place.watched(3)?;
     leave(machine("b3"))?;
     place.brokers(2)?;
     place.watched(2)?;
     // Longer than it takes to fire.
     thread::sleep(Duration::from_secs(100));
-    ensure!(!place.alerts()?.contains(GONE), "a broker that left as planned is missed: {}", place.alerts()?);
+    ensure!(
+        !place.alerts()?.contains(BROKER_GONE_ALERT),
+        "alert for a broker that left as planned: {}",
+        place.alerts()?
+    );
     // Without a clean stop.
     machine("b2").run("systemctl kill --signal KILL lockgate; systemctl stop lockgate")?;
-    place.soon("a lost broker is missed", || place.alerts().ok()?.contains(GONE).then_some(()))?;
+    place.soon("a lost broker is missed", || place.alerts().ok()?.contains(BROKER_GONE_ALERT).then_some(()))?;
     // Amazon's own service does this automatically.
     if module != "aws" {
-        let notified = || place.cloud.has_heard(machine("watch").address, "alerts").then_some(());
+        let notified = || place.cloud.has_received(machine("watch").address, "alerts").then_some(());
         place.soon("an alert arrives at a service that requires a secret", notified)?;
     }
     place.watched(1)?;
@@ -287,15 +291,17 @@ fn become_a_cluster(
 
 /// An instance keeps running while its broker is healthy, even without the bucket, and shuts down when its broker is
 /// not.
-fn the_sick_are_replaced(machine: &Machine, store: SocketAddr) -> Result<()> {
+fn unhealthy_machine_is_replaced(machine: &Machine, store: SocketAddr) -> Result<()> {
     let unit = "/etc/systemd/system/lockgate-health.service";
     let impatient = "s/retry 600/retry 10/; s/time 600/time 10/; s/sleep 60/sleep 1/";
     machine.run(&format!("sed -i '{impatient}' {unit}; systemctl daemon-reload; systemctl restart lockgate-health"))?;
     machine.run(&format!("nft add rule inet cloud input ip saddr {} tcp sport {} drop", store.ip(), store.port()))?;
     let unready = || machine.run("curl -sfk https://127.0.0.1:9644/readyz").is_err().then_some(());
-    until(Duration::from_secs(60), "the broker misses its bucket", unready)?;
+    until(Duration::from_secs(60), "the broker reports its bucket as unreachable", unready)?;
     thread::sleep(Duration::from_secs(20));
-    machine.run("systemctl is-active lockgate-health").context("a machine is replaced for want of the bucket")?;
+    machine
+        .run("systemctl is-active lockgate-health")
+        .context("a machine is replaced because the bucket is unreachable")?;
     machine.run("systemctl stop --no-block lockgate")?;
     until(Duration::from_secs(90), "the machine turns itself off", || machine.run("true").is_err().then_some(()))
 }
@@ -312,7 +318,7 @@ fn as_variable(host_key: &str) -> Result<String> {
 /// The group announces a machine's termination, and waits until its broker has handed over all shards.
 fn end(place: &CloudMachines, machine: &Machine) -> Result<()> {
     place.cloud.end(machine.address);
-    let notified = || place.cloud.has_heard(machine.address, "drained").then_some(());
+    let notified = || place.cloud.has_received(machine.address, "drained").then_some(());
     let heard = until(Duration::from_secs(60), "the cloud is notified that the machine may terminate", notified);
     heard.with_context(|| place.lab.journals())?;
     machine.run("systemctl stop lockgate").map(drop)
@@ -326,11 +332,11 @@ fn aws_machines_form_cluster() -> Result<()> {
     let url = format!("s3://{BUCKET}/events?region=us-east-1&endpoint=http://{}", store.address());
     let login = "AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test".to_owned();
     let place = CloudMachines::new(lab, url, login, String::new())?;
-    let serves = |machine: &Machine| place.cloud.has_heard(machine.address, "ready");
+    let serves = |machine: &Machine| place.cloud.has_received(machine.address, "ready");
     let zones = ["eu-central-1a", "eu-central-1b", "eu-central-1c"];
     let publish = |host_key: &str| store.put("events/public/jump_host.pub", host_key).map(|()| String::new());
-    become_a_cluster(&place, "aws", zones, publish, serves, |machine| end(&place, machine))?;
-    the_sick_are_replaced(place.lab.machine("b1"), store.address())
+    form_cluster(&place, "aws", zones, publish, serves, |machine| end(&place, machine))?;
+    unhealthy_machine_is_replaced(place.lab.machine("b1"), store.address())
 }
 
 #[test]
@@ -344,7 +350,7 @@ fn azure_machines_form_cluster() -> Result<()> {
         machine.run("curl -sf 127.0.0.1:9645/healthz").is_ok_and(|answer| answer.contains("\"Healthy\""))
     };
     let zones = ["westeurope-1", "westeurope-2", "westeurope-3"];
-    become_a_cluster(&place, "azure", zones, as_variable, serves, |machine| end(&place, machine))
+    form_cluster(&place, "azure", zones, as_variable, serves, |machine| end(&place, machine))
 }
 
 #[test]
@@ -357,5 +363,5 @@ fn google_machines_form_cluster() -> Result<()> {
     let serves = |machine: &Machine| machine.run("curl -sfk https://127.0.0.1:9644/readyz").is_ok();
     let leave = |machine: &Machine| machine.run("systemctl stop lockgate").map(drop);
     let zones = ["europe-west1-b", "europe-west1-c", "europe-west1-d"];
-    become_a_cluster(&place, "gcp", zones, as_variable, serves, leave)
+    form_cluster(&place, "gcp", zones, as_variable, serves, leave)
 }

@@ -43,9 +43,9 @@ fn sums_name() -> String {
 fn release(variables: &[(&str, &str)]) -> Result<tempfile::TempDir> {
     let folder = tempfile::tempdir()?;
     let provider = binary("terraform-provider-lockgate")?;
-    let built = provider.parent().and_then(Path::to_str).context("a binary lies in a folder")?;
+    let built = provider.parent().and_then(Path::to_str).context("the program has no parent folder")?;
     let dist = folder.path().join("dist");
-    let places = [("DIST", dist.to_str().context("a plain path")?), ("LOCKGATE_BIN", built), ("GPG_KEY", "")];
+    let places = [("DIST", dist.to_str().context("path is not UTF-8")?), ("LOCKGATE_BIN", built), ("GPG_KEY", "")];
     run(workspace(), "scripts/dist", &[], &[&places, variables].concat())?;
     Ok(folder)
 }
@@ -78,7 +78,7 @@ fn release_has_files_for_registry_with_correct_checksums() -> Result<()> {
 
     let again = self::release(&[])?;
     let zip = |folder: &tempfile::TempDir| std::fs::read(folder.path().join("dist/release").join(zip_name()));
-    ensure!(zip(&folder)? == zip(&again)?, "the same binary makes another zip");
+    ensure!(zip(&folder)? == zip(&again)?, "the zip is not reproducible");
     Ok(())
 }
 
@@ -96,7 +96,7 @@ fn terraform_installs_release_from_packed_and_unpacked_mirror() -> Result<()> {
     let (packed, place) = mirror("packed", "")?;
     std::fs::copy(&zip, place.join(zip_name()))?;
     let (unpacked, place) = mirror("unpacked", &format!("{VERSION}/{}", platform()))?;
-    run(&place, "unzip", &["-q", zip.to_str().context("a plain path")?], &[])?;
+    run(&place, "unzip", &["-q", zip.to_str().context("path is not UTF-8")?], &[])?;
     for mirror in [packed, unpacked] {
         let terraform = Terraform::with_mirror(&mirror, "resource \"lockgate_topic\" \"t\" {\n  name = \"t\"\n}\n")?;
         terraform.run(&["init"])?.succeeded()?.includes(&format!("Installed lockgate/lockgate v{VERSION}"))?;
@@ -112,7 +112,7 @@ fn terraform_installs_release_from_packed_and_unpacked_mirror() -> Result<()> {
 #[test]
 fn checksums_are_signed_with_given_key() -> Result<()> {
     let home = tempfile::Builder::new().prefix("lg-gpg-").tempdir()?;
-    let gpg = [("GNUPGHOME", home.path().to_str().context("a plain path")?)];
+    let gpg = [("GNUPGHOME", home.path().to_str().context("path is not UTF-8")?)];
     // The registry accepts RSA keys, but not gpg's default, which is an elliptic curve.
     let key = ["--batch", "--passphrase", "", "--quick-generate-key", "release@lockgate.example", "rsa2048", "sign"];
     run(home.path(), "gpg", &key, &gpg)?;

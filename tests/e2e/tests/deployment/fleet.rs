@@ -15,16 +15,16 @@ use lockgate_harness::broker::{binary, free_ports};
 use lockgate_harness::bucket::{BUCKET, Bucket};
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::fleet_file::{FleetFile, SECRET};
-use lockgate_harness::flow::Reader;
 use lockgate_harness::lab::{HOST, Lab};
 use lockgate_harness::lab_cluster::{LabCluster, USER, started};
+use lockgate_harness::sequence::Reader;
 use lockgate_harness::sshd::Sshd;
 use lockgate_harness::{packages, until};
 use rand::Rng;
 use serde_json::{Value, json};
 
 /// For a new cluster without the upload of the program.
-const FROM_NOTHING: Duration = Duration::from_secs(60);
+const NEW_CLUSTER_TIMEOUT: Duration = Duration::from_secs(60);
 /// For a run that changes nothing.
 const UNCHANGED: Duration = Duration::from_secs(5);
 
@@ -119,7 +119,7 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     let first = fleet(&cluster, &LabCluster::BROKERS, "")?.with_program(earlier);
     let run = first.run(&["apply", "--yes"])?;
     ensure!(cluster.done(&["topic", "list"])?.contains("PARTITIONS"), "the cluster does not serve");
-    ensure!(run.duration - run.uploading() < FROM_NOTHING, "{}", run.text());
+    ensure!(run.duration - run.uploading() < NEW_CLUSTER_TIMEOUT, "{}", run.text());
     ensure!(run.hosts("installing") == LabCluster::BROKERS, "{}", run.text());
 
     let starts = cluster.starts()?;
@@ -143,7 +143,7 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     let current = fleet(&cluster, &LabCluster::BROKERS, "")?;
     let starts = restarted(&cluster, &starts, || current.run(&["upgrade"]).map(drop))?;
     current.run(&["upgrade"])?;
-    ensure!(cluster.starts()? == starts, "an upgrade that is done restarts brokers");
+    ensure!(cluster.starts()? == starts, "a repeated upgrade restarts brokers");
 
     let changed = fleet(&cluster, &LabCluster::BROKERS, "config = { limits = { connections = 5000 } }")?;
     let plan = changed.command(&["plan", "--detailed-exitcode"]).output()?;
@@ -174,7 +174,7 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     let mut content = vec![];
     GzDecoder::new(std::fs::File::open(&bundle)?).read_to_end(&mut content)?;
     let content = String::from_utf8_lossy(&content);
-    ensure!(content.contains("broker ready") && !content.contains(SECRET), "logs are missing, or a secret is there");
+    ensure!(content.contains("broker ready") && !content.contains(SECRET), "logs are missing or contain a secret");
     Ok(())
 }
 
@@ -219,7 +219,7 @@ fn fleet_continues_after_it_was_killed() -> Result<()> {
 /// The machines keep their Python here.
 #[test]
 #[ignore = "minutes: make lab"]
-fn hosts_of_playbooks_are_unchanged_for_fleet_and_the_other_way_round() -> Result<()> {
+fn playbooks_and_fleet_configure_hosts_identically() -> Result<()> {
     let Some(cluster) = LabCluster::boot(&LabCluster::BROKERS)? else { return Ok(()) };
     let lab = &cluster.lab;
     let package = packages::build(cluster.folder.path(), None)?.deb;

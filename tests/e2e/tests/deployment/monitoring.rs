@@ -16,7 +16,7 @@ use lockgate_harness::program::workspace;
 use lockgate_harness::until;
 use serde_json::Value;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn files() -> PathBuf {
     workspace().join("ansible/roles/monitoring/files")
@@ -30,7 +30,7 @@ fn each_alert_fires_only_for_its_condition() -> Result<()> {
     let explained = fs::read_to_string(workspace().join("docs/alerts.md"))?;
     for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         ensure!(cases.contains(&format!("alertname: {alert}\n")), "{alert} has no case that fires");
-        ensure!(explained.contains(&format!("## {alert}\n")), "docs/alerts.md says nothing of {alert}");
+        ensure!(explained.contains(&format!("## {alert}\n")), "docs/alerts.md does not mention {alert}");
     }
     Ok(())
 }
@@ -105,7 +105,7 @@ fn queries() -> Result<Vec<(String, String)>> {
             let query = variable["query"]
                 .as_str()
                 .or(variable["query"]["query"].as_str())
-                .context("a variable asks nothing")?;
+                .context("a variable has no query")?;
             let asked = query.strip_prefix("label_values(").and_then(|query| query.rsplit_once(','));
             let (asked, label) = asked.with_context(|| format!("{query} finds no values"))?;
             let query = format!("count by ({}) ({asked})", label.trim_end_matches(')'));
@@ -113,7 +113,7 @@ fn queries() -> Result<Vec<(String, String)>> {
         }
         for panel in dashboard["panels"].as_array().context("no panels")? {
             for target in panel["targets"].as_array().into_iter().flatten() {
-                let query = target["expr"].as_str().context("a target asks nothing")?;
+                let query = target["expr"].as_str().context("a target has no query")?;
                 let all = ["$cluster", "$group", "$topic", "$host"];
                 let query = all.iter().fold(query.to_owned(), |query, variable| query.replace(variable, ".*"));
                 found.push((format!("{}: {}", path.display(), panel["title"]), query));
@@ -150,7 +150,7 @@ fn metrics_in_dashboards_and_docs_exist() -> Result<()> {
     let queries = queries()?;
     ensure!(queries.len() > 30, "only {} queries", queries.len());
     let mut silent = queries;
-    let found = until(PATIENCE, "every query finds something", || {
+    let found = until(TIMEOUT, "every query has a result", || {
         silent.retain(|(_, query)| prometheus.ask(query).map_or(true, |series| series.is_empty()));
         thread::sleep(Duration::from_secs(1));
         silent.is_empty().then_some(())

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_harness::command::stdout_of;
-use lockgate_harness::flow::Reader;
 use lockgate_harness::http::{Request, reply};
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::lab::{HOST, Lab, Machine};
 use lockgate_harness::lab_cluster::{LabCluster, USER, started};
 use lockgate_harness::packages;
 use lockgate_harness::program::{installed, workspace};
+use lockgate_harness::sequence::Reader;
 use lockgate_harness::until;
 use serde_json::{Value, json};
 
@@ -73,13 +73,13 @@ fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
     kcat.produce("orders", 0, "lz4", "1:first\n")?;
     ensure!(kcat.read("orders")?.len() == 1);
 
-    until(Duration::from_secs(60), "Prometheus reads the broker's metrics", || {
+    until(Duration::from_secs(60), "Prometheus scrapes the broker", || {
         let query = "curl -sf '127.0.0.1:9090/api/v1/query?query=up%7Bjob=%22lockgate%22%7D==1'";
         watch.run(query).ok()?.contains("\"alone\"").then_some(())
     })?;
     let open: Vec<_> = [9090, 9093, 9095, 9100].into_iter().filter(|port| reaches(alone, watch, *port)).collect();
-    ensure!(open.is_empty(), "others get through to {open:?} of the monitoring machine");
-    ensure!(alone.run("sshd -T")?.contains("passwordauthentication no"), "a password opens the machine");
+    ensure!(open.is_empty(), "the monitoring machine has open ports: {open:?}");
+    ensure!(alone.run("sshd -T")?.contains("passwordauthentication no"), "SSH accepts passwords");
 
     alone.run("systemd-run --quiet python3 -m http.server 8000")?;
     until(Duration::from_secs(10), "an undeclared port is open", || reaches(alone, alone, 8000).then_some(()))?;
@@ -87,14 +87,14 @@ fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
     let listening: BTreeSet<u16> = listening.lines().filter_map(|line| line.rsplit(':').next()?.parse().ok()).collect();
     ensure!(listening.contains(&CLIENTS) && listening.contains(&8000), "{listening:?}");
     let open: Vec<_> = listening.into_iter().filter(|port| reaches(watch, alone, *port)).collect();
-    ensure!(open == [22, 9100, METRICS], "from the monitoring machine one gets through to {open:?}");
+    ensure!(open == [22, 9100, METRICS], "ports open to the monitoring machine: {open:?}");
 
     let kept = "/etc/lockgate/lockgate.toml /etc/lockgate/secrets/metrics.token /var/lib/lockgate";
     let modes = alone.run(&format!("stat --format '%a %U %G' {kept}"))?;
     ensure!(modes.lines().eq(["644 root root", "640 root lockgate", "700 lockgate lockgate"]), "{modes}");
     let secrets = "find /var/lib/lockgate/private /var/lib/lockgate/admin -type f";
     let open = alone.run(&format!("{secrets} -perm /077"))?;
-    ensure!(open.is_empty() && alone.run(secrets)?.contains("private/ca.pem"), "others may read {open}");
+    ensure!(open.is_empty() && alone.run(secrets)?.contains("private/ca.pem"), "world-readable: {open}");
 
     alone.run("systemctl reload lockgate && systemctl is-active lockgate")?;
     let removed = alone.run("apt-get purge --yes lockgate 2>&1")?;
@@ -114,7 +114,7 @@ fn playbooks_operate_independent_brokers() -> Result<()> {
     }
     let clusters = ["one", "other"].map(|name| lab.machine(name).run("cat /var/lib/lockgate/public/cluster.json"));
     let [one, other] = clusters;
-    ensure!(one? != other?, "they are one cluster");
+    ensure!(one? != other?, "the brokers are not independent");
     let other = lab.machine("other");
     // A replaced file has another name in the output.
     let running = other.run("readlink /proc/$(systemctl show --value --property MainPID lockgate)/exe")?;
@@ -157,7 +157,7 @@ impl Operator {
         Ok(Self { address, heard })
     }
 
-    fn has_heard_of(&self, alert: &str) -> bool {
+    fn has_alert(&self, alert: &str) -> bool {
         self.heard.lock().unwrap_or_else(PoisonError::into_inner).contains(alert)
     }
 }
@@ -194,7 +194,7 @@ impl MonitoredCluster {
             let answer: Value = serde_json::from_str(&self.cluster.lab.machine("watch").run(&query).ok()?).ok()?;
             Some(answer["data"]["result"].as_array()?.len())
         };
-        until(Duration::from_secs(120), &format!("{brokers} brokers are watched"), || {
+        until(Duration::from_secs(120), &format!("{brokers} brokers are scraped"), || {
             thread::sleep(Duration::from_secs(2));
             (reads("lockgate")? == brokers && reads("node")? == brokers + 1).then_some(())
         })
@@ -206,7 +206,7 @@ impl MonitoredCluster {
         until(Duration::from_secs(240), &what, || {
             thread::sleep(Duration::from_secs(2));
             let alerts = self.cluster.lab.machine("watch").run("curl -sf 127.0.0.1:9095/api/v2/alerts").ok()?;
-            (alerts.contains(name) == firing && self.operator.has_heard_of(name)).then_some(())
+            (alerts.contains(name) == firing && self.operator.has_alert(name)).then_some(())
         })
     }
 }
@@ -223,22 +223,22 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
     let [b1, b2, watch] = ["b1", "b2", "watch"].map(|name| lab.machine(name));
     let credentials = b1.run("stat --format '%a %U %G' /etc/lockgate/environment")?;
     ensure!(credentials.trim() == "600 root root", "{credentials}");
-    ensure!(reaches(b2, b1, BROKERS) && !reaches(watch, b1, BROKERS), "the port for brokers is not for brokers alone");
+    ensure!(reaches(b2, b1, BROKERS) && !reaches(watch, b1, BROKERS), "the internal port is open to other hosts");
     let flow = cluster.flow()?;
     let reader = Reader::start(&cluster.user()?, USER, "orders")?;
 
     monitored.inventory(&LabCluster::BROKERS, None)?;
-    a_broker_that_fails_stops(cluster, "upgrade")?;
+    rollout_stops_at_failed_broker(cluster, "upgrade")?;
     let upgraded = cluster.starts()?;
     lab.play("upgrade", &[])?;
-    ensure!(cluster.starts()? == upgraded, "an upgrade that is done restarts brokers");
-    a_broker_that_fails_stops(cluster, "rolling_restart")?;
+    ensure!(cluster.starts()? == upgraded, "a repeated upgrade restarts brokers");
+    rollout_stops_at_failed_broker(cluster, "rolling_restart")?;
     reader.finish()?;
     cluster.delivered(flow)?;
 
     secrets_are_replaced(cluster)?;
     let again = lab.play("site", &[])?;
-    ensure!(again.changes == 0, "new secrets are not everywhere:\n{}", again.text);
+    ensure!(again.changes == 0, "new secrets did not reach all hosts:\n{}", again.text);
 
     let flow = cluster.flow()?;
     let gone = lab.machine("b3");
@@ -249,7 +249,7 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
 
     // The cluster works without an unreachable broker, which rejoins automatically.
     b1.connect(false)?;
-    until(Duration::from_secs(60), "the cluster does without a broker that nobody reaches", || {
+    until(Duration::from_secs(60), "the cluster drops an unreachable broker", || {
         let status: Value = serde_json::from_str(&cluster.done(&["--json", "cluster", "status"]).ok()?).ok()?;
         (status["brokers"].as_array()?.len() == 2).then_some(())
     })?;
@@ -271,7 +271,7 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
 }
 
 /// A rolling playbook that failed continues at the failed broker when it runs again.
-fn a_broker_that_fails_stops(cluster: &LabCluster, playbook: &str) -> Result<()> {
+fn rollout_stops_at_failed_broker(cluster: &LabCluster, playbook: &str) -> Result<()> {
     let (lab, config) = (&cluster.lab, "/etc/lockgate/lockgate.toml");
     let before = cluster.starts()?;
     // The brokers that are not the controller are sorted by name, so one is complete before the next one fails.
@@ -290,13 +290,13 @@ fn a_broker_that_fails_stops(cluster: &LabCluster, playbook: &str) -> Result<()>
     let half = cluster.starts()?;
     ensure!(half[turns[0]] != before[turns[0]], "{stopped}");
     let last = (0..3).find(|broker| !turns.contains(broker)).context("three brokers")?;
-    ensure!(half[last] == before[last], "{playbook} went on after {} had failed:\n{stopped}", fails.name);
+    ensure!(half[last] == before[last], "{playbook} continued after {} had failed:\n{stopped}", fails.name);
 
     fails.run(&format!("cp /root/kept {config}"))?;
     lab.play(playbook, &[])?;
     let after = cluster.starts()?;
-    ensure!(after[turns[0]] == half[turns[0]], "one that was done is restarted again");
-    ensure!(after[turns[1]] != half[turns[1]] && after[last] != half[last], "{playbook} did not go on: {after:?}");
+    ensure!(after[turns[0]] == half[turns[0]], "a finished broker was restarted again");
+    ensure!(after[turns[1]] != half[turns[1]] && after[last] != half[last], "{playbook} did not resume: {after:?}");
     Ok(())
 }
 
@@ -338,7 +338,7 @@ fn secrets_are_replaced(cluster: &LabCluster) -> Result<()> {
     cluster.lab.play("rotate_certificates", &["-e", &rest])?;
     let after = secrets()?;
     ensure!(after.0 != before.0 && after.0.matches("BEGIN CERTIFICATE").count() == 1, "{}", after.0);
-    ensure!(after.1 != before.1, "the administrator's password is the old one");
+    ensure!(after.1 != before.1, "the admin password was not rotated");
     println!("{} connections while secrets were replaced, none failed", connections.into_inner());
     cluster.delivered(flow)
 }

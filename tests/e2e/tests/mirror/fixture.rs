@@ -8,7 +8,7 @@ use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::guide::Guide;
 use lockgate_harness::kafka::Kafka;
 use lockgate_harness::kcat::{Kcat, KcatRecord};
-use lockgate_harness::mirror::{Mirror, PATIENCE};
+use lockgate_harness::mirror::{Mirror, TIMEOUT};
 use lockgate_harness::operator::{Operator, login_of};
 use lockgate_harness::terraform::Terraform;
 use lockgate_harness::until;
@@ -60,7 +60,7 @@ impl MirrorFixture {
     /// The provider block of the guide, and the file with MirrorMaker's permissions on Lockgate.
     pub(crate) fn configuration(&self) -> Result<[String; 2]> {
         let blocks = self.guide.section("## 1. Topics, ACLs, users and quotas")?.blocks("terraform");
-        let [provider, mirror] = blocks.as_slice() else { anyhow::bail!("{blocks:?} are not two") };
+        let [provider, mirror] = blocks.as_slice() else { anyhow::bail!("expected two blocks: {blocks:?}") };
         Ok([self.placed(provider)?, mirror.clone()])
     }
 
@@ -75,7 +75,7 @@ impl MirrorFixture {
 
     /// The text with the addresses and files of this run.
     pub(crate) fn placed(&self, text: &str) -> Result<String> {
-        let ca = self.lockgate.ca_path().to_str().context("a plain path")?.to_owned();
+        let ca = self.lockgate.ca_path().to_str().context("path is not UTF-8")?.to_owned();
         Ok(text
             .replace("kafka.security.protocol = SASL_SSL", "kafka.security.protocol = SASL_PLAINTEXT")
             .replace("kafka.example:9093", &self.kafka.sasl_address().to_string())
@@ -96,7 +96,7 @@ impl MirrorFixture {
     /// Waits for a result of MirrorMaker.
     pub(crate) fn until<T>(&self, mirror: &mut Mirror, what: &str, mut probe: impl FnMut() -> Option<T>) -> Result<T> {
         let mut ended = Ok(());
-        let found = until(PATIENCE, what, || {
+        let found = until(TIMEOUT, what, || {
             // The probes start processes, and MirrorMaker needs the processors.
             std::thread::sleep(std::time::Duration::from_millis(300));
             ended = mirror.check();
@@ -122,7 +122,7 @@ impl MirrorFixture {
 /// Runs commands from the guide.
 pub(crate) fn shell(folder: &Path, commands: &str) -> Result<()> {
     let lockgate = binary("lockgate")?;
-    let binaries = lockgate.parent().context("a binary lies in a folder")?.display();
+    let binaries = lockgate.parent().context("the program has no parent folder")?.display();
     let path = format!("{binaries}:{}:{}", folder.display(), std::env::var("PATH").unwrap_or_default());
     let mut command = Command::new("sh");
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("LOCKGATE_")) {

@@ -38,7 +38,7 @@ fn at_lockgate(fixture: &MirrorFixture, user: &str) -> Kcat {
 /// Section 1: converts the export to a configuration for Lockgate.
 fn move_objects(fixture: &MirrorFixture, folder: &Path) -> Result<Terraform> {
     let commands = fixture.guide.section("## 1. Topics, ACLs, users and quotas")?.blocks("shell");
-    let [export, apply] = commands.as_slice() else { anyhow::bail!("{commands:?} are not two") };
+    let [export, apply] = commands.as_slice() else { anyhow::bail!("expected two blocks: {commands:?}") };
     shell(folder, export)?;
     let [provider, mirror] = fixture.configuration()?;
     let acme = folder.join("acme");
@@ -101,21 +101,22 @@ fn migration_guide_works_in_both_directions() -> Result<()> {
     write_settings(&fixture, folder, "## 2. Records and offsets", &["clusters.properties", "to-lockgate.properties"])?;
     let mut mirror = fixture.start_mirror_maker(&std::fs::read_to_string(folder.join("mm2.properties"))?)?;
     let all = Some(before.len() as i64);
-    fixture.until(&mut mirror, "the offset is there", || (committed(&fixture.at_lockgate) == all).then_some(()))?;
+    fixture
+        .until(&mut mirror, "the offset is translated", || (committed(&fixture.at_lockgate) == all).then_some(()))?;
 
     // The consumer moves first. The producer still uses Kafka.
     shell(folder, &fixture.guide.section("## 3. Consumers")?.block("shell")?)?;
     let consumer = at_lockgate(&fixture, "billing");
-    ensure!(consumer.read_as("billing", TOPIC)?.is_empty(), "records come twice");
+    ensure!(consumer.read_as("billing", TOPIC)?.is_empty(), "duplicate records");
     fixture.from.produce(TOPIC, 0, "gzip", "key:four\n")?;
-    let read = fixture.until(&mut mirror, "the consumer gets what is new", || {
+    let read = fixture.until(&mut mirror, "the consumer gets the new record", || {
         consumer.read_as("billing", TOPIC).ok().filter(|read| !read.is_empty())
     })?;
     ensure!(read.len() == 1 && read[0].value() == "four", "{read:?}");
 
     // The producer stops, the copy is complete, and copying back starts.
     let compare = fixture.guide.section("## 4. Producers")?.block("shell")?;
-    fixture.until(&mut mirror, "both have the same end", || shell(folder, &compare).ok())?;
+    fixture.until(&mut mirror, "both clusters have the same end offsets", || shell(folder, &compare).ok())?;
     mirror.stop()?;
     write_settings(&fixture, folder, "## 5. The way back", &["to-kafka.properties"])?;
     // A cluster of one node has a replication factor of one.
@@ -124,19 +125,20 @@ fn migration_guide_works_in_both_directions() -> Result<()> {
                     offset-syncs.topic.replication.factor = 1\n";
     let mut mirror =
         fixture.start_mirror_maker(&(std::fs::read_to_string(folder.join("mm2-back.properties"))? + one_copy))?;
-    mirror.until_said("previously uncommitted partitions")?;
+    mirror.wait_for_output("previously uncommitted partitions")?;
     std::thread::sleep(std::time::Duration::from_secs(10));
     at_lockgate(&fixture, "shop").produce(TOPIC, 0, "gzip", "key:five\n")?;
-    let back = fixture.until(&mut mirror, "Kafka gets it back", || {
+    let back = fixture.until(&mut mirror, "the record is mirrored back to Kafka", || {
         fixture.from.read(TOPIC).ok().filter(|records| count(records, "five") > 0)
     })?;
     for value in ["one", "two", "three", "four", "five"] {
         ensure!(count(&back, value) == 1, "{value} is on Kafka {} times: {back:?}", count(&back, value));
     }
-    ensure!(consumer.read_as("billing", TOPIC)?.len() == 1, "the consumer at Lockgate goes on");
+    ensure!(consumer.read_as("billing", TOPIC)?.len() == 1, "the consumer on Lockgate did not resume");
     let all = Some(5);
-    fixture.until(&mut mirror, "the offset is back", || (committed(&fixture.at_kafka) == all).then_some(()))?;
-    ensure!(fixture.from.read_as("billing", TOPIC)?.is_empty(), "records come twice");
+    fixture
+        .until(&mut mirror, "the offset is translated back", || (committed(&fixture.at_kafka) == all).then_some(()))?;
+    ensure!(fixture.from.read_as("billing", TOPIC)?.is_empty(), "duplicate records");
     mirror.stop()?;
 
     // Copying back is no longer needed.

@@ -10,7 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 use lockgate_client::admin::TopicPartition;
 use lockgate_harness::batch::now_ms;
 use lockgate_harness::kcat::{Kcat, KcatRecord};
-use lockgate_harness::mirror::PATIENCE;
+use lockgate_harness::mirror::TIMEOUT;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::records::{Record, Sender, encode};
 use lockgate_harness::requests::{
@@ -32,7 +32,7 @@ const IN_TRANSACTION: usize = 5;
 const ALL: usize = CODECS.len() * RECORDS * PARTITIONS as usize + IN_TRANSACTION;
 /// The key type of transactional ids.
 const TRANSACTION: i8 = 1;
-const NOT_YET: [ResponseError; 3] =
+const RETRIABLE: [ResponseError; 3] =
     [ResponseError::CoordinatorLoadInProgress, ResponseError::CoordinatorNotAvailable, ResponseError::NotCoordinator];
 /// A group with offsets in the middle of the topic, and one that has read everything.
 const BEHIND: &str = "behind";
@@ -57,13 +57,13 @@ fn transaction(connection: &mut Connection, id: &str, commit: bool) -> Result<()
     // The first lookup of a coordinator creates its internal topic, which takes a while.
     let key = StrBytes::from_string(id.to_owned());
     let wanted = FindCoordinatorRequest::default().with_key_type(TRANSACTION).with_coordinator_keys(vec![key]);
-    let found = until(PATIENCE, "transactions are served", || {
+    let found = until(TIMEOUT, "transactions are served", || {
         let found = connection.call(&wanted, 4).map(|answer| answer.coordinators[0].error_code);
         (!matches!(found, Ok(code) if code != 0)).then_some(found)
     });
     check(found??, "FindCoordinator")?;
-    let (code, producer) = until(PATIENCE, "the coordinator is ready", || match init_transactions(connection, id) {
-        Ok((code, _)) if NOT_YET.iter().any(|error| error.code() == code) => None,
+    let (code, producer) = until(TIMEOUT, "the coordinator is ready", || match init_transactions(connection, id) {
+        Ok((code, _)) if RETRIABLE.iter().any(|error| error.code() == code) => None,
         answer => Some(answer),
     })??;
     check(code, "InitProducerId")?;
@@ -131,11 +131,11 @@ fn migration_keeps_all_records_and_group_offsets() -> Result<()> {
 
     let mut mirror = fixture.mirror()?;
     let target = fixture.until(&mut mirror, "the records are copied", || read(&fixture.to, ALL))?;
-    ensure!(contents(&target) == contents(&source), "the records are others than on Kafka");
+    ensure!(contents(&target) == contents(&source), "the records differ from those on Kafka");
 
     let all = contents(&target);
     let ends: BTreeMap<i32, i64> = all.iter().map(|(&partition, records)| (partition, records.len() as i64)).collect();
-    let caught_up = fixture.until(&mut mirror, "the offsets of who has read everything are exact", || {
+    let caught_up = fixture.until(&mut mirror, "the offsets of the caught-up group are exact", || {
         committed(&fixture.at_lockgate, CAUGHT_UP).ok().filter(|committed| *committed == ends).map(drop)
     });
     caught_up.with_context(|| format!("{:?} of {ends:?}", committed(&fixture.at_lockgate, CAUGHT_UP)))?;
@@ -148,7 +148,7 @@ fn migration_keeps_all_records_and_group_offsets() -> Result<()> {
         let (place, middle) = (translated.get(partition).copied().unwrap_or(0), middle[partition]);
         let done = source.iter().filter(|record| record.partition == *partition && record.offset < middle).count();
         ensure!((0..=done as i64).contains(&place), "{place} in {partition}, where {done} records had been read");
-        ensure!(resumed[partition] == all[place as usize..], "the group does not go on at {place} in {partition}");
+        ensure!(resumed[partition] == all[place as usize..], "the group does not resume at {place} in {partition}");
     }
     let again = fixture.to.read_as(CAUGHT_UP, TOPIC)?;
     ensure!(again.is_empty(), "a group that had read everything gets {again:?}");
@@ -160,7 +160,7 @@ fn migration_keeps_all_records_and_group_offsets() -> Result<()> {
         fixture.from.produce(TOPIC, partition, "zstd", &format!("key:{value}\n"))?;
     }
     let mut mirror = fixture.mirror()?;
-    let target = fixture.until(&mut mirror, "what is new is copied", || {
+    let target = fixture.until(&mut mirror, "the new records are copied", || {
         let target = fixture.to.read(TOPIC).ok()?;
         late.iter().all(|value| count(&target, value) > 0).then_some(target)
     })?;

@@ -38,7 +38,7 @@ impl Access {
         let named = std::env::var("LOCKGATE_ACCESS").unwrap_or_else(|_| "cluster".to_owned());
         match Self::ALL.into_iter().find(|access| format!("{access:?}").eq_ignore_ascii_case(&named)) {
             Some(access) => Ok(access),
-            None => bail!("LOCKGATE_ACCESS={named} is none of {:?}", Self::ALL),
+            None => bail!("invalid LOCKGATE_ACCESS={named}; expected one of {:?}", Self::ALL),
         }
     }
 

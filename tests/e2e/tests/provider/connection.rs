@@ -86,7 +86,7 @@ resource "lockgate_acl" "a" {{
 }
 
 #[test]
-fn apply_tells_at_terminal_for_what_it_waits() -> Result<()> {
+fn apply_shows_progress_at_terminal() -> Result<()> {
     let [port] = free_ports();
     let config = format!(
         "provider \"lockgate\" {{\n  bootstrap_servers = [\"127.0.0.1:{port}\"]\n  timeouts = {{\n    ready = \"60s\"\n  }}\n}}\n\n\
@@ -100,7 +100,7 @@ fn apply_tells_at_terminal_for_what_it_waits() -> Result<()> {
     let mut applying = terraform.start_script("apply.sh")?;
     let waiting = format!("lockgate: waiting for 127.0.0.1:{port} since");
     // At once, and again after ten seconds.
-    applying.until_said(&waiting, 2)?;
+    applying.wait_for_output(&waiting, 2)?;
     ensure!(applying.text()?.contains("connection refused"), "{}", applying.text()?);
     Ok(())
 }
@@ -167,6 +167,6 @@ fn once(terraform: &Terraform, word: &str) -> Result<()> {
     let output = terraform.run(&["plan"])?;
     let errors = output.text.matches("Error: ").count();
     ensure!(output.code == 1 && errors == 1, "{errors} errors\n{}", output.text);
-    ensure!(output.flat().contains(word), "it does not say {word:?}\n{}", output.text);
+    ensure!(output.flat().contains(word), "output lacks {word:?}\n{}", output.text);
     Ok(())
 }

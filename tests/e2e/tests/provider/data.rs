@@ -16,7 +16,7 @@ use serde_json::json;
 use super::PASSWORD;
 use super::fixture::{ProviderFixture, map, only};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const SOURCES: &str = r#"
 data "lockgate_topic" "orders" {
@@ -124,7 +124,7 @@ fn data_sources_return_existing_objects() -> Result<()> {
     let fixture = ProviderFixture::new()?;
     prepare(fixture.broker(), &fixture.operator)?;
     let mut first = consumer(fixture.broker(), Some(2))?;
-    let ended = until(PATIENCE, "two records are read", || first.0.try_wait().ok().flatten())?;
+    let ended = until(TIMEOUT, "two records are read", || first.0.try_wait().ok().flatten())?;
     ensure!(ended.success(), "the consumer ended with {ended}");
 
     fixture.applies(SOURCES, "0 added, 0 changed, 0 destroyed")?;
@@ -153,7 +153,7 @@ fn data_sources_return_existing_objects() -> Result<()> {
     ensure!(group["offsets"].as_array().is_some_and(|offsets| offsets.contains(&offset)), "{group}");
 
     let _member = consumer(fixture.broker(), None)?;
-    until(PATIENCE, "the group is stable", || {
+    until(TIMEOUT, "the group is stable", || {
         let groups = fixture.operator.wait(fixture.operator.admin().describe_groups(&["app"])).ok()?;
         groups["app"].as_ref().is_ok_and(|group| group.state == "Stable").then_some(())
     })?;

@@ -246,13 +246,16 @@ fn further(fixture: &Fixture, example: &Path) -> Result<()> {
             terraform.apply()?.includes("0 added, 1 changed, 0 destroyed")?;
             terraform.write("main.tf", "")?;
             terraform.apply()?.includes("0 added, 0 changed, 1 destroyed")?;
-            ensure!(!exists("orders")?, "the topic is still there");
+            ensure!(!exists("orders")?, "the topic still exists");
         }
         "forget.tf" => {
             let terraform = fixture.apply(&first)?;
             terraform.write("main.tf", &fixture.here(example)?)?;
             terraform.apply()?.includes("0 added, 0 changed, 0 destroyed")?;
-            ensure!(terraform.resources()?.is_empty() && exists("orders")?, "the topic is gone, or still managed");
+            ensure!(
+                terraform.resources()?.is_empty() && exists("orders")?,
+                "the topic was deleted, or is still managed"
+            );
         }
         _ => drop(fixture.apply(example)?),
     }
@@ -317,6 +320,6 @@ fn every_provider_object_has_page_and_example() -> Result<()> {
             seen += 1;
         }
     }
-    ensure!(seen >= 14, "terraform sees only {seen} things: {schemas}");
+    ensure!(seen >= 14, "terraform sees only {seen} schemas: {schemas}");
     Ok(())
 }

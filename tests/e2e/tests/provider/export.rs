@@ -21,7 +21,7 @@ const DECOMPOSED: &str = "e\u{301}";
 const ODD: &str = "CN=\"a\\b\",O=50% ${x} %{y} $${z}|größe";
 
 /// Number of objects that `populate` creates: topics, ACL resources, users and quotas.
-const MADE: [u64; 4] = [5, 9, 4, 7];
+const CREATED_COUNT: [u64; 4] = [5, 9, 4, 7];
 
 fn populate(operator: &Operator) -> Result<()> {
     let configs = [("cleanup.policy", "compact,delete"), ("retention.ms", "-1"), ("min.insync.replicas", "1")];
@@ -154,7 +154,7 @@ fn takes_over(operator: &Operator, connection: &[&str]) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let first = folder.path().join("first");
     let Export { summary, warnings } = exported(connection, &first, &[])?;
-    let [topics, acls, scram, quotas] = MADE;
+    let [topics, acls, scram, quotas] = CREATED_COUNT;
     let wanted = [("topics", topics), ("acls", acls), ("users", scram), ("quotas", quotas)];
     for (kind, count) in wanted {
         ensure!(summary[kind] == count, "{count} {kind} wanted: {summary}\n{}", files(&first)?);
@@ -170,7 +170,7 @@ fn takes_over(operator: &Operator, connection: &[&str]) -> Result<()> {
 
     let second = folder.path().join("second");
     exported(connection, &second, &[])?;
-    ensure!(files(&first)? == files(&second)?, "the same cluster was exported in two ways");
+    ensure!(files(&first)? == files(&second)?, "the export is not deterministic");
     let again = export(connection, &first, &[])?;
     let refusal = String::from_utf8(again.stderr)?;
     ensure!(!again.status.success() && refusal.contains("holds provider.tf, topics.tf, acls.tf"), "{refusal}");
@@ -191,7 +191,7 @@ fn takes_over(operator: &Operator, connection: &[&str]) -> Result<()> {
 }
 
 /// For a user who may only describe some topics, the export has those, and notes about the rest.
-fn shows_what_may_be_seen(operator: &Operator, connection: &[&str]) -> Result<()> {
+fn exports_only_visible_objects(operator: &Operator, connection: &[&str]) -> Result<()> {
     operator.user("guest", PASSWORD)?;
     operator.topic("seen", 2, &[("retention.ms", "5000")])?;
     operator.topic("half-seen", 2, &[("retention.ms", "5000")])?;
@@ -228,7 +228,7 @@ fn export_of_lockgate_is_imported_without_changes() -> Result<()> {
     let ca = broker.ca_path().display().to_string();
     let servers = broker.bootstrap();
     let guest = ["--bootstrap-servers", &servers, "--tls-ca-file", &ca, "--sasl-username", "guest"];
-    shows_what_may_be_seen(&operator, &guest)
+    exports_only_visible_objects(&operator, &guest)
 }
 
 #[test]
@@ -237,5 +237,5 @@ fn export_of_apache_kafka_is_imported_without_changes() -> Result<()> {
     let operator = Operator::plain(kafka.plaintext_address())?;
     takes_over(&operator, &["--bootstrap-servers", &kafka.plaintext_address().to_string()])?;
     let servers = kafka.sasl_address().to_string();
-    shows_what_may_be_seen(&operator, &["--bootstrap-servers", &servers, "--sasl-username", "guest"])
+    exports_only_visible_objects(&operator, &["--bootstrap-servers", &servers, "--sasl-username", "guest"])
 }

@@ -13,7 +13,7 @@ use lockgate_harness::sshd::Sshd;
 use lockgate_harness::terraform::Terraform;
 
 /// Time limit of an apply that installs or restarts brokers.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 const SECRET: &str = "a secret of the bucket";
 
 /// The blocks of a fleet and of a topic in it. Terraform knows the addresses only after it has made `machines`.
@@ -158,7 +158,7 @@ fn is_running(machine: &Machine) -> Result<bool> {
 
 #[test]
 #[ignore = "minutes: make lab"]
-fn fleet_resource_makes_and_operates_cluster() -> Result<()> {
+fn fleet_resource_creates_and_operates_cluster() -> Result<()> {
     let Some(lab) = Lab::boot(&["b1", "b2", "b3"])? else { return Ok(()) };
     let store = lab.store()?;
     let url = format!("s3://{BUCKET}/kafka?endpoint=http://{}", store.address());
@@ -167,7 +167,7 @@ fn fleet_resource_makes_and_operates_cluster() -> Result<()> {
     let fleet = |machines: &BTreeMap<&str, String>, settings: &str| config(&url, machines, b1.key(), settings);
 
     let mut terraform = Terraform::new(&fleet(&machines, ""))?;
-    terraform.patience(PATIENCE);
+    terraform.set_timeout(TIMEOUT);
     terraform.set("AWS_ACCESS_KEY_ID", "test");
     terraform.set("AWS_SECRET_ACCESS_KEY", SECRET);
     let credentials = serde_json::json!({"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": SECRET});
@@ -209,6 +209,6 @@ fn fleet_resource_makes_and_operates_cluster() -> Result<()> {
 
     terraform.run(&["destroy", "-auto-approve"])?.succeeded()?;
     ensure!(!is_running(b1)? && !is_running(b2)?, "brokers still run");
-    ensure!(!store.list("")?.is_empty(), "the data is gone");
+    ensure!(!store.list("")?.is_empty(), "the data was deleted");
     Ok(())
 }

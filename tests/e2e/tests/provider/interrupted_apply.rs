@@ -12,7 +12,7 @@ use lockgate_harness::terraform::Terraform;
 const TOPICS: usize = 600;
 
 /// When the apply is interrupted.
-const MADE: usize = 30;
+const CREATED_COUNT: usize = 30;
 
 const CREATED: &str = "Creation complete";
 
@@ -55,7 +55,7 @@ resource "lockgate_topic" "many" {{
 fn stored(terraform: &Terraform) -> Result<BTreeSet<String>> {
     let resources = terraform.resources()?;
     let names = resources.values().map(|attributes| {
-        ensure!(attributes["topic_id"].is_string(), "{attributes} is no whole topic");
+        ensure!(attributes["topic_id"].is_string(), "incomplete topic in the state: {attributes}");
         Ok(attributes["name"].as_str().context("a topic has a name")?.to_owned())
     });
     names.collect()
@@ -66,7 +66,7 @@ fn interrupted_apply_keeps_state_and_cluster_consistent() -> Result<()> {
     let fixture = Fixture::start()?;
     let terraform = Terraform::new(&fixture.config(""))?;
     let mut apply = terraform.start(&["apply", "-auto-approve"])?;
-    apply.until_said(CREATED, MADE)?;
+    apply.wait_for_output(CREATED, CREATED_COUNT)?;
     apply.interrupt()?;
     let output = apply.wait()?;
     ensure!(output.code == 1, "exit code {}\n{}", output.code, output.text);
@@ -75,11 +75,15 @@ fn interrupted_apply_keeps_state_and_cluster_consistent() -> Result<()> {
 
     let (stored, present) = (stored(&terraform)?, fixture.present()?);
     ensure!(stored == present, "only in one of state and cluster: {:?}", stored.symmetric_difference(&present));
-    ensure!((MADE..TOPICS).contains(&stored.len()), "{} topics were made: not in the middle", stored.len());
+    ensure!(
+        (CREATED_COUNT..TOPICS).contains(&stored.len()),
+        "not interrupted midway: {} topics were created",
+        stored.len()
+    );
     let rest = format!("Plan: {} to add, 0 to change, 0 to destroy.", TOPICS - stored.len());
     terraform.run(&["plan"])?.succeeded()?.includes(&rest)?;
     terraform.apply()?;
-    ensure!(fixture.present()?.len() == TOPICS, "not all topics are there");
+    ensure!(fixture.present()?.len() == TOPICS, "topics are missing");
     terraform.plans_nothing()
 }
 
@@ -88,14 +92,14 @@ fn crashed_provider_keeps_reported_resources_and_others_can_be_imported() -> Res
     let fixture = Fixture::start()?;
     let terraform = Terraform::new(&fixture.config(""))?;
     let mut apply = terraform.start(&["apply", "-auto-approve"])?;
-    apply.until_said(CREATED, MADE)?;
-    ensure!(apply.kill_providers()? == 1, "there is not just one provider to kill");
+    apply.wait_for_output(CREATED, CREATED_COUNT)?;
+    ensure!(apply.kill_providers()? == 1, "expected exactly one provider process");
     let output = apply.wait()?;
     ensure!(output.code == 1, "exit code {}\n{}", output.code, output.text);
     let reported = output.text.matches(CREATED).count();
 
     let (stored, present) = (stored(&terraform)?, fixture.present()?);
-    ensure!((MADE..TOPICS).contains(&reported), "{reported} topics were made: not in the middle");
+    ensure!((CREATED_COUNT..TOPICS).contains(&reported), "not interrupted midway: {reported} topics were created");
     ensure!(stored.len() == reported, "{reported} topics were reported, and {} are in the state", stored.len());
     ensure!(stored.is_subset(&present), "not in the cluster: {:?}", stored.difference(&present));
 

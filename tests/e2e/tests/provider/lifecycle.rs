@@ -8,7 +8,7 @@ use lockgate_harness::program::workspace;
 use lockgate_harness::terraform::Terraform;
 
 use super::access::Access;
-use super::sharing::all_that_is_named_stays;
+use super::sharing::configured_objects_survive_changes;
 use super::{PASSWORD, with};
 
 /// A topic, a user with its password in a variable, and the user's ACLs.
@@ -87,12 +87,12 @@ fn lifecycle(block: &str) -> Result<()> {
 #[test]
 fn lifecycle_works_from_first_apply_to_destroy() -> Result<()> {
     for access in Access::ALL {
-        gone_after_the_lifecycle(access).with_context(|| format!("{access:?}"))?;
+        lifecycle_leaves_nothing(access).with_context(|| format!("{access:?}"))?;
     }
     Ok(())
 }
 
-fn gone_after_the_lifecycle(access: Access) -> Result<()> {
+fn lifecycle_leaves_nothing(access: Access) -> Result<()> {
     let way = access.open()?;
     lifecycle(&way.block).with_context(|| way.broker.log_tail())?;
     let operator = Operator::of(&way.broker)?;
@@ -124,7 +124,7 @@ fn lifecycle_works_on_apache_kafka() -> Result<()> {
     // It takes as long as all other steps, so it only runs if every step uses another kind of connection.
     match Access::of_this_run()? {
         Access::Cluster => Ok(()),
-        _ => all_that_is_named_stays(&terraform, &block, &operator),
+        _ => configured_objects_survive_changes(&terraform, &block, &operator),
     }
 }
 

@@ -165,15 +165,17 @@ fn migration_guide_imports_state_of_mongey_kafka() -> Result<()> {
     terraform.set("TF_VAR_kafka_password", &login_of(&broker, "terraform")?.password);
     terraform.write("terraform.tfstate", &old_state().to_string())?;
     let commands = guide.blocks("shell");
-    let [write_imports, let_go, _] = commands.as_slice() else { anyhow::bail!("{commands:?} are not three steps") };
+    let [write_imports, let_go, _] = commands.as_slice() else { anyhow::bail!("expected three steps: {commands:?}") };
     for commands in [write_imports, let_go] {
         terraform.write("step.sh", commands)?;
         terraform.script("step.sh")?.succeeded()?;
     }
     let configurations = guide.blocks("terraform");
-    let [anew, joined] = configurations.as_slice() else { anyhow::bail!("{configurations:?} are not two") };
+    let [anew, joined] = configurations.as_slice() else {
+        anyhow::bail!("expected two configurations: {configurations:?}")
+    };
     let here = anew.replace("broker-1.example:9093", &broker.bootstrap());
-    let here = here.replace("/etc/kafka/ca.pem", broker.ca_path().to_str().context("a plain path")?);
+    let here = here.replace("/etc/kafka/ca.pem", broker.ca_path().to_str().context("path is not UTF-8")?);
     terraform.write("main.tf", &here)?;
     let promise = guide.text().split("says `").nth(1).and_then(|rest| rest.split('`').next()).context("no promise")?;
     terraform.run(&["plan"])?.succeeded()?.includes(promise)?;

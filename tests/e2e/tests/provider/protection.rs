@@ -34,13 +34,13 @@ fn protected_topic_survives_destroy_and_replace() -> Result<()> {
     }
     fixture.configure(&TOPIC.replace("orders", "orders-2"))?;
     fixture.run(&["plan"])?.refused(1, PROTECTED)?;
-    ensure!(exists(&fixture.operator)?, "the topic is gone");
+    ensure!(exists(&fixture.operator)?, "the topic is deleted");
 
     // The two steps of an intended removal.
     fixture.applies(&TOPIC.replace('}', "  deletion_protection = false\n}"), "0 added, 1 changed, 0 destroyed")?;
     fixture.configure("")?;
     fixture.apply()?.includes("0 added, 0 changed, 1 destroyed")?;
-    ensure!(!exists(&fixture.operator)?, "the topic is still there");
+    ensure!(!exists(&fixture.operator)?, "the topic still exists");
     Ok(())
 }
 

@@ -76,9 +76,9 @@ fn quota_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     alter(operator, pair(), &[("controller_mutation_rate", Some(7.0))])?;
     let second = quotas("producer_byte_rate = 1500\n  request_percentage = 0.5");
     fixture.applies(&second, "0 added, 1 changed, 0 destroyed")?;
-    let foreign = ("controller_mutation_rate".to_owned(), 7.0);
+    let unmanaged = ("controller_mutation_rate".to_owned(), 7.0);
     let own = [("producer_byte_rate".to_owned(), 1500.0), ("request_percentage".to_owned(), 0.5)];
-    ensure!(rates(operator, &pair())? == [&[foreign.clone()][..], &own].concat());
+    ensure!(rates(operator, &pair())? == [&[unmanaged.clone()][..], &own].concat());
     alter(operator, pair(), &[("consumer_byte_rate", Some(9.0))])?;
     fixture.plans_nothing()?;
 
@@ -97,7 +97,7 @@ fn quota_resource_supports_create_import_update_drift_and_delete() -> Result<()>
         .replaces(&second, &[("\"alice\"\n", "\"bob\"\n"), ("reports, daily", "reports"), ("10.0.0.7", "<default>")])?;
 
     fixture.destroys(3)?;
-    ensure!(rates(operator, &pair())? == [("consumer_byte_rate".to_owned(), 9.0), foreign]);
+    ensure!(rates(operator, &pair())? == [("consumer_byte_rate".to_owned(), 9.0), unmanaged]);
     ensure!(rates(operator, &alice())?.is_empty() && rates(operator, &address())?.is_empty());
     Ok(())
 }

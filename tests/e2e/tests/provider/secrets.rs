@@ -13,7 +13,7 @@ use super::fixture::ProviderFixture;
 const FIRST: &str = "first-secret-0f6d1c";
 const SECOND: &str = "second-secret-93b2aa";
 /// A public value, which shows that the search works.
-const PLANTED: &str = "planted-secret-5e21c7";
+const CANARY: &str = "planted-secret-5e21c7";
 
 fn config(version: u32) -> String {
     format!(
@@ -32,7 +32,7 @@ resource "lockgate_user" "it" {{
 }}
 
 resource "terraform_data" "planted" {{
-  input = {PLANTED:?}
+  input = {CANARY:?}
 }}
 "#
     )
@@ -51,7 +51,7 @@ fn files(folder: &Path, found: &mut Vec<PathBuf>) -> Result<()> {
         } else if path.extension().is_some_and(|extension| extension == "tfplan") {
             let unpacked = path.with_extension("unpacked");
             let status = Command::new("python3").args(["-m", "zipfile", "-e"]).args([&path, &unpacked]).status()?;
-            ensure!(status.success(), "{} is no plan file", path.display());
+            ensure!(status.success(), "{} is not a plan file", path.display());
             files(&unpacked, found)?;
         } else {
             found.push(path);
@@ -100,14 +100,14 @@ fn write_only_password_is_in_no_file_and_changes_with_version() -> Result<()> {
         fixture.run(&["plan", "-refresh-only"])?.succeeded()?;
         login(&fixture, password).with_context(|| format!("with the password of version {version}"))?;
     }
-    ensure!(login(&fixture, FIRST).is_err(), "the old password still opens the door");
+    ensure!(login(&fixture, FIRST).is_err(), "the old password is still accepted");
     fixture.configure(&config(2))?;
     fixture.plans_nothing()?;
 
-    let planted = holders(fixture.path(), PLANTED)?;
+    let canary = holders(fixture.path(), CANARY)?;
     for expected in ["terraform.tfstate", "tfplan", "trace.log"] {
-        let found = planted.iter().any(|path| path.file_name().is_some_and(|name| name == expected));
-        ensure!(found, "the search does not find what was planted in {expected}: {planted:?}");
+        let found = canary.iter().any(|path| path.file_name().is_some_and(|name| name == expected));
+        ensure!(found, "the search misses the canary in {expected}: {canary:?}");
     }
     for secret in [FIRST, SECOND] {
         let found = holders(fixture.path(), secret)?;

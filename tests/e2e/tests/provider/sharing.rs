@@ -98,7 +98,11 @@ fn billing(operator: &Operator) -> Result<usize> {
 }
 
 /// Applies all changes with one provider block.
-pub(crate) fn all_that_is_named_stays(terraform: &Terraform, block: &str, operator: &Operator) -> Result<()> {
+pub(crate) fn configured_objects_survive_changes(
+    terraform: &Terraform,
+    block: &str,
+    operator: &Operator,
+) -> Result<()> {
     let applies = |config: &str, options: &[&str]| {
         terraform.write("main.tf", &with(block, config))?;
         terraform.run(&[&["apply", "-auto-approve"][..], options].concat())?.succeeded()?;
@@ -133,7 +137,7 @@ pub(crate) fn all_that_is_named_stays(terraform: &Terraform, block: &str, operat
 #[test]
 fn configured_acls_exist_after_each_apply() -> Result<()> {
     let fixture = ProviderFixture::new()?;
-    all_that_is_named_stays(&fixture, fixture.block(), &fixture.operator)?;
+    configured_objects_survive_changes(&fixture, fixture.block(), &fixture.operator)?;
     fixture.destroys(1)
 }
 

@@ -58,7 +58,7 @@ fn hidden_topics_stay_in_state_and_deleted_ones_are_removed() -> Result<()> {
     let output = terraform.run(&["plan"])?;
     output.refused(1, "TOPIC_AUTHORIZATION_FAILED")?;
     output.includes("Could not read topic \"hidden.")?;
-    ensure!(terraform.state()?.contains("hidden.1"), "a topic that cannot be seen left the state");
+    ensure!(terraform.state()?.contains("hidden.1"), "a hidden topic was removed from the state");
 
     for result in operator.wait(operator.admin().delete_topics(&["seen.1"]))?.into_values() {
         result?;

@@ -39,7 +39,10 @@ fn hidden_topic_is_an_error_and_stays_in_state() -> Result<()> {
     // This user cannot find out whether the topic exists.
     only(fixture.operator.wait(fixture.operator.admin().delete_topics(&["hidden"]))?)?;
     fixture.run(&["apply", "-auto-approve"])?.refused(1, refused)?;
-    ensure!(fixture.run(&["state", "list"])?.text.contains("lockgate_topic.topics[\"hidden\"]"), "it left the state");
+    ensure!(
+        fixture.run(&["state", "list"])?.text.contains("lockgate_topic.topics[\"hidden\"]"),
+        "the resource was removed from the state"
+    );
     only(fixture.operator.wait(fixture.operator.admin().delete_topics(&["seen"]))?)?;
     let output = fixture.run(&["plan", "-target=lockgate_topic.topics[\"seen\"]"])?.succeeded()?;
     output.includes("Plan: 1 to add, 0 to change, 0 to destroy.")?;

@@ -15,10 +15,10 @@ use lockgate_harness::wire::{Connection, Login};
 use lockgate_schema::framing::frame;
 use serde_json::json;
 
-use super::fixture::{Fixture, PATIENCE, assert_fails};
+use super::fixture::{Fixture, TIMEOUT, assert_fails};
 
 #[test]
-fn acls_of_topics_and_subjects_decide() -> Result<()> {
+fn access_follows_acls_of_topics_and_subjects() -> Result<()> {
     let fixture = Fixture::start(1, "")?;
     let app = fixture.client(0, fixture.user("app")?)?;
     assert_fails(fixture.client(0, Login { user: "app".into(), password: "wrong".into() })?.get("/subjects"), "401");
@@ -48,7 +48,7 @@ fn acls_of_topics_and_subjects_decide() -> Result<()> {
     assert!(fixture.lockgate("acl list")?.contains("shared."));
 
     for entry in ["authentication failed", "Subject:secret", "/subjects/shared.Money/versions"] {
-        until(PATIENCE, entry, || broker.log_text().contains(entry).then_some(()))?;
+        until(TIMEOUT, entry, || broker.log_text().contains(entry).then_some(()))?;
     }
     let metrics = broker.metrics()?;
     assert!(
@@ -97,7 +97,9 @@ fn tokens_and_certificates_name_the_principal() -> Result<()> {
     let issuer = Issuer::start()?;
     let change = change_with_curl(&format!("mechanisms = ['OAUTHBEARER']\n{}", issuer.settings().join("\n")))?;
     let token = issuer.sign(&issuer.claims(300))?;
-    until(PATIENCE, "the token counts", || change(&["--oauth2-bearer", &token]).ok()?.find("User:app"))?;
+    until(TIMEOUT, "the token determines the principal", || {
+        change(&["--oauth2-bearer", &token]).ok()?.find("User:app")
+    })?;
     assert!(change(&["--oauth2-bearer", &issuer.forged()?])?.contains("401"));
 
     let authority = Authority::new()?;
@@ -105,7 +107,7 @@ fn tokens_and_certificates_name_the_principal() -> Result<()> {
     let change =
         change_with_curl(&format!("protocol = 'SSL'\nclient_certificates = 'required'\nclient_ca_file = {file:?}"))?;
     let options = ["--cert", &client.store.to_string_lossy()];
-    until(PATIENCE, "the certificate counts", || change(&options).ok()?.find("User:CN=billing"))?;
+    until(TIMEOUT, "the certificate determines the principal", || change(&options).ok()?.find("User:CN=billing"))?;
     assert!(change(&[]).is_err());
     Ok(())
 }

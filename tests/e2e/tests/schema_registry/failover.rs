@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use lockgate_harness::{longer, until};
 use rand::prelude::*;
 
-use super::fixture::{Fixture, PATIENCE, record_schema};
+use super::fixture::{Fixture, TIMEOUT, record_schema};
 
 /// Ids and names of acknowledged schemas.
 type Acknowledged = Mutex<Vec<(i64, String)>>;
@@ -41,7 +41,7 @@ fn two_schemas_never_get_one_id() -> Result<()> {
     let acknowledged = acknowledged.lock().expect("no panic");
     println!("{} schemas", acknowledged.len());
     for client in &clients[..3] {
-        let listed = until(PATIENCE, "the schemas are listed", || client.get("/schemas").ok())?;
+        let listed = until(TIMEOUT, "the schemas are listed", || client.get("/schemas").ok())?;
         let listed = listed.as_array().context("no list")?;
         let by_id: BTreeMap<_, _> = listed.iter().map(|schema| (schema["id"].as_i64(), &schema["schema"])).collect();
         ensure!(by_id.len() == listed.len(), "an id has two schemas: {listed:?}");
@@ -56,7 +56,7 @@ fn fail(fixture: &mut Fixture, seed: u64, acknowledged: &Acknowledged) -> Result
     let progress = || {
         let count = || acknowledged.lock().expect("no panic").len();
         let before = count();
-        until(PATIENCE, "registrations go on", || (count() > before + 10).then_some(()))
+        until(TIMEOUT, "registrations resume", || (count() > before + 10).then_some(()))
     };
     progress()?;
     let leader = fixture.leader()?;
@@ -72,7 +72,7 @@ fn fail(fixture: &mut Fixture, seed: u64, acknowledged: &Acknowledged) -> Result
         1 => {
             brokers[leader].pause()?;
             let progressed = progress();
-            brokers[leader].go_on().and(progressed)?;
+            brokers[leader].resume().and(progressed)?;
         }
         // The journal is lost.
         _ => {

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::registry::MEDIA_TYPE;
+use lockgate_harness::availability::leaders;
 use lockgate_harness::broker::{Options, binary, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::operator::{Operator, admin_login};
-use lockgate_harness::pulse::leaders;
 use lockgate_harness::until;
 use lockgate_harness::wire::{Login, tls_config};
 use serde_json::{Value, json};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(crate) struct Fixture {
     pub(crate) cluster: Cluster,
@@ -47,7 +47,7 @@ impl Fixture {
             .use_preconfigured_tls(tls)
             .no_proxy()
             .pool_max_idle_per_host(0)
-            .timeout(PATIENCE)
+            .timeout(TIMEOUT)
             .build()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(RestClient { http, runtime, url: self.urls[broker].clone(), login })
@@ -61,7 +61,7 @@ impl Fixture {
     /// The broker that leads `_schemas`.
     pub(crate) fn leader(&self) -> Result<usize> {
         let addresses = self.cluster.brokers.iter().map(|broker| broker.plaintext_address());
-        until(PATIENCE, "the topic has a leader", || {
+        until(TIMEOUT, "the topic has a leader", || {
             let port = addresses.clone().find_map(|address| leaders(address, "_schemas").ok()?.get(&0).copied())?;
             addresses.clone().position(|address| address.port() == port)
         })

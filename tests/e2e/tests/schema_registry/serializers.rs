@@ -13,7 +13,7 @@ use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{installed, workspace};
 use serde::Deserialize;
 
-use super::fixture::{Fixture, PATIENCE};
+use super::fixture::{Fixture, TIMEOUT};
 
 #[derive(Deserialize)]
 struct EncodedRecord {
@@ -39,7 +39,7 @@ impl Program {
     fn next_round(&self) -> Result<Vec<EncodedRecord>> {
         self.lines.try_iter().for_each(drop);
         (0..4)
-            .map(|_| Ok(serde_json::from_str(&self.lines.recv_timeout(PATIENCE).context("a program has failed")?)?))
+            .map(|_| Ok(serde_json::from_str(&self.lines.recv_timeout(TIMEOUT).context("a program has failed")?)?))
             .collect()
     }
 }
@@ -51,7 +51,7 @@ impl Drop for Program {
 }
 
 #[test]
-fn serializers_go_on_when_their_broker_is_killed() -> Result<()> {
+fn serializers_continue_when_their_broker_is_killed() -> Result<()> {
     let mut fixture = Fixture::start(3, "")?;
     let login = fixture.user("app")?;
     fixture.lockgate("acl create --principal User:app --operation Write --topic app- --prefixed")?;

@@ -7,7 +7,7 @@ use anyhow::Result;
 use lockgate_harness::until;
 use serde_json::json;
 
-use super::fixture::{Fixture, PATIENCE, assert_fails, record_schema};
+use super::fixture::{Fixture, TIMEOUT, assert_fails, record_schema};
 
 /// Writes versions as Confluent's registry does. Each has a subject, a number, an id and a text.
 fn write_versions(fixture: &Fixture, versions: impl IntoIterator<Item = (String, i32, i32, String)>) -> Result<()> {
@@ -70,13 +70,13 @@ fn ten_thousand_subjects_with_ten_versions_take_less_than_100_mib() -> Result<()
     broker.stop()?;
     let began = Instant::now();
     broker.start_again()?;
-    let latest = until(PATIENCE, "it answers", || admin.get("/subjects/events-9999-value/versions/latest").ok())?;
+    let latest = until(TIMEOUT, "it answers", || admin.get("/subjects/events-9999-value/versions/latest").ok())?;
     let (mib, resident) = broker.usage().map(|usage| (usage.anonymous_bytes >> 20, usage.resident_bytes >> 20))?;
     println!("first answer {:?} after the start, {resident} MiB resident, {mib} MiB anonymous", began.elapsed());
     assert_eq!(latest["id"], 100_000);
     // The rest is for the code of an optimized build. Freed buffers go back to the system after a moment.
     let settled =
-        until(PATIENCE, "less than 80 MiB", || broker.usage().ok().filter(|usage| usage.anonymous_bytes < 80 << 20))?;
+        until(TIMEOUT, "less than 80 MiB", || broker.usage().ok().filter(|usage| usage.anonymous_bytes < 80 << 20))?;
     println!("then {} MiB resident", settled.resident_bytes >> 20);
     Ok(())
 }

@@ -76,10 +76,10 @@ fn code(code: i16, error: ResponseError) -> Result<()> {
 fn wrong_password_and_unknown_user_get_same_error() -> Result<()> {
     let fixture = Fixture::start()?;
     ensure!(fixture.login("mallory", PASSWORD).is_ok(), "the right password works");
-    let wrong = fixture.login("mallory", "guess").err().context("a wrong password works")?.to_string();
-    let unknown = fixture.login("nobody", "guess").err().context("an unknown user gets in")?.to_string();
+    let wrong = fixture.login("mallory", "guess").err().context("a wrong password is accepted")?.to_string();
+    let unknown = fixture.login("nobody", "guess").err().context("an unknown user is accepted")?.to_string();
     ensure!(wrong.contains("(58)"), "{wrong} instead of SASL_AUTHENTICATION_FAILED");
-    ensure!(wrong == unknown, "{wrong:?} and {unknown:?} tell users apart");
+    ensure!(wrong == unknown, "{wrong:?} and {unknown:?} reveal whether a user exists");
     fixture.audited(&["authentication failed", "mallory"])?;
     fixture.audited(&["authentication failed", "nobody"])?;
 
@@ -131,7 +131,7 @@ fn user_without_acls_is_denied_everything() -> Result<()> {
     let answer = connection.call(&MetadataRequest::default().with_topics(Some(vec![wanted])), 9)?;
     code(answer.topics.first().context("an answer")?.error_code, topic)?;
     let answer = connection.call(&MetadataRequest::default().with_topics(None), 9)?;
-    ensure!(answer.topics.is_empty(), "{:?} can be seen", answer.topics);
+    ensure!(answer.topics.is_empty(), "{:?} are visible", answer.topics);
 
     let new = CreatableTopic::default().with_name(topic_name("mine")).with_num_partitions(1).with_replication_factor(1);
     let answer = connection.call(&CreateTopicsRequest::default().with_topics(vec![new]).with_timeout_ms(1000), 5)?;
@@ -152,7 +152,7 @@ fn user_without_acls_is_denied_everything() -> Result<()> {
     fixture.audited(&["denied", "User:mallory", "Group:spies"])?;
     fixture.audited(&["denied", "User:mallory", "Cluster"])?;
     let secrets = fixture.operator.wait(fixture.operator.admin().describe_topics(&["secrets"]))?;
-    ensure!(secrets.into_values().all(|topic| topic.is_ok()), "the topic was deleted all the same");
+    ensure!(secrets.into_values().all(|topic| topic.is_ok()), "the topic was deleted despite the error");
     Ok(())
 }
 

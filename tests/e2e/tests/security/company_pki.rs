@@ -47,7 +47,7 @@ fn shell(folder: &Path, data: &Path, commands: &str) -> Result<String> {
 }
 
 #[test]
-fn commands_in_docs_have_authority_signed() -> Result<()> {
+fn documented_commands_sign_the_ca() -> Result<()> {
     let (broker, folder) = (Broker::start(&Options::default())?, tempfile::tempdir()?);
     let root = folder.path().join("root.pem");
     shell(folder.path(), broker.data(), PKI)?;
@@ -79,7 +79,7 @@ fn peer_address(broker: &Broker) -> Result<String> {
 }
 
 /// Whether a broker accepts a connection with this certificate as that of another broker.
-fn is_heard(broker: &Broker, certificate: &Path) -> Result<bool> {
+fn accepts_peer_certificate(broker: &Broker, certificate: &Path) -> Result<bool> {
     let mut client = Command::new("openssl")
         .args(["s_client", "-quiet", "-tls1_3", "-alpn", "h2", "-connect", &peer_address(broker)?])
         .arg("-cert")
@@ -116,13 +116,13 @@ fn adopt(cluster: &mut Cluster) -> Result<()> {
             thread::sleep(POLL_INTERVAL);
             Connection::login(broker.address(), tls_config(&root).ok()?, &login).ok()
         };
-        until(Duration::from_secs(60), "the broker shows a certificate below the root", connect)?;
+        until(Duration::from_secs(60), "the broker's certificate chains to the root", connect)?;
     }
-    let surroundings =
+    let environment =
         ProgramEnvironment { ca: root, ..ProgramEnvironment::of_cluster(cluster, login, "SCRAM-SHA-256", "company-") };
     let librdkafka = [installed("venv/bin/python")?, workspace().join("tests/clients/python/confluent_client.py")];
-    run(&librdkafka, &["admin"], &surroundings)?;
-    run(&java_client("4.4.0")?, &["admin"], &surroundings)?;
+    run(&librdkafka, &["admin"], &environment)?;
+    run(&java_client("4.4.0")?, &["admin"], &environment)?;
 
     // New connections between the brokers, with certificates of the new authority.
     cluster.brokers[1].stop()?;
@@ -143,9 +143,15 @@ fn adopt(cluster: &mut Cluster) -> Result<()> {
     };
     let authority = bucket.join("private/ca.pem").display().to_string();
     for broker in &cluster.brokers {
-        ensure!(is_heard(broker, &certificate("broker", "events.pem", &authority)?)?, "a broker's certificate");
+        ensure!(
+            accepts_peer_certificate(broker, &certificate("broker", "events.pem", &authority)?)?,
+            "a broker's certificate"
+        );
         for (ca, key) in [("root.pem", "root.key"), ("intermediate.pem", "intermediate.key")] {
-            ensure!(!is_heard(broker, &certificate("stranger", ca, key)?)?, "a certificate from {ca} is accepted");
+            ensure!(
+                !accepts_peer_certificate(broker, &certificate("stranger", ca, key)?)?,
+                "a certificate from {ca} is accepted"
+            );
         }
     }
     Ok(())

@@ -127,12 +127,11 @@ async fn dropped_command_and_session_end_on_the_host() -> Result<()> {
     let command = format!("cat >/dev/null; touch {}", ended.display());
     let (input, _open) = tokio::io::duplex(1);
     ensure!(tokio::time::timeout(Duration::from_secs(1), session.run(&command, input)).await.is_err());
-    let patience = Duration::from_secs(10);
-    tokio::task::spawn_blocking(move || until(patience, "the command's end", || ended.exists().then_some(())))
-        .await??;
+    let timeout = Duration::from_secs(10);
+    tokio::task::spawn_blocking(move || until(timeout, "the command's end", || ended.exists().then_some(()))).await??;
     ensure!(sshd.open_connections() == 1);
     drop(session);
-    let closed = move || until(patience, "the connection's end", || (sshd.open_connections() == 0).then_some(()));
+    let closed = move || until(timeout, "the connection's end", || (sshd.open_connections() == 0).then_some(()));
     tokio::task::spawn_blocking(closed).await?
 }
 
@@ -265,7 +264,7 @@ async fn certificates_prove_host_and_user() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn jump_host_is_passed_by_many_sessions_over_one_connection() -> Result<()> {
+async fn sessions_share_one_connection_to_jump_host() -> Result<()> {
     let (jump, target) = (Sshd::start()?, Sshd::start()?);
     fs::copy(jump.private_key_file(), target.private_key_file())?;
     fs::copy(jump.file("authorized_keys"), target.file("authorized_keys"))?;
@@ -376,7 +375,7 @@ async fn tunnel_that_nobody_reads_does_not_stop_others() -> Result<()> {
 }
 
 #[tokio::test]
-async fn host_that_does_not_answer_is_unreachable_after_the_time_limit() -> Result<()> {
+async fn unresponsive_host_times_out() -> Result<()> {
     let silent = TcpListener::bind("127.0.0.1:0").await?;
     let address = SshAddress { user: None, host: "127.0.0.1".to_owned(), port: Some(silent.local_addr()?.port()) };
     let settings = SshSettings {
@@ -394,7 +393,7 @@ async fn host_that_does_not_answer_is_unreachable_after_the_time_limit() -> Resu
 }
 
 #[tokio::test]
-async fn silent_connection_is_found_by_keep_alive() -> Result<()> {
+async fn keep_alive_detects_dead_connection() -> Result<()> {
     let sshd = Sshd::start()?;
     let config =
         format!("Host silent\nHostName 127.0.0.1\nPort {}\nServerAliveInterval 1\nServerAliveCountMax 1", sshd.port());

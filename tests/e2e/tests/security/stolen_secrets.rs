@@ -28,7 +28,7 @@ fn rotate_password_keeps_clients_connected() -> Result<()> {
     let (old, tls) = (admin_login(broker)?, tls_config(&broker.ca_path())?);
     lockgate(broker.data(), &["cluster", "rotate-password", "admin"])?;
     lockgate(broker.data(), &["topic", "list"])?;
-    ensure!(Connection::login(broker.address(), tls.clone(), &old).is_err(), "the old password goes on working");
+    ensure!(Connection::login(broker.address(), tls.clone(), &old).is_err(), "the old password is still accepted");
     Connection::login(broker.address(), tls, &admin_login(broker)?).map(drop)
 }
 
@@ -55,7 +55,7 @@ fn rotate_ca_keeps_clients_connected() -> Result<()> {
             done?;
         }
         let logins = client.join().map_err(|_| anyhow::anyhow!("panicked"))??;
-        ensure!(logins > 10, "{logins} logins say little");
+        ensure!(logins > 10, "too few logins: {logins}");
         Ok(())
     })?;
     let after = fs::read_to_string(broker.ca_path())?;
@@ -64,7 +64,7 @@ fn rotate_ca_keeps_clients_connected() -> Result<()> {
 }
 
 #[test]
-fn brokers_create_new_authority_after_files_are_deleted() -> Result<()> {
+fn brokers_create_new_ca_after_files_are_deleted() -> Result<()> {
     let mut cluster = Cluster::start(2, &Options::default())?;
     let bucket = cluster.bucket();
     lockgate(&bucket, &["topic", "create", "kept"])?;
@@ -84,6 +84,9 @@ fn brokers_create_new_authority_after_files_are_deleted() -> Result<()> {
     let old = tempfile::NamedTempFile::new()?;
     fs::write(old.path(), before)?;
     let (login, address) = (admin_login(&cluster.brokers[0])?, cluster.brokers[0].address());
-    ensure!(Connection::login(address, tls_config(old.path())?, &login).is_err(), "a broker shows an old certificate");
+    ensure!(
+        Connection::login(address, tls_config(old.path())?, &login).is_err(),
+        "a broker presents an old certificate"
+    );
     Connection::login(address, tls_config(&bucket.join("public/ca.pem"))?, &login).map(drop)
 }

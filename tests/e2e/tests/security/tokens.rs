@@ -27,7 +27,7 @@ use serde_json::{Value, json};
 const TOKEN_SECONDS: i64 = 20;
 /// How long third-party clients produce: two and a half token lifetimes.
 const PRODUCE_SECONDS: i64 = 45;
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Fixture {
     broker: Broker,
@@ -77,7 +77,7 @@ impl Fixture {
             operator.allow(user, AclResourceType::Topic, "t-", &operations)?;
             operator.allow(user, AclResourceType::Group, "t-", &[AclOperation::Read])?;
         }
-        let surroundings = ProgramEnvironment::of(&self.broker, login.clone(), "SCRAM-SHA-512", "t-");
+        let environment = ProgramEnvironment::of(&self.broker, login.clone(), "SCRAM-SHA-512", "t-");
         let command = [
             PathBuf::from("/usr/bin/env"),
             PathBuf::from(format!("LG_TOKEN_URL={}", self.issuer.token_url())),
@@ -85,8 +85,8 @@ impl Fixture {
             installed("venv/bin/python")?,
             workspace().join("tests/clients/python/oauth_clients.py"),
         ];
-        let verdicts = run(&command, scenarios, &surroundings).with_context(|| self.broker.log_tail())?;
-        for verdict in verdicts {
+        let outcomes = run(&command, scenarios, &environment).with_context(|| self.broker.log_tail())?;
+        for verdict in outcomes {
             println!("{} in {} s: {}", verdict.scenario, verdict.seconds, verdict.detail);
         }
         Ok(())
@@ -161,7 +161,7 @@ fn reasons_for_refused_tokens_are_in_audit_log_only() -> Result<()> {
     tokens.push(good);
     let log = fixture.broker.log_text();
     for piece in tokens.iter().flat_map(|token| token.split('.')) {
-        ensure!(!log.contains(&piece[..16]), "a piece of a token is in the log");
+        ensure!(!log.contains(&piece[..16]), "part of a token is in the log");
     }
     ensure!(fixture.metric("lockgate_authentication_failures_total")? >= 9.0, "failures are counted");
     Ok(())
@@ -173,23 +173,23 @@ fn token_keys_rotate_and_stay_valid_without_issuer() -> Result<()> {
     let old = fixture.issuer.sign(&fixture.issuer.claims(300))?;
     fixture.login(&old)?;
     fixture.issuer.set_down(true);
-    fixture.login(&old).context("the keys that are known serve while the issuer is away")?;
+    fixture.login(&old).context("cached keys work while the issuer is down")?;
     fixture.issuer.rotate()?;
     let new = fixture.issuer.sign(&fixture.issuer.claims(300))?;
-    ensure!(fixture.login(&new).is_err(), "a key that nobody published opens the door");
-    fixture.login(&old).context("a failed look-up takes no key away")?;
+    ensure!(fixture.login(&new).is_err(), "an unpublished key is accepted");
+    fixture.login(&old).context("a failed refresh keeps the cached keys")?;
     fixture.issuer.set_down(false);
-    lockgate_harness::until(PATIENCE, "the new key is taken", || {
+    lockgate_harness::until(TIMEOUT, "the new key is accepted", || {
         std::thread::sleep(Duration::from_millis(300));
         fixture.login(&new).ok()
     })?;
-    ensure!(fixture.login(&old).is_err(), "a key that was withdrawn still opens the door");
+    ensure!(fixture.login(&old).is_err(), "a withdrawn key is still accepted");
     ensure!(fixture.metric("lockgate_token_keys_read_timestamp_seconds")? >= now() as f64 - 60.0);
     Ok(())
 }
 
 #[test]
-fn token_keys_are_read_over_https_with_configured_authority() -> Result<()> {
+fn token_keys_are_read_over_https_with_configured_ca() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (issuer, authority) = Issuer::start_with_tls()?;
     let (_, stranger) = Issuer::start_with_tls()?;
@@ -210,7 +210,7 @@ fn token_keys_are_read_over_https_with_configured_authority() -> Result<()> {
 }
 
 #[test]
-fn connection_ends_with_its_last_token() -> Result<()> {
+fn connection_closes_when_its_last_token_expires() -> Result<()> {
     let fixture = Fixture::start(&[])?;
     let token = |seconds| fixture.issuer.sign(&fixture.issuer.claims(seconds));
     let (mut connection, lifetime) = fixture.login(&token(5)?)?;
@@ -227,7 +227,7 @@ fn connection_ends_with_its_last_token() -> Result<()> {
     let answer = send(&mut connection, format!("n,,\u{1}auth=Bearer {}\u{1}\u{1}", token(8)?))?;
     ensure!(answer.error_code == 0 && answer.session_lifetime_ms > 5000, "{answer:?}");
     std::thread::sleep(Duration::from_millis(4500));
-    works(&mut connection).context("the new token keeps the connection beyond the first one's end")?;
+    works(&mut connection).context("the new token keeps the connection open after the first one expires")?;
     // The end of the second session: clients that do not reauthenticate are disconnected.
     std::thread::sleep(Duration::from_millis(4000));
     ensure!(works(&mut connection).is_err(), "the session outlives its token");
@@ -270,7 +270,7 @@ fn reauthentication_needs_same_principal_and_mechanism() -> Result<()> {
     ensure!(soon == ResponseError::IllegalSaslState.code(), "{soon}");
     works(&mut connection)?;
     pause();
-    ensure!(bearer(&mut connection, &good)?.error_code == 0, "a second later it may");
+    ensure!(bearer(&mut connection, &good)?.error_code == 0, "reauthentication is allowed a second later");
     // A token without a handshake is refused, and the connection stays usable.
     let stray = send(&mut connection, "n,,")?;
     ensure!(stray.error_code == ResponseError::IllegalSaslState.code(), "{stray:?}");
@@ -310,7 +310,7 @@ fn unknown_users_take_as_long_as_wrong_passwords() -> Result<()> {
         let mut connection = Connection::tls(fixture.broker.address(), tls.clone())?;
         let began = Instant::now();
         let login = Login { user: user.to_owned(), password: "a guess".to_owned() };
-        ensure!(connection.authenticate(&login).is_err(), "a guess got in");
+        ensure!(connection.authenticate(&login).is_err(), "a guessed password was accepted");
         Ok(began.elapsed())
     };
     // The fastest of several runs, alternating, so that other load on the machine affects neither.
@@ -319,12 +319,15 @@ fn unknown_users_take_as_long_as_wrong_passwords() -> Result<()> {
         known = known.min(attempt("mallory")?);
         unknown = unknown.min(attempt("nobody")?);
     }
-    ensure!(known.abs_diff(unknown) < Duration::from_millis(40), "{known:?} and {unknown:?} tell users apart");
+    ensure!(
+        known.abs_diff(unknown) < Duration::from_millis(40),
+        "{known:?} and {unknown:?} reveal whether a user exists"
+    );
     Ok(())
 }
 
 #[test]
-fn confluent_kafka_produces_while_its_tokens_end() -> Result<()> {
+fn confluent_kafka_produces_while_its_tokens_expire() -> Result<()> {
     token_client("callback")
 }
 
@@ -334,7 +337,7 @@ fn librdkafka_fetches_its_tokens_itself() -> Result<()> {
 }
 
 #[test]
-fn kafka_python_produces_while_its_tokens_end() -> Result<()> {
+fn kafka_python_produces_while_its_tokens_expire() -> Result<()> {
     token_client("kafka_python")
 }
 
@@ -343,7 +346,7 @@ fn token_client(scenario: &str) -> Result<()> {
     fixture.issuer.set_lifetime(TOKEN_SECONDS);
     let nobody = Login { user: "none".to_owned(), password: "none".to_owned() };
     fixture.clients(&[scenario], &nobody)?;
-    ensure!(fixture.issuer.handed_out() >= 3, "{} tokens were fetched", fixture.issuer.handed_out());
+    ensure!(fixture.issuer.tokens_issued() >= 3, "{} tokens were fetched", fixture.issuer.tokens_issued());
     ensure!(
         fixture.metric("lockgate_expired_sessions_total")? == 0.0,
         "a session was cut\n{}",
@@ -353,7 +356,7 @@ fn token_client(scenario: &str) -> Result<()> {
 }
 
 #[test]
-fn confluent_kafka_authenticates_again_with_scram() -> Result<()> {
+fn confluent_kafka_reauthenticates_with_scram() -> Result<()> {
     let fixture = Fixture::start(&["connections_max_reauth_ms = 4000"])?;
     let login = Login { user: "scram-app".to_owned(), password: "a password".to_owned() };
     Operator::of(&fixture.broker)?.user(&login.user, &login.password)?;
@@ -398,7 +401,7 @@ fn sasl_determines_principal_on_listener_with_client_certificates() -> Result<()
         ensure!(outcome.is_err() == required, "{mode}: without a certificate it is {:?}", outcome.err());
         if required {
             // The client may get the error before the broker writes the log entry.
-            lockgate_harness::until(PATIENCE, "the refusal is in the audit log", || {
+            lockgate_harness::until(TIMEOUT, "the refusal is in the audit log", || {
                 let text = broker.log_text();
                 text.lines().any(|line| line.contains("audit") && line.contains("TLS handshake")).then_some(())
             })
@@ -444,7 +447,7 @@ fn client_certificates_that_kafka_accepts_are_accepted() -> Result<()> {
     for name in ["version-1", "listed"] {
         ensure!(connects(name)?, "{name}\n{}", broker.log_tail());
     }
-    ensure!(!connects("stranger")?, "a certificate that no known authority signed");
+    ensure!(!connects("stranger")?, "a certificate from an unknown CA");
     let refused = broker.log_text().lines().any(|line| line.contains("CN=stranger") && line.contains("openssl req"));
     ensure!(refused, "the log does not say what to do\n{}", broker.log_tail());
     Ok(())

@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 /// For a record to reach a waiting consumer, on a loaded machine.
-const SOON: Duration = Duration::from_secs(30);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The SSH host, and a `PATH` whose `ssh` knows it.
 struct SshHost {
@@ -62,7 +62,7 @@ impl SshHost {
     }
 
     /// The error of a command that cannot reach its cluster.
-    fn complaint(&self, broker: &Broker, variables: &[(&str, &str)]) -> Result<String> {
+    fn error_text(&self, broker: &Broker, variables: &[(&str, &str)]) -> Result<String> {
         let mut command = self.lockgate(&["--cluster", &url(broker), "topic", "list"])?;
         let output = command.envs(variables.iter().copied()).output()?;
         ensure!(output.status.code() == Some(1), "{output:?}");
@@ -117,15 +117,15 @@ fn error_names_ssh_host_or_broker_behind_it() -> Result<()> {
         ("LOCKGATE_SSH_PRIVATE_KEY", &other_key, "publickey"),
         ("LOCKGATE_SSH_HOST_KEY", other_host.trim(), "key"),
     ] {
-        let complaint = host.complaint(&broker, &[(name, value)])?;
-        ensure!(complaint.contains("through SSH") && complaint.contains(because), "{name}: {complaint}");
-        ensure!(complaint.contains(&address) && !complaint.contains(&broker.bootstrap()), "{name}: {complaint}");
+        let error_text = host.error_text(&broker, &[(name, value)])?;
+        ensure!(error_text.contains("through SSH") && error_text.contains(because), "{name}: {error_text}");
+        ensure!(error_text.contains(&address) && !error_text.contains(&broker.bootstrap()), "{name}: {error_text}");
     }
     ensure!(host.sshd.tunnels().is_empty(), "{:?}", host.sshd.tunnels());
     broker.stop()?;
-    let complaint = host.complaint(&broker, &[])?;
-    ensure!(complaint.contains(&broker.bootstrap()) && complaint.contains(&host.sshd.address()), "{complaint}");
-    ensure!(!complaint.contains("through SSH"), "{complaint}");
+    let error_text = host.error_text(&broker, &[])?;
+    ensure!(error_text.contains(&broker.bootstrap()) && error_text.contains(&host.sshd.address()), "{error_text}");
+    ensure!(!error_text.contains("through SSH"), "{error_text}");
     Ok(())
 }
 
@@ -133,8 +133,8 @@ fn error_names_ssh_host_or_broker_behind_it() -> Result<()> {
 fn error_names_option_of_sshd_that_forbids_tunnels() -> Result<()> {
     let host = SshHost::start("AllowTcpForwarding no")?;
     let broker = Broker::start(&Options::default())?;
-    let complaint = host.complaint(&broker, &[])?;
-    ensure!(complaint.contains("AllowTcpForwarding"), "{complaint}");
+    let error_text = host.error_text(&broker, &[])?;
+    ensure!(error_text.contains("AllowTcpForwarding"), "{error_text}");
     Ok(())
 }
 
@@ -173,7 +173,7 @@ fn consumer_continues_after_ssh_connection_was_lost() -> Result<()> {
     for round in 1..=3 {
         std::fs::write(&lines, format!("{round}\n"))?;
         directly(&["produce", "t", "--file", lines.to_str().context("UTF-8")?])?;
-        let line = consumer.lines.recv_timeout(SOON).with_context(|| format!("record {round}"))?;
+        let line = consumer.lines.recv_timeout(RECORD_TIMEOUT).with_context(|| format!("record {round}"))?;
         ensure!(line == round.to_string(), "{line} instead of {round}");
         ensure!(host.sshd.connections() == round, "{} connections in round {round}", host.sshd.connections());
         host.sshd.cut();

@@ -20,7 +20,7 @@ use crate::until;
 use crate::wire::Connection;
 
 /// A JVM starts slowly on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The JVM settings of Kafka's own start script, and the heap.
 const JVM: [&str; 5] = [
     "-XX:+UseG1GC",
@@ -232,7 +232,7 @@ fn spawn(mut java: Command, folder: &Path, properties: &Path) -> Result<Child> {
 
 fn wait_ready(child: &mut Child, address: SocketAddr) -> Result<()> {
     let mut ended = None;
-    until(PATIENCE, "Kafka answers", || {
+    until(TIMEOUT, "Kafka answers", || {
         ended = child.try_wait().ok().flatten();
         let answers = || {
             TcpStream::connect(address).ok()?;

@@ -62,7 +62,7 @@ fn start(request_ms: u64, flush_interval_ms: u64) -> Result<Broker> {
         CreateTopicsRequest::default().with_topics(vec![topic.with_replication_factor(-1)]).with_timeout_ms(30_000);
     let mut connection = Connection::plain(broker.plaintext_address())?;
     let made = connection.call(&request, 7)?;
-    check(made.topics.first().context("an answer without the topic")?.error_code, "CreateTopics")?;
+    check(made.topics.first().context("the response lacks the topic")?.error_code, "CreateTopics")?;
     for partition in 0..PARTITIONS {
         until(Duration::from_secs(30), "the partition has a leader", || {
             produce(&mut connection, TOPIC, partition, records(1)).ok()

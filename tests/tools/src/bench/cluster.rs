@@ -14,13 +14,13 @@ use super::measure::{Latency, fill_page_cache, median, mib};
 use crate::bench_kafka::clients::librdkafka_produces;
 use crate::bench_kafka::fixture::Access;
 use crate::bench_kafka::report::Spread;
+use lockgate_harness::availability::leaders;
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options, Usage, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::kafka::{Kafka, KafkaNode, KafkaOptions, new_cluster_id};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{installed, workspace};
-use lockgate_harness::pulse::leaders;
 use lockgate_harness::requests::produce;
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, Login};
@@ -36,7 +36,7 @@ const RECORDS: usize = 300;
 const TRANSACTIONS: usize = 100;
 /// Duration of a request to the bucket, in addition to that of the emulator.
 const REQUEST: Duration = Duration::from_millis(50);
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time of the load of 1 MiB/s.
 const STEADY: Duration = Duration::from_secs(10);
 
@@ -121,7 +121,7 @@ impl Side {
             replication_factor: Some(REPLICAS as i16),
             configs: Default::default(),
         }];
-        until(PATIENCE, "the topic is made", || {
+        until(TIMEOUT, "the topic is created", || {
             operator.wait(operator.admin().create_topics(&topic, false)).ok()?.remove(TOPIC)?.ok()
         })?;
         Ok(Self::Kafka(nodes))
@@ -130,7 +130,7 @@ impl Side {
     fn lockgate(acknowledge: &str) -> Result<Self> {
         let cluster = vec![format!("acknowledge = {acknowledge:?}")];
         let options = Options { plaintext: true, cluster, ..Options::default() };
-        let cluster = Cluster::start_far_away(3, REQUEST, &options)?;
+        let cluster = Cluster::start_with_latency(3, REQUEST, &options)?;
         cluster.settled()?;
         Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS, &[])?;
         Ok(Self::Lockgate(Box::new(cluster)))

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
+use lockgate_harness::availability::{AvailabilityProbe, leaders};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
-use lockgate_harness::pulse::{Pulse, leaders};
 use lockgate_harness::until;
 
 const TOPIC: &str = "bench-failover";
@@ -17,7 +17,7 @@ const REQUEST: Duration = Duration::from_millis(30);
 /// Enough for every shard to have some.
 const PARTITIONS: i32 = 12;
 /// Time limit for all brokers to lead partitions again.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The longest time without an acknowledgement.
 #[derive(Clone, Copy, Debug)]
@@ -56,24 +56,24 @@ pub fn run() -> Result<()> {
 /// Applies every change to three brokers, one after the other.
 pub fn measure() -> Result<Figures> {
     let options = Options { plaintext: true, ..Options::default() };
-    let cluster = Cluster::start_far_away(3, REQUEST, &options)?;
+    let cluster = Cluster::start_with_latency(3, REQUEST, &options)?;
     Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS, &[])?;
     // Later rebalancing would count as pauses of the other partitions.
     cluster.settled()?;
-    let pulse = Pulse::start(&cluster, TOPIC, PARTITIONS)?;
+    let availability = AvailabilityProbe::start(&cluster, TOPIC, PARTITIONS)?;
     let mut fixture = FailoverFixture { cluster };
 
     let victim = (fixture.cluster.controller()? + 1) % 3;
-    let broker_killed = fixture.lose(&pulse, victim, Broker::kill)?;
+    let broker_killed = fixture.lose(&availability, victim, Broker::kill)?;
     fixture.cluster.brokers[victim].start_again()?;
     let controller = fixture.cluster.controller()?;
-    let controller_killed = fixture.lose(&pulse, controller, Broker::kill)?;
+    let controller_killed = fixture.lose(&availability, controller, Broker::kill)?;
     fixture.cluster.brokers[controller].start_again()?;
     let leaving = (fixture.cluster.controller()? + 1) % 3;
-    let broker_stopped = fixture.lose(&pulse, leaving, |broker| broker.stop().map(drop))?;
+    let broker_stopped = fixture.lose(&availability, leaving, |broker| broker.stop().map(drop))?;
     fixture.cluster.brokers[leaving].start_again()?;
-    let broker_joined = fixture.join(&pulse, &options)?;
-    pulse.finish()?;
+    let broker_joined = fixture.join(&availability, &options)?;
+    availability.finish()?;
     Ok(Figures { broker_killed, controller_killed, broker_stopped, broker_joined })
 }
 
@@ -84,33 +84,38 @@ struct FailoverFixture {
 impl FailoverFixture {
     /// Waits until the broker leads partitions, removes it with `go`, and waits until every partition has a leader
     /// again.
-    fn lose(&mut self, pulse: &Pulse, index: usize, go: impl FnOnce(&mut Broker) -> Result<()>) -> Result<Pauses> {
+    fn lose(
+        &mut self,
+        availability: &AvailabilityProbe,
+        index: usize,
+        go: impl FnOnce(&mut Broker) -> Result<()>,
+    ) -> Result<Pauses> {
         let its = self.led_by(index)?;
-        pulse.longest()?;
+        availability.longest()?;
         go(&mut self.cluster.brokers[index])?;
         let gone = Instant::now();
         let other = self.cluster.brokers[(index + 1) % 3].plaintext_address();
         let port = self.cluster.brokers[index].plaintext_address().port();
-        until(PATIENCE, "others lead all partitions", || {
+        until(TIMEOUT, "others lead all partitions", || {
             let leaders = leaders(other, TOPIC).ok()?;
             let all = leaders.len() == PARTITIONS as usize && leaders.values().all(|leader| *leader != port);
             (all && gone.elapsed() > Duration::from_secs(1)).then_some(())
         })?;
-        pauses(pulse, &its)
+        pauses(availability, &its)
     }
 
     /// Adds a broker, and waits until it leads its share.
-    fn join(&mut self, pulse: &Pulse, options: &Options) -> Result<Pauses> {
-        pulse.longest()?;
+    fn join(&mut self, availability: &AvailabilityProbe, options: &Options) -> Result<Pauses> {
+        availability.longest()?;
         self.cluster.join(options)?;
         let its = self.led_by(self.cluster.brokers.len() - 1)?;
-        pauses(pulse, &its)
+        pauses(availability, &its)
     }
 
     /// The partitions that a broker leads. Waits until there are some and every partition has a leader.
     fn led_by(&self, index: usize) -> Result<Vec<i32>> {
         let address = self.cluster.brokers[index].plaintext_address();
-        until(PATIENCE, "the broker leads its share", || {
+        until(TIMEOUT, "the broker leads its share", || {
             let leaders = leaders(address, TOPIC).ok()?;
             let its = leaders.iter().filter(|(_, port)| **port == address.port()).map(|(partition, _)| *partition);
             let its: Vec<_> = its.collect();
@@ -120,9 +125,9 @@ impl FailoverFixture {
 }
 
 /// The pauses of the producers since the last call. Waits until each has an acknowledgement.
-fn pauses(pulse: &Pulse, moved: &[i32]) -> Result<Pauses> {
+fn pauses(availability: &AvailabilityProbe, moved: &[i32]) -> Result<Pauses> {
     std::thread::sleep(Duration::from_secs(2));
-    let longest = pulse.longest()?;
+    let longest = availability.longest()?;
     let most = |is_meant: &dyn Fn(i32) -> bool| {
         (0..).zip(&longest).filter(|(partition, _)| is_meant(*partition)).map(|(_, pause)| *pause).max()
     };

@@ -19,7 +19,7 @@ use lockgate_harness::batch::HEAD;
 /// Receive in large pieces, TLS too.
 const RECEIVE: usize = 256 << 10;
 /// Size of a produce response.
-const ANSWER: [u8; 64] = [0; 64];
+const RESPONSE: [u8; 64] = [0; 64];
 /// Size of a fetch. It contains many batches, so that the broker's responses, which are whole batches, have about the
 /// same size.
 pub(super) const FETCH: usize = 4 << 20;
@@ -49,7 +49,7 @@ pub(super) fn serve(args: &[String]) -> Result<()> {
                 });
             }
         }
-        other => bail!("the floor cannot {other:?}"),
+        other => bail!("unknown mode {other:?} of the minimal server"),
     }
     Ok(())
 }
@@ -68,7 +68,7 @@ fn server_config(files: &[String]) -> Result<Option<Arc<ServerConfig>>> {
 fn spawn(work: impl FnOnce() -> Result<()> + Send + 'static) {
     thread::spawn(move || {
         if let Err(error) = work() {
-            eprintln!("the floor gives way: {error:#}");
+            eprintln!("the minimal server failed: {error:#}");
         }
     });
 }
@@ -133,7 +133,7 @@ fn take_frames(stream: &mut dyn Duplex, mut file: &File, place: Range<usize>) ->
         }
         file.sync_data()?;
         for _ in 0..frames {
-            stream.write_all(&ANSWER)?;
+            stream.write_all(&RESPONSE)?;
         }
         stream.flush()?;
     }
@@ -148,7 +148,7 @@ fn check(batch: &[u8]) -> Result<()> {
     while !rest.is_empty() {
         let (mut size, mut shift) = (0u64, 0);
         loop {
-            let (&byte, tail) = rest.split_first().context("a cut record")?;
+            let (&byte, tail) = rest.split_first().context("truncated record")?;
             rest = tail;
             size |= u64::from(byte & 0x7f) << shift;
             shift += 7;
@@ -156,7 +156,7 @@ fn check(batch: &[u8]) -> Result<()> {
                 break;
             }
         }
-        rest = rest.get((size >> 1) as usize..).context("a cut record")?;
+        rest = rest.get((size >> 1) as usize..).context("truncated record")?;
         count += 1;
     }
     let expected = i32::from_be_bytes(std::array::from_fn(|i| batch[57 + i]));

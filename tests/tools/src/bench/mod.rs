@@ -6,7 +6,7 @@ pub mod cluster;
 pub mod failover;
 mod floor;
 pub mod groups;
-mod lone;
+mod latency;
 mod measure;
 pub mod partitions;
 mod throughput;
@@ -28,13 +28,13 @@ pub fn run(args: &[String]) -> Result<()> {
     raise_open_files()?;
     let number = |default: usize, rest: &[String]| match rest {
         [] => Ok(default),
-        [number] => number.parse().with_context(|| format!("{number} is no number")),
+        [number] => number.parse().with_context(|| format!("{number} is not a number")),
         _ => bail!(USAGE),
     };
     match args.split_first().map(|(first, rest)| (first.as_str(), rest)) {
         Some(("floor", rest)) => floor::serve(rest),
         Some(("throughput", rest)) => throughput::run(number(MIB, rest)?),
-        Some(("lone", [])) => lone::run(),
+        Some(("latency" | "lone", [])) => latency::run(),
         Some(("transactions", rest)) => in_filled_memory(|| transactions::run(number(transactions::COUNT, rest)?)),
         Some(("bucket", rest)) => bucket::run(number(bucket::MIB, rest)?),
         Some(("groups", rest)) => groups::run(number(MEMBERS, rest)?),
@@ -44,7 +44,7 @@ pub fn run(args: &[String]) -> Result<()> {
         Some((first, _)) if first.parse::<usize>().is_err() => bail!(USAGE),
         _ => {
             throughput::run(number(MIB, args)?)?;
-            lone::run()?;
+            latency::run()?;
             in_filled_memory(|| transactions::run(transactions::COUNT))?;
             groups::run(MEMBERS)?;
             partitions::run(PARTITIONS)?;
@@ -60,7 +60,7 @@ fn in_filled_memory(part: impl FnOnce() -> Result<()>) -> Result<()> {
     part()
 }
 
-const USAGE: &str = "usage: bench [MIB] | throughput [MIB] | lone | transactions [TRANSACTIONS] | groups [MEMBERS] | \
+const USAGE: &str = "usage: bench [MIB] | throughput [MIB] | latency | transactions [TRANSACTIONS] | groups [MEMBERS] | \
                      partitions [PARTITIONS] | bucket [MIB] | failover | cluster [MIB]";
 
 /// A thousand connections and more are open at the same time, on either side.

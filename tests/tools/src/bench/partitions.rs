@@ -21,19 +21,19 @@ use lockgate_harness::requests::{PRODUCE, topic_name};
 use lockgate_harness::wire::{Connection, check};
 
 /// Partitions that one request creates.
-const AT_ONCE: usize = 100;
+const PARTITIONS_PER_REQUEST: usize = 100;
 const METADATA: i16 = 12;
 const METADATA_CALLS: usize = 30;
 const CREATE_TOPICS: i16 = 7;
 /// A request for a hundred partitions may take a while on a slow disk.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Size of the record in each partition, so that there is something to recover.
 const RECORD: usize = 1024;
 
 /// Prints a table for few large topics, and one for as many topics as partitions. `partitions`: a multiple of a hundred,
 /// or fewer.
 pub fn run(partitions: usize) -> Result<()> {
-    let in_topic = partitions.min(AT_ONCE);
+    let in_topic = partitions.min(PARTITIONS_PER_REQUEST);
     for each in [in_topic, 1] {
         TopicShape { topics: partitions / each, each }.measure()?;
     }
@@ -54,7 +54,7 @@ impl TopicShape {
         let title = format!("{} topics x {} partitions", self.topics, self.each);
         println!("{title:<34} {:>10} {:>10} {:>8} {:>12}", "ms", "floor ms", "ratio", "CPU s");
         let made = Cost::of(&broker, || self.create(&broker))?.1;
-        line("make them", made, Some(self.floor_of_making(&broker)?));
+        line("make them", made, Some(self.bare_creation_time(&broker)?));
         line("a record to each", Cost::of(&broker, || self.produce(&broker))?.1, None);
         empty.print_growth("", &broker, self.partitions())?;
         self.metadata(&broker)?;
@@ -89,7 +89,7 @@ impl TopicShape {
     /// Topics by requests.
     fn requests(self) -> Vec<Vec<String>> {
         let names: Vec<_> = (0..self.topics).map(Self::name).collect();
-        names.chunks((AT_ONCE / self.each).max(1)).map(<[String]>::to_vec).collect()
+        names.chunks((PARTITIONS_PER_REQUEST / self.each).max(1)).map(<[String]>::to_vec).collect()
     }
 
     fn create(self, broker: &Broker) -> Result<()> {
@@ -103,7 +103,7 @@ impl TopicShape {
             };
             let request = CreateTopicsRequest::default()
                 .with_topics(names.iter().map(topic).collect())
-                .with_timeout_ms(PATIENCE.as_millis() as i32);
+                .with_timeout_ms(TIMEOUT.as_millis() as i32);
             for made in connection.call(&request, CREATE_TOPICS)?.topics {
                 check(made.error_code, &format!("CreateTopics of {}", made.name.0))?;
             }
@@ -112,7 +112,7 @@ impl TopicShape {
     }
 
     /// A folder with a file in it for each partition, durable after each request.
-    fn floor_of_making(self, broker: &Broker) -> Result<Duration> {
+    fn bare_creation_time(self, broker: &Broker) -> Result<Duration> {
         // On the broker's volume.
         let folder = tempfile::tempdir_in(broker.config_path().with_file_name(""))?;
         let volume = File::open(folder.path())?;
@@ -121,7 +121,7 @@ impl TopicShape {
             let partition = folder.path().join(index.to_string());
             std::fs::create_dir(&partition)?;
             File::create(partition.join("log"))?;
-            if index % AT_ONCE == AT_ONCE - 1 {
+            if index % PARTITIONS_PER_REQUEST == PARTITIONS_PER_REQUEST - 1 {
                 rustix::fs::syncfs(&volume)?;
             }
         }
@@ -139,7 +139,7 @@ impl TopicShape {
             };
             let request = ProduceRequest::default()
                 .with_acks(-1)
-                .with_timeout_ms(PATIENCE.as_millis() as i32)
+                .with_timeout_ms(TIMEOUT.as_millis() as i32)
                 .with_topic_data(names.iter().map(topic).collect());
             for topic in connection.call(&request, PRODUCE)?.responses {
                 topic.partition_responses.iter().try_for_each(|partition| check(partition.error_code, "Produce"))?;
@@ -219,7 +219,7 @@ fn line(name: &str, cost: Cost, floor: Option<Duration>) {
 
 fn connect(broker: &Broker) -> Result<Connection> {
     let connection = Connection::plain(broker.plaintext_address())?;
-    connection.set_patience(PATIENCE)?;
+    connection.set_timeout(TIMEOUT)?;
     Ok(connection)
 }
 

@@ -155,7 +155,7 @@ impl Bench {
                 let correlation = connection.send(&request, FETCH)?;
                 let answer = connection.answer::<FetchRequest>(FETCH, correlation)?;
                 let partition = answer.responses.first().and_then(|topic| topic.partitions.first());
-                let partition = partition.context("a fetch answer without a partition")?;
+                let partition = partition.context("Fetch response without a partition")?;
                 check(partition.error_code, "Fetch")?;
                 let records = partition.records.clone().unwrap_or_default();
                 got += records.len() as u64;

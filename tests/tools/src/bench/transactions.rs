@@ -32,7 +32,7 @@ const END_TXN: i16 = 5;
 const INIT_PRODUCER_ID: i16 = 5;
 /// CoordinatorLoadInProgress.
 const LOADING: i16 = 14;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Prints the table. `count`: transactions of each run.
 pub fn run(count: usize) -> Result<()> {
@@ -156,7 +156,7 @@ impl Producer {
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
         // A ready broker may still be loading its transactions.
-        let answer = until(PATIENCE, "the coordinator gives a producer id", || {
+        let answer = until(TIMEOUT, "the coordinator gives a producer id", || {
             let answer = connection.call(&request, INIT_PRODUCER_ID);
             Some(answer).filter(|answer| !answer.as_ref().is_ok_and(|answer| answer.error_code == LOADING))
         })??;
@@ -217,9 +217,9 @@ impl Producer {
         let fetched = fetch(&mut self.connection, TOPIC, self.partition, self.last, 1000)?;
         check(fetched.code, "Fetch")?;
         let (found, _) = parse(fetched.records);
-        let batch = found.first().context("the last batch is not there")?;
+        let batch = found.first().context("the last batch is missing")?;
         let is_ours = batch.base_offset == self.last && batch.count == RECORDS as i32 && batch.intact;
-        ensure!(is_ours, "another batch than the one that was acknowledged: {batch:?}");
+        ensure!(is_ours, "the stored batch differs from the acknowledged one: {batch:?}");
         Ok(())
     }
 }

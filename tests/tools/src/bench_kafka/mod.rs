@@ -30,7 +30,7 @@ pub fn run(args: &[String]) -> Result<()> {
     };
     let (mib, only) = match rest {
         [] => (MIB, rest),
-        [mib, only @ ..] => (mib.parse().with_context(|| format!("{mib} is no number\n{USAGE}"))?, only),
+        [mib, only @ ..] => (mib.parse().with_context(|| format!("{mib} is not a number\n{USAGE}"))?, only),
     };
     ensure!(only.is_empty() || !write, "the docs show all workloads\n{USAGE}");
     let chosen = workloads::choose(only)?;

@@ -142,7 +142,7 @@ impl Sample {
             Throughput => self.mib / self.run.seconds,
             P50 => latency()?.p50,
             P99 => latency()?.p99,
-            Measure::Memory | Measure::StartUp => anyhow::bail!("not of a run"),
+            Measure::Memory | Measure::StartUp => anyhow::bail!("not measured per run"),
         })
     }
 }
@@ -151,7 +151,11 @@ impl Sample {
 pub(super) fn choose(names: &[String]) -> Result<Vec<&'static Workload>> {
     let known = || WORKLOADS.iter().map(|workload| workload.name).collect::<Vec<_>>().join(", ");
     for name in names {
-        ensure!(WORKLOADS.iter().any(|workload| workload.name == name), "no workload {name}; there are {}", known());
+        ensure!(
+            WORKLOADS.iter().any(|workload| workload.name == name),
+            "unknown workload {name}; expected one of {}",
+            known()
+        );
     }
     let wanted = |workload: &&Workload| names.is_empty() || names.iter().any(|name| name == workload.name);
     Ok(WORKLOADS.iter().filter(wanted).collect())

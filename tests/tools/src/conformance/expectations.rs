@@ -54,7 +54,7 @@ impl Expectations {
                 ExpectedOutcome::Failed(reason) => writeln!(text, "failed {name}: {reason}"),
                 ExpectedOutcome::NotApplicable(reason) => writeln!(text, "not-applicable {name}: {reason}"),
             };
-            written.expect("a String takes everything");
+            written.expect("writing to a String cannot fail");
         }
         text
     }
@@ -88,12 +88,13 @@ fn parse_line(line: &str) -> Result<(String, ExpectedOutcome)> {
     if verdict == "passed" {
         return Ok((rest.to_owned(), ExpectedOutcome::Passed));
     }
-    let (name, reason) = rest.split_once(": ").context("a test that is not to pass has a reason behind `: `")?;
+    let (name, reason) =
+        rest.split_once(": ").context("a test that is not expected to pass needs a reason after `: `")?;
     ensure!(!reason.trim().is_empty(), "{name} has an empty reason");
     let expected = match verdict {
         "failed" => ExpectedOutcome::Failed(reason.to_owned()),
         "not-applicable" => ExpectedOutcome::NotApplicable(reason.to_owned()),
-        _ => bail!("{verdict:?} is none of passed, failed, not-applicable"),
+        _ => bail!("invalid outcome {verdict:?}; expected passed, failed or not-applicable"),
     };
     Ok((name.to_owned(), expected))
 }

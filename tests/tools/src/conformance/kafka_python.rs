@@ -83,9 +83,9 @@ impl Suite for KafkaPython {
 
 /// The result of a single test, from the end of pytest's output.
 fn verdict(output: &str) -> Result<TestOutcome> {
-    let last = output.lines().rfind(|line| line.contains(" in ")).context("pytest does not say how it ended")?;
+    let last = output.lines().rfind(|line| line.contains(" in ")).context("pytest printed no summary")?;
     if last.contains("failed") || last.contains("error") {
-        let why = output.lines().rfind(|line| line.starts_with("E  ")).unwrap_or("it says nothing");
+        let why = output.lines().rfind(|line| line.starts_with("E  ")).unwrap_or("no reason given");
         return Ok(TestOutcome::Failed(why.trim_start_matches('E').trim().to_owned()));
     }
     if last.contains("skipped") {

@@ -13,7 +13,7 @@ use super::fixture::{BrokerSetup, ConformanceFixture, output_folder};
 use super::{Suite, TestOutcome, process};
 use lockgate_harness::broker::binary;
 use lockgate_harness::program::{installed, workspace};
-use lockgate_harness::proxy::distant;
+use lockgate_harness::proxy::delaying_proxy;
 
 /// The version of Apache Kafka that selects the tests.
 const KAFKA_VERSION: &str = "4.0.0";
@@ -22,7 +22,7 @@ const KAFKA_VERSION: &str = "4.0.0";
 const LIMIT: Duration = Duration::from_secs(180);
 
 /// Tests of the suite's scenario `noautocreate`.
-const TOPICS_MADE: [&str; 4] = [
+const NO_AUTO_CREATE_TESTS: [&str; 4] = [
     "0045_subscribe_update_non_exist_and_partchange",
     "0045_subscribe_update_topic_remove",
     "0107_topic_recreate",
@@ -48,7 +48,7 @@ const PLAINTEXT: [&str; 10] = [
 const CERTIFICATE: &str = "0097_ssl_verify";
 
 /// Tests whose subtests count as tests: the first failed one would hide all that follow.
-const DIVIDED: [&str; 1] = ["0081_admin"];
+const TESTS_WITH_SUBTESTS: [&str; 1] = ["0081_admin"];
 
 /// The group protocol of the suite's consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +91,7 @@ impl Librdkafka {
     /// With the protocol of KIP-848, only tests with consumer groups run.
     pub fn built(protocol: GroupProtocol) -> Result<Self> {
         let program = installed("conformance/crates/rdkafka-sys/librdkafka/tests/test-runner")?;
-        let folder = program.parent().context("the program lies in a folder")?.to_owned();
+        let folder = program.parent().context("the program has no parent folder")?.to_owned();
         Ok(Self { folder, protocol })
     }
 
@@ -115,7 +115,7 @@ impl Librdkafka {
         if self.protocol == GroupProtocol::Consumer && !groups {
             return Ok(Vec::new());
         }
-        if DIVIDED.contains(&test.as_str()) {
+        if TESTS_WITH_SUBTESTS.contains(&test.as_str()) {
             return Ok(subtests(&source).map(|part| format!("{test}.{part}")).collect());
         }
         Ok(vec![test])
@@ -133,7 +133,7 @@ impl Librdkafka {
         let folder = output_folder(self.name())?;
         let report = folder.join(format!("{test}.json"));
         let _ = std::fs::remove_file(&report);
-        let (whole, part) = whole_and_part(test);
+        let (whole, part) = split_subtest(test);
         let mut command = Command::new("./test-runner");
         command
             .args(["-p1", "-L", "-V", KAFKA_VERSION])
@@ -181,15 +181,15 @@ impl Librdkafka {
         if ended.status.is_none() {
             return Ok(TestOutcome::Failed(format!("not done after {} s", LIMIT.as_secs())));
         }
-        let (whole, part) = whole_and_part(test);
+        let (whole, part) = split_subtest(test);
         let entry = report.as_ref().and_then(|report| report.tests.get(whole));
         let ran = part.is_none_or(|part| ended.output.contains(&format!("[ {part}:")));
         Ok(match entry.map(|entry| (entry.state.as_str(), entry)) {
             Some(("PASSED", _)) if !ran => TestOutcome::Skipped("does nothing".to_owned()),
             Some(("PASSED", entry)) if entry.duration < NOTHING => TestOutcome::Skipped("does nothing".to_owned()),
             Some(("PASSED", _)) => TestOutcome::Passed,
-            Some(("SKIPPED", _)) => TestOutcome::Skipped(excuse(&ended.output)),
-            _ => TestOutcome::Failed(complaint(&ended.output)),
+            Some(("SKIPPED", _)) => TestOutcome::Skipped(skip_reason(&ended.output)),
+            _ => TestOutcome::Failed(error_text(&ended.output)),
         })
     }
 }
@@ -222,7 +222,7 @@ impl Suite for Librdkafka {
 
     fn setting(&self, test: &str) -> BrokerSetup {
         match test {
-            test if TOPICS_MADE.contains(&test) => BrokerSetup::TopicsMadeFirst,
+            test if NO_AUTO_CREATE_TESTS.contains(&test) => BrokerSetup::TopicsMadeFirst,
             test if PLAINTEXT.contains(&test) => BrokerSetup::AnonymousByAcl,
             "0142_reauthentication" => BrokerSetup::Reauthentication,
             _ => BrokerSetup::TopicsOnDemand,
@@ -231,7 +231,7 @@ impl Suite for Librdkafka {
 }
 
 /// A test's name in the suite's report, and the selected subtest.
-fn whole_and_part(test: &str) -> (&str, Option<&str>) {
+fn split_subtest(test: &str) -> (&str, Option<&str>) {
     test.split_once('.').map_or((test, None), |(whole, part)| (whole, Some(part)))
 }
 
@@ -259,7 +259,7 @@ fn properties(test: &str, fixture: &ConformanceFixture) -> Result<String> {
         lines.extend([
             // If a response arrives before the client waits for it, the client reports another error than the test
             // expects.
-            format!("bootstrap.servers=localhost:{}", distant(tls, Duration::from_millis(20))?.port()),
+            format!("bootstrap.servers=localhost:{}", delaying_proxy(tls, Duration::from_millis(20))?.port()),
             "security.protocol=SSL".to_owned(),
             authority,
         ]);
@@ -278,8 +278,8 @@ fn properties(test: &str, fixture: &ConformanceFixture) -> Result<String> {
 }
 
 /// The reason of a failure: the line below its location.
-fn complaint(output: &str) -> String {
-    let line = output.lines().skip_while(|line| !line.contains("\" failed at ")).nth(1).unwrap_or("it says nothing");
+fn error_text(output: &str) -> String {
+    let line = output.lines().skip_while(|line| !line.contains("\" failed at ")).nth(1).unwrap_or("no reason given");
     line.trim_matches(|letter: char| letter == '#' || letter.is_whitespace()).to_owned()
 }
 
@@ -287,12 +287,12 @@ fn complaint(output: &str) -> String {
 const LOCAL: &str = "Filtered due to negative test flags";
 
 /// Why the suite skipped the test. Messages about other tests come before.
-fn excuse(output: &str) -> String {
-    let mut excuses = output.lines().filter_map(|line| line.split_once("SKIPPING TEST: "));
+fn skip_reason(output: &str) -> String {
+    let mut skip_reasons = output.lines().filter_map(|line| line.split_once("SKIPPING TEST: "));
     // Another line may follow in the same one, after the escape that begins its colour.
-    match excuses.next_back().and_then(|(_, excuse)| excuse.split('\u{1b}').next()) {
+    match skip_reasons.next_back().and_then(|(_, skip_reason)| skip_reason.split('\u{1b}').next()) {
         Some(LOCAL) => "needs no broker".to_owned(),
-        Some(excuse) => excuse.to_owned(),
+        Some(skip_reason) => skip_reason.to_owned(),
         None => String::new(),
     }
 }
@@ -304,8 +304,8 @@ mod tests {
     #[test]
     fn failure_reason_is_line_below_location() {
         let output = "...\n### Test \"0001\" failed at a.c:7:main() at Mon:\n### no leader\n###\n";
-        assert_eq!(complaint(output), "no leader");
-        assert_eq!(complaint("killed"), "it says nothing");
+        assert_eq!(error_text(output), "no leader");
+        assert_eq!(error_text("killed"), "no reason given");
     }
 
     #[test]
@@ -313,16 +313,19 @@ mod tests {
         let source = "\nstatic void do_a(int x) {\n  SUB_TEST(\"a\");\n}\n\nstatic void help(void) {\n}\n\n\
                       static void\ndo_b(void) {\n  SUB_TEST_QUICK();\n}\n";
         assert_eq!(subtests(source).collect::<Vec<_>>(), ["do_a", "do_b"]);
-        assert_eq!(whole_and_part("0081_admin.do_a"), ("0081_admin", Some("do_a")));
-        assert_eq!(whole_and_part("0011_produce_batch"), ("0011_produce_batch", None));
+        assert_eq!(split_subtest("0081_admin.do_a"), ("0081_admin", Some("do_a")));
+        assert_eq!(split_subtest("0011_produce_batch"), ("0011_produce_batch", None));
     }
 
     #[test]
     fn skip_reason_is_last_one_in_output() {
         let output = "WARN: SKIPPING TEST: Filtered\n...\nWARN: SKIPPING TEST: no JMX\nSKIPPED\n";
-        assert_eq!(excuse(output), "no JMX");
-        assert_eq!(excuse("WARN: SKIPPING TEST: no JMX\u{1b}[0m\u{1b}[36m[0001 / 0.1s] 0001: duration\n"), "no JMX");
-        assert_eq!(excuse(&format!("WARN: SKIPPING TEST: {LOCAL}")), "needs no broker");
-        assert_eq!(excuse("SKIPPED"), "");
+        assert_eq!(skip_reason(output), "no JMX");
+        assert_eq!(
+            skip_reason("WARN: SKIPPING TEST: no JMX\u{1b}[0m\u{1b}[36m[0001 / 0.1s] 0001: duration\n"),
+            "no JMX"
+        );
+        assert_eq!(skip_reason(&format!("WARN: SKIPPING TEST: {LOCAL}")), "needs no broker");
+        assert_eq!(skip_reason("SKIPPED"), "");
     }
 }

@@ -28,7 +28,7 @@ pub enum TestOutcome {
     Skipped(String),
 }
 
-/// A foreign suite, built, with a name for each of its tests.
+/// A third-party suite, built, with a name for each of its tests.
 pub trait Suite {
     /// Also the name of its list and of its output folder.
     fn name(&self) -> &'static str;
@@ -62,7 +62,7 @@ pub struct Summary {
     /// Expected to pass but failed, or not in the list.
     pub broken: Vec<String>,
     /// Expected to fail but passed.
-    pub mended: Vec<String>,
+    pub now_passing: Vec<String>,
 }
 
 impl Default for Selection {
@@ -78,7 +78,7 @@ pub fn list_path(suite: &str, brokers: usize) -> PathBuf {
 }
 
 /// Runs the selected tests one after the other and compares each with the list, saying so line by line.
-pub fn judge(suite: &dyn Suite, selection: &Selection) -> Result<Summary> {
+pub fn run_and_check(suite: &dyn Suite, selection: &Selection) -> Result<Summary> {
     let path = list_path(suite.name(), selection.brokers);
     let list = Expectations::read(&path)?;
     let tests = suite.tests()?;
@@ -102,7 +102,7 @@ pub fn judge(suite: &dyn Suite, selection: &Selection) -> Result<Summary> {
         let began = Instant::now();
         let outcome = suite.run(test, fixture)?;
         let seconds = began.elapsed().as_secs();
-        ensure!(fixture.cluster.is_running(), "a broker is gone after {test}\n{}", fixture.cluster.log_tails());
+        ensure!(fixture.cluster.is_running(), "a broker exited during {test}\n{}", fixture.cluster.log_tails());
         summary.take(test, &outcome, list.get(test), seconds);
         if selection.write {
             // Read again, because a concurrent run may have written it.
@@ -130,7 +130,7 @@ impl Summary {
             (Some(ExpectedOutcome::Passed), TestOutcome::Passed) => "",
             (Some(ExpectedOutcome::Failed(_)), TestOutcome::Failed(_)) => " (as listed)",
             (Some(ExpectedOutcome::Failed(_)), TestOutcome::Passed) => {
-                self.mended.push(test.to_owned());
+                self.now_passing.push(test.to_owned());
                 " (listed as failed)"
             }
             (Some(_), _) => {
@@ -153,7 +153,7 @@ impl Summary {
             self.failed,
             self.not_applicable,
             self.broken.len(),
-            self.mended.len()
+            self.now_passing.len()
         )
     }
 }

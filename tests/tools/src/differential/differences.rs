@@ -65,7 +65,7 @@ impl Differences {
     }
 
     /// Unused entries of these scenarios. Entries with `*` for the scenario are included when all scenarios ran.
-    pub(crate) fn unneeded(&self, scenarios: &[&str], all: bool) -> Vec<&str> {
+    pub(crate) fn unused(&self, scenarios: &[&str], all: bool) -> Vec<&str> {
         let played = |entry: &Entry| {
             let scenario = entry.place.split('/').next().unwrap_or_default();
             all || scenarios.contains(&scenario)
@@ -133,9 +133,9 @@ mod tests {
         let stricter = difference("topics/create v2", "topics[\"t\"].error_code", "0", "17");
         assert_eq!(list.reason(&stricter), Some("We are stricter."));
         assert_eq!(list.reason(&Difference { lockgate: Some("42".to_owned()), ..stricter }), None, "another code");
-        assert_eq!(list.unneeded(&["topics"], false), Vec::<&str>::new());
-        assert_eq!(list.unneeded(&["topics", "acls"], false), ["acls/x y 1 -> 2"]);
-        assert_eq!(list.unneeded(&["topics", "acls"], true), ["acls/x y 1 -> 2", "*/z *"]);
+        assert_eq!(list.unused(&["topics"], false), Vec::<&str>::new());
+        assert_eq!(list.unused(&["topics", "acls"], false), ["acls/x y 1 -> 2"]);
+        assert_eq!(list.unused(&["topics", "acls"], true), ["acls/x y 1 -> 2", "*/z *"]);
         assert_eq!(list.reasons(), ["We are stricter.", "Later."]);
         for bad in ["  topics/create v2 x 1 -> 2", "Why.\n  topics/create v2 x", "Why.\nBecause.\n  a/b c *"] {
             assert!(Differences::parse(bad).is_err(), "{bad}");

@@ -134,7 +134,7 @@ fn collect(tree: &Tree, path: String, fields: &mut Fields) {
             fields.insert(path.clone(), LIST.to_owned());
             let mut times = BTreeMap::new();
             for (at, item) in items.iter().enumerate() {
-                let known = known_by(item).unwrap_or_else(|| at.to_string());
+                let known = identity_of(item).unwrap_or_else(|| at.to_string());
                 let time = times.entry(known.clone()).and_modify(|time| *time += 1).or_insert(1);
                 let known = if *time == 1 { known } else { format!("{known} #{time}") };
                 let path = format!("{path}[{known}]");
@@ -148,7 +148,7 @@ fn collect(tree: &Tree, path: String, fields: &mut Fields) {
 }
 
 /// What identifies an item. A plain value identifies itself.
-fn known_by(item: &Tree) -> Option<String> {
+fn identity_of(item: &Tree) -> Option<String> {
     let fields = match item {
         Tree::Leaf(value) => return Some(value.clone()),
         Tree::Struct(fields) => fields,

@@ -59,17 +59,18 @@ pub struct Report {
     pub meant: Vec<(Difference, String)>,
     pub unlisted: Vec<Difference>,
     /// Unused entries of the list.
-    pub unneeded: Vec<String>,
+    pub unused: Vec<String>,
     /// Versions that Lockgate supports and no scenario uses. Only if all scenarios ran.
-    pub unasked: Vec<String>,
+    pub untested_apis: Vec<String>,
 }
 
 impl Report {
     /// Fails if a difference is not listed, or a listed one did not occur.
     pub fn check(&self) -> Result<()> {
-        let unneeded = self.unneeded.iter().map(|place| format!("listed, and no difference any more: {place}"));
-        let unasked = self.unasked.iter().map(|version| format!("served, and not asked: {version}"));
-        let lines: Vec<_> = self.unlisted.iter().map(Difference::to_string).chain(unneeded).chain(unasked).collect();
+        let unused = self.unused.iter().map(|place| format!("listed, and no difference any more: {place}"));
+        let untested_apis = self.untested_apis.iter().map(|version| format!("served, and not asked: {version}"));
+        let lines: Vec<_> =
+            self.unlisted.iter().map(Difference::to_string).chain(unused).chain(untested_apis).collect();
         ensure!(lines.is_empty(), "{} differences are not as listed:\n{}", lines.len(), lines.join("\n"));
         Ok(())
     }
@@ -108,15 +109,15 @@ pub fn compare(pair: &Pair, scenarios: &[&Scenario]) -> Result<Report> {
     }
     let names: Vec<_> = scenarios.iter().map(|scenario| scenario.name).collect();
     let all = scenarios.len() == scenarios::ALL.len();
-    report.unneeded = list.unneeded(&names, all).into_iter().map(str::to_owned).collect();
+    report.unused = list.unused(&names, all).into_iter().map(str::to_owned).collect();
     if all {
-        report.unasked = unasked(pair, &asked)?;
+        report.untested_apis = untested_apis(pair, &asked)?;
     }
     Ok(report)
 }
 
 /// The APIs that Lockgate supports, without requested ones.
-fn unasked(pair: &Pair, asked: &BTreeSet<(i16, i16)>) -> Result<Vec<String>> {
+fn untested_apis(pair: &Pair, asked: &BTreeSet<(i16, i16)>) -> Result<Vec<String>> {
     let served = pair.lockgate("versions").admin()?.api_versions()?;
     let served = served.into_iter().flat_map(|(key, min, max)| (min..=max).map(move |version| (key, version)));
     Ok(served.filter(|version| !asked.contains(version)).map(|(key, version)| format!("{key} v{version}")).collect())
@@ -125,14 +126,16 @@ fn unasked(pair: &Pair, asked: &BTreeSet<(i16, i16)>) -> Result<Vec<String>> {
 fn differences(scenario: &str, kafka: &[Step], lockgate: &[Step]) -> Result<Vec<Difference>> {
     let names = |steps: &[Step]| steps.iter().map(|step| step.name.clone()).collect::<Vec<_>>();
     if names(kafka) != names(lockgate) {
-        bail!("{scenario} went different ways:\nKafka:    {:?}\nLockgate: {:?}", names(kafka), names(lockgate));
+        bail!("{scenario} diverged:\nKafka:    {:?}\nLockgate: {:?}", names(kafka), names(lockgate));
     }
     let pairs = kafka.iter().zip(lockgate);
-    Ok(pairs.flat_map(|(one, other)| in_step(format!("{scenario}/{}", one.name), &one.fields, &other.fields)).collect())
+    Ok(pairs
+        .flat_map(|(one, other)| step_differences(format!("{scenario}/{}", one.name), &one.fields, &other.fields))
+        .collect())
 }
 
 /// A part that only one response has is reported once and not for each field.
-fn in_step(step: String, kafka: &Fields, lockgate: &Fields) -> Vec<Difference> {
+fn step_differences(step: String, kafka: &Fields, lockgate: &Fields) -> Vec<Difference> {
     let difference = |field: &str, kafka: Option<String>, lockgate: Option<String>| Difference {
         step: step.clone(),
         field: field.to_owned(),
@@ -154,7 +157,7 @@ fn in_step(step: String, kafka: &Fields, lockgate: &Fields) -> Vec<Difference> {
             continue;
         }
         let (one, other) = (kafka.get(field), lockgate.get(field));
-        if one == other || freer(field, kafka, lockgate) {
+        if one == other || message_may_differ(field, kafka, lockgate) {
             continue;
         }
         whole.push(field);
@@ -164,7 +167,7 @@ fn in_step(step: String, kafka: &Fields, lockgate: &Fields) -> Vec<Difference> {
 }
 
 /// Error messages may differ if the error codes differ, and Lockgate may explain an error that Kafka only names.
-fn freer(field: &str, kafka: &Fields, lockgate: &Fields) -> bool {
+fn message_may_differ(field: &str, kafka: &Fields, lockgate: &Fields) -> bool {
     let Some(parent) = field.strip_suffix("error_message") else { return false };
     let code = |fields: &Fields| fields.get(&format!("{parent}error_code")).cloned();
     let (one, other) = (code(kafka), code(lockgate));

@@ -83,7 +83,7 @@ impl Peer {
     }
 
     /// Sends a request that may close the connection, which is kept like a response.
-    pub fn ask_in_vain<R>(
+    pub fn ask_or_disconnect<R>(
         &mut self,
         connection: &mut Connection,
         step: &str,
@@ -113,7 +113,7 @@ impl Peer {
         R::Response: Debug + Clone + 'static,
     {
         let mut admin = self.admin()?;
-        self.ask_in_vain(&mut admin, step, request, version).map(drop)
+        self.ask_or_disconnect(&mut admin, step, request, version).map(drop)
     }
 
     /// Repeats a request until the response is as expected. Keeps nothing.
@@ -125,8 +125,8 @@ impl Peer {
         wanted: impl Fn(&R::Response) -> bool,
     ) -> Result<R::Response> {
         self.settling.before(ApiKey::ApiVersions as i16)?;
-        let patience = Duration::from_secs(30);
-        lockgate_harness::until(patience, "the answer that is wanted", || match connection.call(request, version) {
+        let timeout = Duration::from_secs(30);
+        lockgate_harness::until(timeout, "the expected response arrives", || match connection.call(request, version) {
             Ok(response) => wanted(&response).then_some(Ok(response)),
             Err(error) => Some(Err(error)),
         })?
@@ -171,7 +171,7 @@ fn fields_of<T: Debug + Clone + 'static>(response: &T) -> Fields {
         let partitions = fetched.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
         partitions.filter_map(|partition| partition.records.as_mut()).for_each(forget_epochs);
     }
-    flatten(&response, &mut stand_in)
+    flatten(&response, &mut placeholder)
 }
 
 /// Removes the leader epoch from each batch: it differs between brokers, and the batch's CRC does not cover it.
@@ -188,9 +188,9 @@ fn forget_epochs(records: &mut Bytes) {
 }
 
 /// The placeholder for a value that differs between brokers or runs.
-fn stand_in(name: &str, value: &str) -> String {
+fn placeholder(name: &str, value: &str) -> String {
     let number = value.parse::<i64>().ok();
-    let stand_in = match name {
+    let placeholder = match name {
         // Kafka returns neither of them.
         "error_message" if value == "\"\"" || value == "\"NONE\"" => "None",
         // Messages have different texts. Only their presence is compared.
@@ -211,7 +211,7 @@ fn stand_in(name: &str, value: &str) -> String {
         _ if is_uuid(value) => "<uuid>",
         _ => value,
     };
-    stand_in.to_owned()
+    placeholder.to_owned()
 }
 
 fn is_uuid(value: &str) -> bool {

@@ -20,7 +20,7 @@ use lockgate_harness::wire::{Connection, check};
 pub(super) const TOPIC: &str = "settle";
 const CONFIG: &str = "retention.ms";
 /// The parts of a broker apply a change one after the other.
-const AFTERWARDS: Duration = Duration::from_millis(20);
+const APPLY_DELAY: Duration = Duration::from_millis(20);
 /// Requests that brokers forward to the controller.
 const CHANGES: [ApiKey; 11] = [
     ApiKey::CreateTopics,
@@ -68,18 +68,18 @@ impl Settling {
             .with_configs(vec![config]);
         let change = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         let answer = connection.call(&change, 1)?;
-        check(answer.responses.first().context("no answer for the topic")?.error_code, "a config")?;
+        check(answer.responses.first().context("the response lacks the topic")?.error_code, "a config")?;
         let resource = DescribeConfigsResource::default()
             .with_resource_type(2)
             .with_resource_name(text(TOPIC))
             .with_configuration_keys(Some(vec![text(CONFIG)]));
         let question = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        until(Duration::from_secs(30), "the broker has heard of a change", || {
+        until(Duration::from_secs(30), "the broker has applied a change", || {
             let answer = connection.call(&question, 4).ok()?;
             let shown = answer.results.first()?.configs.first()?.value.clone();
             (shown.as_ref() == Some(&value)).then_some(())
         })?;
-        thread::sleep(AFTERWARDS);
+        thread::sleep(APPLY_DELAY);
         Ok(())
     }
 }

@@ -18,7 +18,7 @@ use lockgate_harness::store_proxy::Faults;
 use lockgate_harness::until;
 
 /// Time with load before and after the faults (s).
-const CALM: Duration = Duration::from_secs(2);
+const FAULT_FREE_TIME: Duration = Duration::from_secs(2);
 /// Delay before a broker that ended by itself is started again, like a service manager does.
 const RESTART: Duration = Duration::from_secs(1);
 /// Files are written and deleted often, so that a paused broker finds its files deleted.
@@ -71,7 +71,7 @@ impl FaultFixture {
             made.with_context(|| format!("{topic}: {last:?}"))?;
         }
         let load = Load::start(&self.cluster, folder, plan.recovery_timeout)?;
-        thread::sleep(CALM);
+        thread::sleep(FAULT_FREE_TIME);
         let began = Instant::now();
         let mut under_way = vec![false; plan.steps.len()];
         let end = plan.steps.iter().map(|step| step.ends).max().unwrap_or_default();
@@ -85,9 +85,9 @@ impl FaultFixture {
                 }
             }
             if before != under_way {
-                self.surround(plan.steps.iter().zip(&under_way).filter(|(_, is)| **is).map(|(step, _)| step))?;
+                self.apply_faults(plan.steps.iter().zip(&under_way).filter(|(_, is)| **is).map(|(step, _)| step))?;
             }
-            self.start_what_ended()?;
+            self.restart_exited()?;
             thread::sleep(Duration::from_millis(50));
         }
         if plan.blackout {
@@ -98,8 +98,8 @@ impl FaultFixture {
             self.restarts = [Some(Instant::now()); BROKERS];
         }
         let calm = Instant::now();
-        while calm.elapsed() < CALM || self.restarts.iter().any(Option::is_some) {
-            self.start_what_ended()?;
+        while calm.elapsed() < FAULT_FREE_TIME || self.restarts.iter().any(Option::is_some) {
+            self.restart_exited()?;
             thread::sleep(Duration::from_millis(50));
         }
         load.finish()
@@ -117,14 +117,14 @@ impl FaultFixture {
             (Fault::Killed { .. }, true) if process.is_running() => process.kill()?,
             (Fault::Killed { .. }, false) if !process.is_running() => process.launch()?,
             (Fault::Paused { .. }, true) if process.is_running() => process.pause()?,
-            (Fault::Paused { .. }, false) if process.is_running() => process.go_on()?,
+            (Fault::Paused { .. }, false) if process.is_running() => process.resume()?,
             _ => {}
         }
         Ok(())
     }
 
     /// Applies the current faults to store, network and clocks.
-    fn surround<'a>(&self, steps: impl Iterator<Item = &'a FaultStep>) -> Result<()> {
+    fn apply_faults<'a>(&self, steps: impl Iterator<Item = &'a FaultStep>) -> Result<()> {
         let mut stores = vec![Faults::default(); BROKERS];
         let (mut cut, mut clocks) = (HashSet::new(), self.base);
         for step in steps {
@@ -147,7 +147,7 @@ impl FaultFixture {
         Ok(())
     }
 
-    fn start_what_ended(&mut self) -> Result<()> {
+    fn restart_exited(&mut self) -> Result<()> {
         for (broker, restart) in self.cluster.brokers.iter_mut().zip(&mut self.restarts) {
             if broker.ended()?.is_some() {
                 *restart = Some(Instant::now() + RESTART);

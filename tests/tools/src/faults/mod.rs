@@ -39,13 +39,13 @@ pub struct Outcome {
 /// Runs the plans of several seeds concurrently and reports each result. An error means that a run could not be checked.
 pub fn run(
     seeds: RangeInclusive<u64>,
-    side_by_side: usize,
+    jobs: usize,
     plan: impl Fn(u64) -> FaultPlan + Sync,
     tell: impl Fn(u64, Result<Outcome>) + Sync,
 ) {
     let seeds = Mutex::new(seeds);
     thread::scope(|scope| {
-        for _ in 0..side_by_side {
+        for _ in 0..jobs {
             scope.spawn(|| {
                 loop {
                     let next = seeds.lock().expect("no panic under the lock").next();

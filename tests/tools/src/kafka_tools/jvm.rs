@@ -14,7 +14,7 @@ use serde_json::json;
 use lockgate_harness::program::{QUICK_JVM, installed};
 
 /// Time limit of one tool: twice the timeout of Kafka's admin client.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Output and exit status of a tool.
 #[derive(Clone, Debug, Deserialize)]
@@ -29,14 +29,14 @@ pub(super) struct Jvm {
     child: Child,
     requests: ChildStdin,
     answers: Receiver<String>,
-    complaints: tempfile::NamedTempFile,
+    error_output: tempfile::NamedTempFile,
 }
 
 impl Jvm {
     pub(super) fn start() -> Result<Self> {
         let folder = installed("tools")?;
         let classes = format!("{}:{}", folder.join("classes").display(), folder.join("lib/*").display());
-        let complaints = tempfile::NamedTempFile::new()?;
+        let error_output = tempfile::NamedTempFile::new()?;
         let mut child = Command::new("java")
             .args(QUICK_JVM)
             .args(["-Xmx512m", "--add-opens=java.base/java.lang=ALL-UNNAMED"])
@@ -50,7 +50,7 @@ impl Jvm {
             .args(["-cp", &classes, "Tools"])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(File::create(complaints.path())?)
+            .stderr(File::create(error_output.path())?)
             .spawn()
             .context("java could not be started")?;
         let requests = child.stdin.take().context("no standard input")?;
@@ -63,15 +63,15 @@ impl Jvm {
                 }
             }
         });
-        Ok(Self { child, requests, answers, complaints })
+        Ok(Self { child, requests, answers, error_output })
     }
 
     /// Runs the `main` of a class.
     pub(super) fn run(&mut self, class: &str, arguments: &[String], input: &str) -> Result<Run> {
         writeln!(self.requests, "{}", json!({"class": class, "arguments": arguments, "in": input}))?;
-        let answer = self.answers.recv_timeout(PATIENCE).with_context(|| {
-            let complaints = std::fs::read_to_string(self.complaints.path()).unwrap_or_default();
-            format!("{class} {arguments:?} does not end\n{complaints}")
+        let answer = self.answers.recv_timeout(TIMEOUT).with_context(|| {
+            let error_output = std::fs::read_to_string(self.error_output.path()).unwrap_or_default();
+            format!("{class} {arguments:?} does not end\n{error_output}")
         })?;
         serde_json::from_str(&answer).with_context(|| answer.clone())
     }

@@ -59,13 +59,13 @@ pub fn compare(pair: &Pair, scenarios: &[&Scenario]) -> Result<Report> {
     }
     let names: Vec<_> = scenarios.iter().map(|scenario| scenario.name).collect();
     let all = scenarios.len() == scenarios::ALL.len();
-    report.unneeded = list.unneeded(&names, all).into_iter().map(str::to_owned).collect();
+    report.unused = list.unused(&names, all).into_iter().map(str::to_owned).collect();
     Ok(report)
 }
 
 fn differences(scenario: &str, kafka: &[Step], lockgate: &[Step]) -> Result<Vec<Difference>> {
     let mut found = Vec::new();
-    ensure!(kafka.len() == lockgate.len(), "{scenario} went different ways");
+    ensure!(kafka.len() == lockgate.len(), "{scenario} diverged");
     for (one, other) in kafka.iter().zip(lockgate) {
         ensure!(one.command == other.command, "{scenario}: {} and {}", one.command, other.command);
         for ((field, one_lines), (_, other_lines)) in one.printed.iter().zip(&other.printed) {

@@ -50,7 +50,7 @@ const TOOLS: [(&str, &str, Place); 22] = [
 pub(super) fn resolve(words: &[String], connection: &Connection) -> Result<(&'static str, Vec<String>)> {
     let (name, words) = words.split_first().context("no tool is named")?;
     let found = TOOLS.iter().find(|(known, ..)| known == name);
-    let &(_, class, place) = found.with_context(|| format!("{name} is no tool that is known here"))?;
+    let &(_, class, place) = found.with_context(|| format!("unknown tool {name}"))?;
     let flags =
         ["--bootstrap-server", &connection.bootstrap, "--command-config", &connection.config].map(str::to_owned);
     let arguments = match place {

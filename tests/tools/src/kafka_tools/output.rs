@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 /// Patterns with the placeholders for their matches.
-static STAND_INS: LazyLock<Vec<(Regex, &'static str)>> = LazyLock::new(|| {
+static PLACEHOLDERS: LazyLock<Vec<(Regex, &'static str)>> = LazyLock::new(|| {
     let table = [
         (r"[ \t]+", " "),
         // Messages have different texts. Only their presence and the error name are compared.
@@ -38,11 +38,11 @@ static STAND_INS: LazyLock<Vec<(Regex, &'static str)>> = LazyLock::new(|| {
 /// longest entry, so runs of spaces count as one.
 pub(super) fn lines(text: &str, own: &[(&str, &str)]) -> Vec<String> {
     let mut text = text.to_owned();
-    for (value, stand_in) in own {
-        text = text.replace(value, stand_in);
+    for (value, placeholder) in own {
+        text = text.replace(value, placeholder);
     }
     let plain = |line: &str| {
-        STAND_INS
+        PLACEHOLDERS
             .iter()
             .fold(Cow::from(line), |line, (pattern, with)| Cow::from(pattern.replace_all(&line, *with).into_owned()))
             .trim_end()

@@ -112,7 +112,7 @@ fn describe_topic_partitions_returns_pages_of_allowed_topics() -> Result<()> {
     is(found["open-missing"], ResponseError::UnknownTopicOrPartition)?;
     ensure!(found["open-b"] == 0, "{found:?}");
     let hidden = answer.topics.iter().all(|topic| topic.error_code == 0 || topic.topic_id.is_nil());
-    ensure!(hidden, "an id of a topic that may not be seen: {answer:?}");
+    ensure!(hidden, "the id of an unauthorized topic is disclosed: {answer:?}");
 
     for (topic, partition) in [("open-a", -1), ("elsewhere", 0)] {
         let cursor = Cursor::default().with_topic_name(topic_name(topic)).with_partition_index(partition);
@@ -219,7 +219,7 @@ fn denied_resources_are_hidden() -> Result<()> {
         Ok(connection.call(&request, 2)?.cluster_authorized_operations)
     };
     ensure!(operations(&mut guest)? == 0, "no operation without Describe on the cluster");
-    ensure!(operations(&mut admin)? > 0, "the admin may do something");
+    ensure!(operations(&mut admin)? > 0, "the admin has authorized operations");
     is(admin.call(&request.clone().with_endpoint_type(2), 2)?.error_code, ResponseError::MismatchedEndpointType)?;
     is(admin.call(&request.clone().with_endpoint_type(9), 1)?.error_code, ResponseError::UnsupportedEndpointType)?;
     Ok(())

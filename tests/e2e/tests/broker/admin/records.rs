@@ -19,7 +19,7 @@ use lockgate_harness::wire::{Connection, check, tls_config};
 use super::{Fixture, PASSWORD};
 
 /// Far less than the time that a command would wait for records.
-const SOON: Duration = Duration::from_secs(20);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn as_admin(broker: &Broker, arguments: &[&str]) -> Result<Command> {
     let mut command = Command::new(binary("lockgate")?);
@@ -47,9 +47,9 @@ fn start(mut command: Command, input: &[u8]) -> Result<Child> {
 fn end(mut child: Child) -> Result<Output> {
     let began = Instant::now();
     while child.try_wait()?.is_none() {
-        if began.elapsed() > SOON {
+        if began.elapsed() > RECORD_TIMEOUT {
             child.kill()?;
-            anyhow::bail!("the command goes on: {:?}", child.wait_with_output()?);
+            anyhow::bail!("the command did not exit: {:?}", child.wait_with_output()?);
         }
         thread::sleep(Duration::from_millis(20));
     }
@@ -65,10 +65,10 @@ fn succeeds(command: Command, input: &[u8]) -> Result<(String, String)> {
 
 fn fails(child: Child, because: &[&str]) -> Result<()> {
     let output = end(child)?;
-    let complaint = String::from_utf8_lossy(&output.stderr);
+    let error_text = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(1), "{output:?}");
     for part in because {
-        ensure!(complaint.contains(part), "{part} is not in: {complaint}");
+        ensure!(error_text.contains(part), "{part} is not in: {error_text}");
     }
     Ok(())
 }
@@ -192,7 +192,7 @@ fn consume_ends_when_pipe_is_closed() -> Result<()> {
     while consume.try_wait()?.is_none() {
         if began.elapsed() > Duration::from_secs(10) {
             consume.kill()?;
-            anyhow::bail!("consume goes on without a reader");
+            anyhow::bail!("consume did not exit after its pipe was closed");
         }
         std::thread::sleep(Duration::from_millis(20));
     }

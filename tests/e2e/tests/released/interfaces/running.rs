@@ -52,9 +52,10 @@ const COMMANDS: &[&str] = &[
 /// Commands that need brokers on a bucket.
 const CLUSTER: &[&str] = &["cluster status --wait-balanced --brokers 1", "cluster metrics-token", "broker resume 0"];
 /// Commands that connect to no cluster.
-const ALONE: &[&str] = &["check-config docs/lockgate.toml", "init aws --output FOLDER/aws --modules terraform/modules"];
+const OFFLINE_COMMANDS: &[&str] =
+    &["check-config docs/lockgate.toml", "init aws --output FOLDER/aws --modules terraform/modules"];
 /// Commands for each exit status.
-const ENDINGS: &[(i32, &str)] =
+const EXIT_STATUSES: &[(i32, &str)] =
     &[(0, "topic list"), (1, "topic describe missing"), (2, "topic list --unknown"), (64, "check-config Cargo.toml")];
 
 /// The environment of commands, and a folder that they may write to.
@@ -66,7 +67,7 @@ struct CommandContext<'a> {
 impl CommandContext<'_> {
     fn command(&self, line: &str) -> Result<Command> {
         let mut command = Command::new(binary("lockgate")?);
-        if !ALONE.contains(&line) && !line.starts_with("check-config") {
+        if !OFFLINE_COMMANDS.contains(&line) && !line.starts_with("check-config") {
             command.arg("--cluster").arg(format!("file://{}", self.data.display()));
         }
         command.args(line.split(' ').map(|word| word.replace("FOLDER", &self.folder.display().to_string())));
@@ -94,7 +95,7 @@ pub(crate) fn entries() -> Result<(Vec<String>, Vec<String>)> {
     std::fs::write(folder.path().join("password"), "a password")?;
     let (mut json, mut running) = (Vec::new(), Vec::new());
     one_broker(folder.path(), &mut json, &mut running)?;
-    a_cluster(folder.path(), &mut json, &mut running)?;
+    collect_from_cluster(folder.path(), &mut json, &mut running)?;
     Ok((json, running))
 }
 
@@ -106,7 +107,7 @@ fn one_broker(folder: &Path, json: &mut Vec<String>, running: &mut Vec<String>) 
     stdout_of(Command::new("tar").arg("--zstd").arg("-xf").arg(archive).arg("-C").arg(&data))?;
     let broker = Broker::start(&Options { data: Some(data.clone()), ..Options::default() })?;
     let place = CommandContext { data: &data, folder };
-    for (status, line) in ENDINGS {
+    for (status, line) in EXIT_STATUSES {
         let Output { status: ended, stderr, .. } = place.command(line)?.output()?;
         ensure!(ended.code() == Some(*status), "{line}: {ended}: {}", String::from_utf8_lossy(&stderr));
         running.push(format!("exit status {status}: {line}"));
@@ -126,14 +127,14 @@ fn one_broker(folder: &Path, json: &mut Vec<String>, running: &mut Vec<String>) 
         let seen = stdout_of(place.command("group describe live").ok()?.arg("--json")).ok()?;
         seen.contains("\"partitions\"").then_some(())
     });
-    let collected = joined.and_then(|()| place.json(COMMANDS, json)).and_then(|()| place.json(ALONE, json));
+    let collected = joined.and_then(|()| place.json(COMMANDS, json)).and_then(|()| place.json(OFFLINE_COMMANDS, json));
     member.kill()?;
     member.wait()?;
     collected
 }
 
 /// A broker on a bucket, with the objects that only those have.
-fn a_cluster(folder: &Path, json: &mut Vec<String>, running: &mut Vec<String>) -> Result<()> {
+fn collect_from_cluster(folder: &Path, json: &mut Vec<String>, running: &mut Vec<String>) -> Result<()> {
     let bucket = folder.join("bucket");
     let [port] = free_ports();
     let cluster = format!("\n[cluster]\nurl = \"file://{}\"\nbind = \"127.0.0.1:{port}\"", bucket.display());

@@ -117,7 +117,7 @@ impl Classic {
         }
         let groups = if sharing == Sharing::One { 1 } else { joined.len() };
         let partitions = groups * self.topic.partitions as usize;
-        ensure!(shared_out == partitions, "{shared_out} of {partitions} partitions have come to their members");
+        ensure!(shared_out == partitions, "{shared_out} of {partitions} partitions are assigned");
         Ok(())
     }
 }

@@ -16,7 +16,7 @@ use lockgate_harness::wire::{Connection, check};
 
 const HEARTBEAT: i16 = 1;
 /// Heartbeats of each member until an unstable group counts as an error.
-const PATIENCE: usize = 100;
+const MAX_HEARTBEATS: usize = 100;
 
 pub(super) struct Consumer {
     connections: Vec<Connection>,
@@ -89,7 +89,7 @@ impl Protocol for Consumer {
     }
 
     fn beat(&mut self) -> Result<()> {
-        ensure!(!self.round()?, "the group does not rest");
+        ensure!(!self.round()?, "the group is not stable");
         Ok(())
     }
 }
@@ -118,14 +118,17 @@ impl Consumer {
         let mut rounds = 0;
         while self.round()? {
             rounds += 1;
-            ensure!(rounds < PATIENCE, "the group does not come to rest within {PATIENCE} heartbeats of each member");
+            ensure!(
+                rounds < MAX_HEARTBEATS,
+                "the group is not stable after {MAX_HEARTBEATS} heartbeats of each member"
+            );
         }
         let all = |members: &[Member]| -> Result<()> {
             let owned: Vec<i32> = members.iter().flat_map(|member| member.owned.iter().copied()).collect();
             let different = owned.iter().collect::<HashSet<_>>().len();
             let partitions = self.topic.partitions as usize;
             let is_right = owned.len() == partitions && different == partitions;
-            ensure!(is_right, "{} partitions are given, {different} different ones, of {partitions}", owned.len());
+            ensure!(is_right, "{} partitions are assigned, {different} distinct ones, of {partitions}", owned.len());
             Ok(())
         };
         match self.sharing {

@@ -11,11 +11,11 @@ use lockgate_harness::broker::Broker;
 use lockgate_harness::wire::Connection;
 
 /// Time limit for a group: its first members wait for more members, and the machine may be slow.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) fn connect(broker: &Broker) -> Result<Connection> {
     let connection = Connection::plain(broker.plaintext_address())?;
-    connection.set_patience(PATIENCE)?;
+    connection.set_timeout(TIMEOUT)?;
     Ok(connection)
 }
 

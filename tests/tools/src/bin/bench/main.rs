@@ -1,6 +1,6 @@
 //! Measurements, for release builds.
 //!
-//! `bench [MIB]` prints all tables; `bench throughput [MIB]`, `bench lone`, `bench transactions [TRANSACTIONS]`, `bench
+//! `bench [MIB]` prints all tables; `bench throughput [MIB]`, `bench latency`, `bench transactions [TRANSACTIONS]`, `bench
 //! groups [MEMBERS]` and `bench partitions [PARTITIONS]` print one. `bench kafka` is `make bench-kafka`, and
 //! `bench provider-size` is `make provider-size`.
 

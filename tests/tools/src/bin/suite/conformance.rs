@@ -1,4 +1,4 @@
-//! `make conformance`: foreign suites against the broker, compared with the lists in `tests/conformance`.
+//! `make conformance`: third-party suites against the broker, compared with the lists in `tests/conformance`.
 //!
 //! Usage: `suite conformance [--brokers NUMBER] [--write] [--suite NAME] [PART OF A TEST'S NAME]…`. With `--write` the outcomes go
 //! into the lists.
@@ -6,7 +6,7 @@
 use anyhow::{Context, Result, bail};
 use lockgate_tools::conformance::kafka_python::KafkaPython;
 use lockgate_tools::conformance::librdkafka::{GroupProtocol, Librdkafka};
-use lockgate_tools::conformance::{Selection, Suite, judge};
+use lockgate_tools::conformance::{Selection, Suite, run_and_check};
 
 pub(crate) fn run(args: &[String]) -> Result<()> {
     let mut selection = Selection::default();
@@ -15,9 +15,11 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "--write" => selection.write = true,
-            "--brokers" => selection.brokers = args.next().context("--brokers wants a number")?.parse()?,
-            "--suite" => only = Some(args.next().context("--suite wants the name of a suite")?),
-            option if option.starts_with('-') => bail!("{option} is none of --brokers, --write, --suite"),
+            "--brokers" => selection.brokers = args.next().context("--brokers needs a number")?.parse()?,
+            "--suite" => only = Some(args.next().context("--suite needs a name")?),
+            option if option.starts_with('-') => {
+                bail!("unknown option {option}; expected --brokers, --write or --suite")
+            }
             _ => selection.patterns.push(arg),
         }
     }
@@ -31,8 +33,8 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
     let mut broken = 0;
     for suite in chosen {
         println!("\n{}", suite.name());
-        let summary = judge(suite.as_ref(), &selection)?;
-        for test in &summary.mended {
+        let summary = run_and_check(suite.as_ref(), &selection)?;
+        for test in &summary.now_passing {
             println!("listed as failed, and passes now: {test}");
         }
         if !selection.write {
@@ -43,7 +45,7 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
     }
     println!("\n{}", lines.join("\n"));
     if lines.is_empty() {
-        bail!("no suite has this name");
+        bail!("unknown suite");
     }
     if broken > 0 {
         bail!("{broken} tests are not as listed; their output is in target/conformance");

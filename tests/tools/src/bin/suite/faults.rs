@@ -1,6 +1,6 @@
 //! `make faults`: seeded runs of a cluster with injected faults, one result line per run.
 //!
-//! Usage: `suite faults SEEDS [SIDE_BY_SIDE] [--journal] [--write]`, where SEEDS is a number or a range as in `1-200`. With
+//! Usage: `suite faults SEEDS [JOBS] [--journal] [--write]`, where SEEDS is a number or a range as in `1-200`. With
 //! `--journal` the brokers acknowledge by their journals. With `--write` the lines go into the tally of the repository.
 
 use std::sync::Mutex;
@@ -11,22 +11,22 @@ use lockgate_tools::faults::plan::FaultPlan;
 use lockgate_tools::faults::{self, tally::Tally};
 
 /// A run mostly waits, so many can run at once.
-const SIDE_BY_SIDE: usize = 4;
+const JOBS: usize = 4;
 
 pub(crate) fn run(args: &[String]) -> Result<()> {
     let (options, args): (Vec<_>, Vec<_>) = args.iter().cloned().partition(|arg| arg.starts_with("--"));
-    let seeds = args.first().context("which seeds? For instance 1-20")?;
+    let seeds = args.first().context("missing SEEDS, such as 1-20")?;
     let (first, last) = seeds.split_once('-').unwrap_or((seeds, seeds));
     let seeds = first.parse::<u64>()?..=last.parse()?;
-    let side_by_side = args.get(1).map_or(Ok(SIDE_BY_SIDE), |count| count.parse())?;
+    let jobs = args.get(1).map_or(Ok(JOBS), |count| count.parse())?;
     let has_journal = options.contains(&"--journal".to_owned());
     let plan = |seed| if has_journal { FaultPlan::of(seed).with_journal() } else { FaultPlan::of(seed) };
     let tally = options.contains(&"--write".to_owned()).then(Tally::read).transpose()?.map(Mutex::new);
     let wrong = AtomicUsize::new(0);
-    faults::run(seeds, side_by_side, plan, |seed, outcome| {
+    faults::run(seeds, jobs, plan, |seed, outcome| {
         let (clean, finding) = match outcome {
             Ok(outcome) => (outcome.violations.is_empty(), outcome.to_string()),
-            Err(error) => (false, format!("{seed:>4} could not be judged: {error:#}")),
+            Err(error) => (false, format!("{seed:>4} could not be checked: {error:#}")),
         };
         println!("{finding}");
         wrong.fetch_add(usize::from(!clean), Ordering::Relaxed);

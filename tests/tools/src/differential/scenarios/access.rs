@@ -35,17 +35,17 @@ const DESCRIBE: i8 = 8;
 const PASSWORD: &str = "correct horse battery staple";
 
 /// A user with its permitted operations on the scenario's topic, group and transactional id, and on the cluster.
-struct Rights {
+struct Permissions {
     user: &'static str,
     of: &'static [(i8, i8)],
 }
 
-const EVERYONE: [Rights; 5] = [
-    Rights { user: "nobody", of: &[] },
-    Rights { user: "looker", of: &[(TOPIC, DESCRIBE), (GROUP, DESCRIBE), (TRANSACTIONAL_ID, DESCRIBE)] },
-    Rights { user: "writer", of: &[(TOPIC, WRITE), (TRANSACTIONAL_ID, WRITE)] },
-    Rights { user: "reader", of: &[(TOPIC, READ), (GROUP, READ)] },
-    Rights { user: "overseer", of: &[(CLUSTER, DESCRIBE)] },
+const EVERYONE: [Permissions; 5] = [
+    Permissions { user: "nobody", of: &[] },
+    Permissions { user: "looker", of: &[(TOPIC, DESCRIBE), (GROUP, DESCRIBE), (TRANSACTIONAL_ID, DESCRIBE)] },
+    Permissions { user: "writer", of: &[(TOPIC, WRITE), (TRANSACTIONAL_ID, WRITE)] },
+    Permissions { user: "reader", of: &[(TOPIC, READ), (GROUP, READ)] },
+    Permissions { user: "overseer", of: &[(CLUSTER, DESCRIBE)] },
 ];
 
 /// One user's connection, and the names in its requests.
@@ -65,7 +65,7 @@ impl AccessFixture<'_> {
         R::Response: Debug + Clone + 'static,
     {
         let step = format!("{} {step}", self.login.user);
-        if self.peer.ask_in_vain(&mut self.connection, &step, request, version)?.is_none() {
+        if self.peer.ask_or_disconnect(&mut self.connection, &step, request, version)?.is_none() {
             self.connection = self.peer.user(&self.login)?;
         }
         Ok(())
@@ -219,7 +219,7 @@ fn make_user(peer: &mut Peer, name: &str) -> Result<Login> {
         .with_salt(Bytes::from_static(salt))
         .with_salted_password(Bytes::copy_from_slice(&salted));
     let answer = peer.ask(&mut peer.admin()?, &format!("{name} made"), &users::change(vec![], vec![upsert]), 0)?;
-    check(answer.results.first().context("no answer for the user")?.error_code, "AlterUserScramCredentials")?;
+    check(answer.results.first().context("the response lacks the user")?.error_code, "AlterUserScramCredentials")?;
     Ok(Login { user: name.to_owned(), password: PASSWORD.to_owned() })
 }
 

@@ -223,14 +223,14 @@ pub(super) fn versions(peer: &mut Peer) -> Result<()> {
         (-1, 0),
     ] {
         peer.count(key, version);
-        let answered = unserved(peer, key, version)?;
+        let answered = bodyless_request_error(peer, key, version)?;
         peer.note(&format!("key {key} in version {version}"), answered);
     }
     Ok(())
 }
 
 /// The error code after the header of the response to a request without a body. `None` if the connection is closed.
-fn unserved(peer: &Peer, key: i16, version: i16) -> Result<Option<i16>> {
+fn bodyless_request_error(peer: &Peer, key: i16, version: i16) -> Result<Option<i16>> {
     let mut frame = BytesMut::new();
     frame.put_i32(11);
     frame.put_i16(key);

@@ -42,7 +42,7 @@ fn described(groups: &[&str]) -> ConsumerGroupDescribeRequest {
 const MEMBER: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
 /// The life cycle of one member.
-pub(super) fn lives(peer: &mut Peer) -> Result<()> {
+pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
     let id = make(&mut admin, &topic, 2, &[])?;

@@ -87,7 +87,7 @@ pub(super) fn deletion(groups: &[&str]) -> DeleteGroupsRequest {
 }
 
 /// The life cycle of one member, in every version.
-pub(super) fn lives(peer: &mut Peer) -> Result<()> {
+pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
     for version in 0..=9 {
         let mut member = peer.admin()?;
         let group = peer.own(&format!("g{version}"));

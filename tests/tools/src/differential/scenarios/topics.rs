@@ -39,7 +39,7 @@ pub(in crate::differential) fn make(
 ) -> Result<uuid::Uuid> {
     let configs = configs.iter().map(|(name, value)| config(name, Some(value))).collect();
     let answer = connection.call(&request(vec![topic(name, partitions, 1).with_configs(configs)]), 7)?;
-    let made = answer.topics.first().context("no answer for the topic")?;
+    let made = answer.topics.first().context("the response lacks the topic")?;
     check(made.error_code, "CreateTopics")?;
     // Kafka responds before its broker has the topic.
     let mut served = |index| fetch(connection, name, index, 0, 0).is_ok_and(|fetched| fetched.code == 0);

@@ -152,7 +152,7 @@ fn settle(peer: &mut Peer, admin: &mut Connection, name: &str) -> Result<()> {
 }
 
 /// A transaction in every version of its requests.
-pub(super) fn lives(peer: &mut Peer) -> Result<()> {
+pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let (topic, group) = (peer.own("t"), peer.own("g"));
     make(&mut admin, &topic, 2, &[super::topics::FOREVER])?;
@@ -370,7 +370,7 @@ pub(super) fn read(peer: &mut Peer) -> Result<()> {
         let partition = &answer.responses[0].partitions[0];
         aborted.extend(partition.aborted_transactions.iter().flatten().map(|one| one.first_offset));
         let end = partition.records.as_ref().and_then(|records| end_of(records));
-        offset = end.with_context(|| format!("no decided records at {offset}"))?;
+        offset = end.with_context(|| format!("no stable records at {offset}"))?;
     }
     peer.note("aborted", aborted);
     Ok(())

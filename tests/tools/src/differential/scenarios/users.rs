@@ -185,7 +185,7 @@ pub(super) fn logins(peer: &mut Peer) -> Result<()> {
     for version in 0..=1 {
         for mechanism in ["SCRAM-SHA-256", "scram-sha-256", "GSSAPI", ""] {
             let mut stranger = peer.stranger()?;
-            peer.ask_in_vain(&mut stranger, &format!("handshake {mechanism:?}"), &handshake(mechanism), version)?;
+            peer.ask_or_disconnect(&mut stranger, &format!("handshake {mechanism:?}"), &handshake(mechanism), version)?;
         }
     }
     for version in 0..=2 {
@@ -199,15 +199,20 @@ pub(super) fn logins(peer: &mut Peer) -> Result<()> {
         ] {
             let mut stranger = peer.stranger()?;
             peer.ask(&mut stranger, &format!("handshake before {step}"), &handshake("SCRAM-SHA-256"), 1)?;
-            peer.ask_in_vain(&mut stranger, step, &say(words), version)?;
-            peer.ask_in_vain(&mut stranger, &format!("after {step}"), &say("n,,n=again,r=abc"), version)?;
+            peer.ask_or_disconnect(&mut stranger, step, &say(words), version)?;
+            peer.ask_or_disconnect(&mut stranger, &format!("after {step}"), &say("n,,n=again,r=abc"), version)?;
         }
     }
     let mut stranger = peer.stranger()?;
-    peer.ask_in_vain(&mut stranger, "metadata before anything", &MetadataRequest::default(), 9)?;
+    peer.ask_or_disconnect(&mut stranger, "metadata before anything", &MetadataRequest::default(), 9)?;
     let mut stranger = peer.stranger()?;
-    peer.ask_in_vain(&mut stranger, "authenticate without a handshake", &say("n,,n=nobody,r=abcdefghijklmnop"), 2)?;
+    peer.ask_or_disconnect(
+        &mut stranger,
+        "authenticate without a handshake",
+        &say("n,,n=nobody,r=abcdefghijklmnop"),
+        2,
+    )?;
     let mut admin = peer.admin()?;
-    peer.ask_in_vain(&mut admin, "handshake where there is no SASL", &handshake("SCRAM-SHA-256"), 1)?;
+    peer.ask_or_disconnect(&mut admin, "handshake where there is no SASL", &handshake("SCRAM-SHA-256"), 1)?;
     Ok(())
 }

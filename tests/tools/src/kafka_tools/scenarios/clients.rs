@@ -46,7 +46,7 @@ pub(super) fn console(fixture: &mut ToolFixture<'_>) -> Result<()> {
 
 /// Their figures differ between runs, so only their success is compared.
 pub(super) fn measured(fixture: &mut ToolFixture<'_>) -> Result<()> {
-    fixture.run(&["kafka-topics --create --topic @t --partitions 3", "kafka-topics --create --topic @lone"])?;
+    fixture.run(&["kafka-topics --create --topic @t --partitions 3", "kafka-topics --create --topic @single"])?;
     for (command, phrase) in [
         (
             "kafka-producer-perf-test --topic @t --num-records 20000 --record-size 100 --throughput -1 --command-property acks=all",
@@ -65,8 +65,8 @@ pub(super) fn measured(fixture: &mut ToolFixture<'_>) -> Result<()> {
             "kafka-consumer-perf-test --topic @t --num-records 24000 --show-detailed-stats --reporting-interval 100",
             "MB.sec",
         ),
-        ("kafka-e2e-latency @lone 200 all 100", "Avg latency"),
-        ("kafka-e2e-latency @lone 200 1 100", "Percentiles: 50th"),
+        ("kafka-e2e-latency @single 200 all 100", "Avg latency"),
+        ("kafka-e2e-latency @single 200 1 100", "Percentiles: 50th"),
     ] {
         let run = fixture.measure(command)?;
         ensure!(run.status == 0 && run.out.contains(phrase), "{command}: no {phrase:?} in {run:?}");

@@ -25,7 +25,7 @@ use lockgate_harness::wire::{Connection, check};
 /// Version of the consumers' own messages inside JoinGroup and SyncGroup.
 const CONSUMER_VERSION: i16 = 1;
 /// Interval between two heartbeats.
-const BEAT: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
@@ -97,7 +97,7 @@ impl Member {
         let stopping = stop.clone();
         let beating = thread::spawn(move || {
             while !stopping.load(Ordering::Relaxed) && connection.call(&owning, 1).is_ok() {
-                thread::park_timeout(BEAT);
+                thread::park_timeout(HEARTBEAT_INTERVAL);
             }
         });
         Ok(Self { stop, beating: Some(beating) })

@@ -13,7 +13,7 @@ use super::Scenario;
 
 /// Every scenario.
 pub const ALL: &[Scenario] = &[
-    Scenario { name: "topics", play: topics::lives },
+    Scenario { name: "topics", play: topics::lifecycle },
     Scenario { name: "topics-refused", play: topics::refused },
     Scenario { name: "topic-configs", play: configs::of_topics },
     Scenario { name: "broker-configs", play: configs::of_brokers },

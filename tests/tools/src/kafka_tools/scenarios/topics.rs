@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use crate::kafka_tools::ToolFixture;
 
-pub(super) fn lives(fixture: &mut ToolFixture<'_>) -> Result<()> {
+pub(super) fn lifecycle(fixture: &mut ToolFixture<'_>) -> Result<()> {
     fixture.run(&[
         "kafka-topics --create --topic @orders --partitions 3 --replication-factor 1 --config retention.ms=3600000 --config cleanup.policy=compact,delete",
         "kafka-topics --create --topic @orders",

@@ -42,7 +42,7 @@ fn begin(connection: &mut Connection, id: &str, topic: &str) -> Result<(i64, i16
 /// Waits until the transaction's markers are written to the partitions.
 fn await_end(connection: &mut Connection, id: &str) -> Result<()> {
     let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![transactional_id(id)]);
-    until(Duration::from_secs(30), "the transaction is at its end", || {
+    until(Duration::from_secs(30), "the transaction has ended", || {
         let answer = connection.call(&request, 0).ok()?;
         answer.transaction_states.first()?.transaction_state.starts_with("Complete").then_some(())
     })

@@ -19,7 +19,7 @@ use crate::wire::{Connection, Login};
 /// The largest request that Kafka and Lockgate take by default.
 const CLAIM: i32 = 100 << 20;
 /// Interval between the bytes that each connection sends.
-const DRIP: Duration = Duration::from_secs(1);
+const BYTE_INTERVAL: Duration = Duration::from_secs(1);
 /// Closed connections are opened again, at most this many at a time: the load is on memory, not on processors.
 const REOPENED: usize = 50;
 /// Records are written in batches of this size (bytes).
@@ -64,7 +64,7 @@ impl ClaimLoad {
                 let mut connections: Vec<_> = (0..count).map(|_| claim(&door, &claims)).collect();
                 let _ = ready.send(());
                 while !stop.load(Ordering::Relaxed) {
-                    thread::sleep(DRIP);
+                    thread::sleep(BYTE_INTERVAL);
                     drip(&door, &mut connections, &claims);
                 }
             });
@@ -129,13 +129,13 @@ struct ClaimCounters {
 }
 
 /// A producer and a consumer, each on a permanent connection.
-pub struct HonestClient {
+pub struct NormalClient {
     stop: Arc<AtomicBool>,
     counted: Arc<ClaimCounters>,
     clients: Vec<JoinHandle<Result<()>>>,
 }
 
-impl HonestClient {
+impl NormalClient {
     /// On partition 0 of a topic.
     pub fn begin(door: &ConnectionKind, topic: &'static str) -> Result<Self> {
         let (stop, counted) = (Arc::new(AtomicBool::new(false)), Arc::new(ClaimCounters::default()));
@@ -146,7 +146,7 @@ impl HonestClient {
             while !stopping.load(Ordering::Relaxed) {
                 let began = Instant::now();
                 produce(&mut producer, topic, 0, Batch::of([value.clone()]).encode().freeze()).context("producing")?;
-                count.acknowledged.lock().map_err(|_| anyhow!("the measuring panicked"))?.push(began.elapsed());
+                count.acknowledged.lock().map_err(|_| anyhow!("the measuring thread panicked"))?.push(began.elapsed());
             }
             Ok(())
         });

@@ -40,7 +40,7 @@ pub struct AcknowledgedBatch {
 
 /// Everything that must exist after the test.
 #[derive(Default)]
-pub struct Ledger {
+pub struct WorkloadHistory {
     pub acknowledged: Vec<AcknowledgedBatch>,
     /// The records that the consumer read, by partition and offset.
     pub seen: HashMap<(i32, i64), Bytes>,
@@ -79,7 +79,7 @@ impl Target {
 pub struct Load {
     running: Arc<AtomicBool>,
     draining: Arc<AtomicBool>,
-    ledger: Arc<Mutex<Ledger>>,
+    history: Arc<Mutex<WorkloadHistory>>,
     producers: Vec<JoinHandle<()>>,
     others: Vec<JoinHandle<()>>,
 }
@@ -88,14 +88,14 @@ impl Load {
     pub fn start(target: &Target, seed: u64) -> Self {
         let running = Arc::new(AtomicBool::new(true));
         let draining = Arc::new(AtomicBool::new(false));
-        let ledger = Arc::new(Mutex::new(Ledger::default()));
+        let history = Arc::new(Mutex::new(WorkloadHistory::default()));
         let producers = (0..PRODUCERS)
             .map(|number| {
                 let producer = Producer {
                     target: target.clone(),
                     running: running.clone(),
                     draining: draining.clone(),
-                    ledger: ledger.clone(),
+                    history: history.clone(),
                     number,
                     rng: StdRng::seed_from_u64(seed.wrapping_add(number as u64)),
                     id: None,
@@ -106,27 +106,27 @@ impl Load {
             })
             .collect();
         let mut others = Vec::new();
-        for job in [consume as fn(&Target, &AtomicBool, &Mutex<Ledger>), commit_on] {
-            let (target, running, ledger) = (target.clone(), running.clone(), ledger.clone());
-            others.push(thread::spawn(move || job(&target, &running, &ledger)));
+        for job in [consume as fn(&Target, &AtomicBool, &Mutex<WorkloadHistory>), commit_on] {
+            let (target, running, history) = (target.clone(), running.clone(), history.clone());
+            others.push(thread::spawn(move || job(&target, &running, &history)));
         }
-        Self { running, draining, ledger, producers, others }
+        Self { running, draining, history, producers, others }
     }
 
     pub fn acknowledged(&self) -> usize {
         self.lock().acknowledged.len()
     }
 
-    pub fn with<T>(&self, look: impl FnOnce(&Ledger) -> T) -> T {
+    pub fn with<T>(&self, look: impl FnOnce(&WorkloadHistory) -> T) -> T {
         look(&self.lock())
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Ledger> {
-        self.ledger.lock().expect("no thread of the load panics")
+    fn lock(&self) -> std::sync::MutexGuard<'_, WorkloadHistory> {
+        self.history.lock().expect("no load thread panics")
     }
 
     /// Waits until every producer has its last batches acknowledged, and ends the load.
-    pub fn finish(self) -> Result<Ledger> {
+    pub fn finish(self) -> Result<WorkloadHistory> {
         self.draining.store(true, Ordering::Relaxed);
         let end = Instant::now() + Duration::from_secs(30);
         while self.producers.iter().any(|thread| !thread.is_finished()) && Instant::now() < end {
@@ -136,11 +136,11 @@ impl Load {
         self.running.store(false, Ordering::Relaxed);
         ensure!(stuck == 0, "{stuck} producers could not finish");
         for thread in self.producers.into_iter().chain(self.others) {
-            thread.join().map_err(|_| anyhow::anyhow!("a thread of the load panicked"))?;
+            thread.join().map_err(|_| anyhow::anyhow!("a load thread panicked"))?;
         }
-        let ledger = std::mem::take(&mut *self.ledger.lock().expect("no thread of the load panics"));
-        ensure!(ledger.faults.is_empty(), "{}", ledger.faults.join("\n"));
-        Ok(ledger)
+        let history = std::mem::take(&mut *self.history.lock().expect("no load thread panics"));
+        ensure!(history.faults.is_empty(), "{}", history.faults.join("\n"));
+        Ok(history)
     }
 }
 
@@ -155,7 +155,7 @@ struct Producer {
     target: Target,
     running: Arc<AtomicBool>,
     draining: Arc<AtomicBool>,
-    ledger: Arc<Mutex<Ledger>>,
+    history: Arc<Mutex<WorkloadHistory>>,
     number: usize,
     rng: StdRng,
     id: Option<(i64, i16)>,
@@ -170,7 +170,7 @@ impl Producer {
                 Ok(()) => return,
                 Err(ProduceError::Broken) => {}
                 Err(ProduceError::Wrong(fault)) => {
-                    self.ledger.lock().expect("no panic").faults.push(format!("producer {}: {fault}", self.number));
+                    self.history.lock().expect("no panic").faults.push(format!("producer {}: {fault}", self.number));
                     return;
                 }
             }
@@ -222,7 +222,7 @@ impl Producer {
 
     fn acknowledge(&mut self, offset: i64) {
         let Some(done) = self.pending.pop_front() else { return };
-        self.ledger.lock().expect("no panic").acknowledged.push(AcknowledgedBatch {
+        self.history.lock().expect("no panic").acknowledged.push(AcknowledgedBatch {
             partition: self.partition(),
             producer_id: self.id.map_or(-1, |(id, _)| id),
             base_sequence: done.base_sequence,
@@ -256,7 +256,7 @@ fn value(producer: usize, sequence: i32, filler: usize) -> Bytes {
     Bytes::from(format!("{producer}/{sequence}/{}", "-".repeat(filler)))
 }
 
-fn consume(target: &Target, running: &AtomicBool, ledger: &Mutex<Ledger>) {
+fn consume(target: &Target, running: &AtomicBool, history: &Mutex<WorkloadHistory>) {
     let mut next = [0; PARTITIONS as usize];
     let mut turn = 0;
     while let Some(mut connection) = target.connect_while(running) {
@@ -268,10 +268,10 @@ fn consume(target: &Target, running: &AtomicBool, ledger: &Mutex<Ledger>) {
                 thread::sleep(Duration::from_millis(5));
                 break;
             }
-            let mut ledger = ledger.lock().expect("no panic");
+            let mut history = history.lock().expect("no panic");
             for (offset, value) in records(&parse(fetched.records).0).unwrap_or_default() {
                 if offset >= next[partition as usize] {
-                    ledger.seen.insert((partition, offset), value);
+                    history.seen.insert((partition, offset), value);
                     next[partition as usize] = offset + 1;
                 }
             }
@@ -279,12 +279,12 @@ fn consume(target: &Target, running: &AtomicBool, ledger: &Mutex<Ledger>) {
     }
 }
 
-fn commit_on(target: &Target, running: &AtomicBool, ledger: &Mutex<Ledger>) {
+fn commit_on(target: &Target, running: &AtomicBool, history: &Mutex<WorkloadHistory>) {
     let mut offset = 0;
     while let Some(mut connection) = target.connect_while(running) {
         while running.load(Ordering::Relaxed) && commit(&mut connection, GROUP, TOPIC, offset + 1).is_ok() {
             offset += 1;
-            ledger.lock().expect("no panic").committed = offset;
+            history.lock().expect("no panic").committed = offset;
         }
         // The last batch may or may not be stored: continue with the next numbers.
         offset += 1;
@@ -320,7 +320,7 @@ pub fn read_all(connection: &mut Connection, topic: &str, partition: i32) -> Res
     }
 }
 
-impl Ledger {
+impl WorkloadHistory {
     /// Fails unless the log has every acknowledged and every read record at its offset, and each producer's records
     /// once and in order.
     pub fn check(&self, logs: &BTreeMap<i32, Vec<StoredBatch>>) -> Result<()> {

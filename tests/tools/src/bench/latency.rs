@@ -14,8 +14,8 @@ const ROUND_TRIPS: usize = 400;
 pub(super) fn run() -> Result<()> {
     let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
     let (login, tls) = (admin_login(&broker)?, tls_config(&broker.ca_path())?);
-    Operator::of(&broker)?.topic("bench-lone", 1, &[])?;
-    println!("{:<26} {:>10} {:>10}", "lone producer, acks=all", "p50 ms", "p99 ms");
+    Operator::of(&broker)?.topic("bench-latency", 1, &[])?;
+    println!("{:<26} {:>10} {:>10}", "single producer, acks=all", "p50 ms", "p99 ms");
     let folder = tempfile::tempdir()?;
     let bare = durable_append(folder.path(), ROUND_TRIPS)?;
     println!("{:<26} {:>10.2} {:>10.2}", "bare write and fdatasync", bare.p50, bare.p99);
@@ -25,7 +25,7 @@ pub(super) fn run() -> Result<()> {
             false => Connection::plain(broker.plaintext_address())?,
         };
         let batch = Batch::of([vec![7; size]]).encode().freeze();
-        let once = || produce(&mut connection, "bench-lone", 0, batch.clone()).map(drop);
+        let once = || produce(&mut connection, "bench-latency", 0, batch.clone()).map(drop);
         let Latency { p50, p99 } = Latency::measure(ROUND_TRIPS, once)?;
         let name = format!("{size} B{}", if secured { ", TLS" } else { "" });
         println!("{name:<26} {p50:>10.2} {p99:>10.2}   {:.2}x of bare (goal 1.5)", p50 / bare.p50);

@@ -40,7 +40,7 @@ pub fn leaders(broker: SocketAddr, topic: &str) -> Result<Leaders> {
 }
 
 /// The state of one producer.
-struct ProducerPulse {
+struct ProducerProgress {
     /// When the last record was acknowledged.
     last: Instant,
     /// The longest time without an acknowledgement since the last report.
@@ -48,38 +48,38 @@ struct ProducerPulse {
 }
 
 /// Producers that run until this is dropped.
-pub struct Pulse {
-    beats: Vec<Arc<Mutex<ProducerPulse>>>,
+pub struct AvailabilityProbe {
+    beats: Vec<Arc<Mutex<ProducerProgress>>>,
     stop: Arc<AtomicBool>,
     producers: Vec<JoinHandle<Result<()>>>,
 }
 
-impl Pulse {
+impl AvailabilityProbe {
     /// Needs brokers with plaintext listeners. Returns when every partition has acknowledged a record.
     pub fn start(cluster: &Cluster, topic: &'static str, partitions: i32) -> Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let seeds: Vec<_> = cluster.brokers.iter().map(|broker| broker.plaintext_address()).collect();
-        let mut pulse = Self { beats: Vec::new(), stop, producers: Vec::new() };
+        let mut availability = Self { beats: Vec::new(), stop, producers: Vec::new() };
         for partition in 0..partitions {
-            let beat = Arc::new(Mutex::new(ProducerPulse { last: Instant::now(), longest: Duration::ZERO }));
+            let beat = Arc::new(Mutex::new(ProducerProgress { last: Instant::now(), longest: Duration::ZERO }));
             let producer = Producer { topic, partition, seeds: seeds.clone(), beat: beat.clone(), leader: None };
-            let stop = pulse.stop.clone();
-            pulse.beats.push(beat);
-            pulse.producers.push(thread::spawn(move || producer.run(&stop)));
+            let stop = availability.stop.clone();
+            availability.beats.push(beat);
+            availability.producers.push(thread::spawn(move || producer.run(&stop)));
         }
         let began = Instant::now();
-        crate::until(Duration::from_secs(30), "every partition takes records", || {
-            pulse.beats.iter().all(|beat| lock(beat).last > began).then_some(())
+        crate::until(Duration::from_secs(30), "every partition accepts records", || {
+            availability.beats.iter().all(|beat| lock(beat).last > began).then_some(())
         })?;
-        pulse.longest()?;
-        Ok(pulse)
+        availability.longest()?;
+        Ok(availability)
     }
 
     /// The longest time without an acknowledgement since the last call, by partition. It includes a pause that is still
     /// going on.
     pub fn longest(&self) -> Result<Vec<Duration>> {
         ensure!(!self.producers.iter().any(JoinHandle::is_finished), "a producer has failed");
-        let read = |beat: &Arc<Mutex<ProducerPulse>>| {
+        let read = |beat: &Arc<Mutex<ProducerProgress>>| {
             let mut beat = lock(beat);
             let going_on = beat.last.elapsed();
             std::mem::take(&mut beat.longest).max(going_on)
@@ -95,7 +95,7 @@ impl Pulse {
     }
 }
 
-impl Drop for Pulse {
+impl Drop for AvailabilityProbe {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
     }
@@ -106,7 +106,7 @@ struct Producer {
     partition: i32,
     /// Brokers to request metadata from.
     seeds: Vec<SocketAddr>,
-    beat: Arc<Mutex<ProducerPulse>>,
+    beat: Arc<Mutex<ProducerProgress>>,
     leader: Option<Connection>,
 }
 
@@ -153,6 +153,6 @@ fn send(leader: &mut Connection, topic: &str, partition: i32) -> Result<bool> {
     }
 }
 
-fn lock(beat: &Mutex<ProducerPulse>) -> MutexGuard<'_, ProducerPulse> {
+fn lock(beat: &Mutex<ProducerProgress>) -> MutexGuard<'_, ProducerProgress> {
     beat.lock().expect("no producer panics under the lock")
 }

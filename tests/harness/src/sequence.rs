@@ -13,18 +13,18 @@ use anyhow::{Context, Result, ensure};
 use crate::kcat::{Kcat, KcatRecord};
 
 /// An idempotent producer that continues while brokers restart.
-pub struct Flow {
+pub struct SequenceProducer {
     kcat: Child,
     stop: Arc<AtomicBool>,
     feeding: JoinHandle<Result<u64>>,
 }
 
-impl Flow {
+impl SequenceProducer {
     /// Sends the numbers from 0 on to the topic, about one every 2 ms.
     pub fn start(kcat: &Kcat, topic: &str) -> Result<Self> {
         // There is no timeout here, since the test limits the time.
-        let patience = "message.timeout.ms=0";
-        let settings = ["enable.idempotence=true", "linger.ms=20", "partitioner=random", patience];
+        let timeout = "message.timeout.ms=0";
+        let settings = ["enable.idempotence=true", "linger.ms=20", "partitioner=random", timeout];
         let settings = settings.iter().flat_map(|setting| ["-X", *setting]);
         let args: Vec<_> = ["-P", "-t", topic].into_iter().chain(settings).collect();
         let mut kcat = kcat.command(&args).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
@@ -95,6 +95,6 @@ pub fn each_once(found: &[KcatRecord], count: u64) -> Result<()> {
         *times.get_mut(number as usize).with_context(|| format!("{number} was never sent"))? += 1;
     }
     let wrong: Vec<_> = times.iter().enumerate().filter(|(_, times)| **times != 1).take(10).collect();
-    ensure!(wrong.is_empty(), "numbers and how often they were found: {wrong:?}");
+    ensure!(wrong.is_empty(), "lost or duplicated (number, count): {wrong:?}");
     Ok(())
 }
