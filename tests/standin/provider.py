@@ -4,7 +4,6 @@ Values that the cloud would choose are derived from the resource's names, so tha
 """
 
 import json
-import os
 import re
 import sys
 from pathlib import Path
@@ -75,7 +74,7 @@ def each(block, value, change, path=""):
     return changed
 
 
-def made_up(kind, path, owner):
+def generate(kind, path, owner):
     match kind:
         case "string":
             return owner if path == "id" else VALUES.get(path, f"{path.split('.')[-1]}-of-{owner.split('/')[-1]}")
@@ -87,9 +86,9 @@ def made_up(kind, path, owner):
         case ["map", _]:
             return {}
         case ["list" | "set", inner]:
-            return [made_up(inner, path, owner)]
+            return [generate(inner, path, owner)]
         case ["object", fields]:
-            return {name: made_up(inner, f"{path}.{name}", owner) for name, inner in fields.items()}
+            return {name: generate(inner, f"{path}.{name}", owner) for name, inner in fields.items()}
 
 
 def type_of(attribute):
@@ -125,26 +124,26 @@ def fill_in(type_name, block, value, gap):
     group, name = (value[part] if isinstance(value.get(part), str) else "-" for part in ("resource_group_name", "name"))
     owner = IDS[type_name.split("_")[0]].format(group=group, kind=type_name, noun=type_name.split("_")[-1], name=name)
     return each(block, value, lambda path, attribute, found: (
-        made_up(type_of(attribute), path, owner) if found is gap and attribute.get("computed") else found
+        generate(type_of(attribute), path, owner) if found is gap and attribute.get("computed") else found
     ))
 
 
-def mistakes(block, config):
+def diagnostics(block, config):
     """Attributes of a configuration that cannot be set, or not to this value."""
-    wrong = []
+    errors = []
 
     def check(path, attribute, value):
         if value is None or value is UNKNOWN:
             return value
         if not attribute.get("optional") and not attribute.get("required"):
-            wrong.append(f"{path} cannot be set: the cloud chooses it.")
+            errors.append(f"{path} is read-only.")
         choice = CHOICE.search(attribute.get("description", ""))
         if choice and isinstance(value, str) and value not in json.loads(choice[1]):
-            wrong.append(f"{path} is {value}, and can be one of {choice[1]}.")
+            errors.append(f"{path} must be one of {choice[1]}, got {value}.")
         return value
 
     each(block, read(config), check)
-    return [pb.Diagnostic(severity=pb.Diagnostic.ERROR, summary="Invalid value", detail=text) for text in wrong]
+    return [pb.Diagnostic(severity=pb.Diagnostic.ERROR, summary="Invalid value", detail=text) for text in errors]
 
 
 class Standin(rpc.ProviderServicer):
@@ -153,12 +152,18 @@ class Standin(rpc.ProviderServicer):
         self.resources = {name: resource["block"] for name, resource in schema["resource_schemas"].items()}
         self.data_sources = {name: source["block"] for name, source in schema["data_source_schemas"].items()}
 
+    def full_name(self) -> str:
+        """The address under which Terraform attaches to a stand-in that was started with --dev."""
+        return "registry.terraform.io/hashicorp/" + next(iter(self.resources)).split("_")[0]
+
     def GetProviderSchema(self, request, context):
-        whole = lambda block: pb.Schema(block=block_to_pb(block))
+        to_schema = lambda block: pb.Schema(block=block_to_pb(block))
         return pb.GetProviderSchema.Response(
-            provider=whole(self.schema["provider"]["block"]),
-            resource_schemas={name: whole(block) for name, block in self.resources.items()},
-            data_source_schemas={name: whole(block) for name, block in self.data_sources.items()},
+            # Terraform then reads the schema once, and not for each instance of the provider.
+            server_capabilities=pb.ServerCapabilities(get_provider_schema_optional=True),
+            provider=to_schema(self.schema["provider"]["block"]),
+            resource_schemas={name: to_schema(block) for name, block in self.resources.items()},
+            data_source_schemas={name: to_schema(block) for name, block in self.data_sources.items()},
         )
 
     def ValidateProviderConfig(self, request, context):
@@ -168,12 +173,12 @@ class Standin(rpc.ProviderServicer):
         return pb.ConfigureProvider.Response()
 
     def ValidateDataResourceConfig(self, request, context):
-        wrong = mistakes(self.data_sources[request.type_name], request.config)
-        return pb.ValidateDataResourceConfig.Response(diagnostics=wrong)
+        errors = diagnostics(self.data_sources[request.type_name], request.config)
+        return pb.ValidateDataResourceConfig.Response(diagnostics=errors)
 
     def ValidateResourceConfig(self, request, context):
-        wrong = mistakes(self.resources[request.type_name], request.config)
-        return pb.ValidateResourceConfig.Response(diagnostics=wrong)
+        errors = diagnostics(self.resources[request.type_name], request.config)
+        return pb.ValidateResourceConfig.Response(diagnostics=errors)
 
     def UpgradeResourceState(self, request, context):
         state = fit_block(self.resources[request.type_name], json.loads(request.raw_state.json))
@@ -207,9 +212,4 @@ class Standin(rpc.ProviderServicer):
 if __name__ == "__main__":
     # The framework opens the connection; its own provider class does not support nested blocks.
     tf.provider.ProviderServicer = lambda provider: provider
-    schema = json.loads(Path(sys.argv[1]).read_text())
-    # Terraform reads the whole schema at each start, which takes seconds for all types.
-    if types := os.environ.get("STANDIN_TYPES", "").split():
-        for kind in ("resource_schemas", "data_source_schemas"):
-            schema[kind] = {name: schema[kind][name] for name in types if name in schema[kind]}
-    run_provider(Standin(schema))
+    run_provider(Standin(json.loads(Path(sys.argv[1]).read_text())))

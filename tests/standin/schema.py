@@ -1,4 +1,4 @@
-"""Prints the schema of a provider, in the form of `terraform providers schema -json`, from its package for Terraform's CDK.
+"""schema.py WHEEL [TYPE...]: prints a provider's schema, in the format of `terraform providers schema -json`, from its Terraform CDK package.
 
 Each resource is a generated class there. For each attribute, a comment tells whether it is computed, optional or required, the getter
 below it has the type, and a function that writes HCL distinguishes blocks from attributes. The package's source maps contain this
@@ -6,10 +6,13 @@ TypeScript.
 """
 
 import base64
+import io
 import json
 import re
 import sys
-from pathlib import Path
+import tarfile
+import zipfile
+from collections import defaultdict
 
 MEMBER = re.compile(r"^  // (\w+) - computed: (\w+), optional: (\w+), required: (\w+)\n(.*?)^  }$", re.M | re.S)
 CLASS = re.compile(r"^export class (\w+) extends .*?^}$", re.M | re.S)
@@ -30,18 +33,16 @@ def type_of(name):
     return SIMPLE[name]
 
 
-def source(path):
-    """The TypeScript that this file was compiled from."""
-    source_map = re.search(r"sourceMappingURL=data:application/json;base64,(\S+)", path.read_text())
+def source(javascript: str) -> str:
+    """The TypeScript that this code was compiled from."""
+    source_map = re.search(r"sourceMappingURL=data:application/json;base64,(\S+)", javascript)
     return json.loads(base64.b64decode(source_map[1]))["sourcesContent"][0] if source_map else ""
 
 
 class Module:
     """The source of one resource."""
 
-    def __init__(self, folder):
-        # Large ones have several files.
-        text = "\n".join(source(path) for path in sorted(folder.rglob("*.js")))
+    def __init__(self, text: str) -> None:
         self.classes = {found[1]: found[0] for found in CLASS.finditer(text)}
         self.written = {found[1]: {part[0]: part[1:] for part in WRITTEN.findall(found[0])} for found in WRITER.finditer(text)}
         self.choices = {found[1]: {name: text for text, name in CHOICE.findall(found[0])} for found in INTERFACE.finditer(text)}
@@ -52,9 +53,9 @@ class Module:
         return {"version": 0, "block": self.block(self.name, None, self.name + "Config")}
 
     def provider(self):
-        return {"version": 0, "block": self.told(None)}
+        return {"version": 0, "block": self.provider_block(None)}
 
-    def told(self, writer):
+    def provider_block(self, writer):
         """The provider's own configuration. It has no such comments, so all attributes are optional."""
         written = self.written.get(writer, {})
         return {
@@ -63,7 +64,7 @@ class Module:
                 for name, (_, block, _, kind) in written.items() if block == "false" and name != "alias"
             },
             "block_types": {
-                name: {"nesting_mode": "list", "block": self.told(kind[0].lower() + kind[1:].removesuffix("List"))}
+                name: {"nesting_mode": "list", "block": self.provider_block(kind[0].lower() + kind[1:].removesuffix("List"))}
                 for name, (_, block, _, kind) in written.items() if block == "true"
             },
         }
@@ -108,12 +109,32 @@ def object_type(block):
     return ["object", fields | {name: [inner["nesting_mode"], object_type(inner["block"])] for name, inner in block["block_types"].items()}]
 
 
-def main(package):
-    folders = {folder.name: folder for folder in (Path(package) / "lib").iterdir() if folder.is_dir()}
-    folders.pop("provider-functions", None)
-    schema = {"provider": Module(folders.pop("provider")).provider(), "resource_schemas": {}, "data_source_schemas": {}}
-    for folder in folders.values():
-        module = Module(folder)
+def folder_of(type_name: str) -> str:
+    """`google_compute_disk` is in `compute-disk`, and its data source in `data-google-compute-disk`."""
+    return type_name.split("_", 1)[1].replace("_", "-")
+
+
+def read_sources(wheel: str, types: list[str]) -> dict[str, str]:
+    """The TypeScript of the provider and of these types, or of all types, by folder."""
+    wanted = {"provider", *map(folder_of, types), *("data-" + name.replace("_", "-") for name in types)}
+    files: dict[str, dict[str, str]] = defaultdict(dict)
+    # The wheel contains the npm package, which has the source maps.
+    with zipfile.ZipFile(wheel) as archive:
+        inner = next(name for name in archive.namelist() if name.endswith(".tgz"))
+        with tarfile.open(fileobj=io.BytesIO(archive.read(inner))) as package:
+            for member in package:
+                path = re.fullmatch(r"package/lib/([^/]+)/.*\.js", member.name)
+                if path and path[1] != "provider-functions" and (not types or path[1] in wanted):
+                    files[path[1]][member.name] = source(package.extractfile(member).read().decode())
+    # Large resources have several files.
+    return {folder: "\n".join(texts[name] for name in sorted(texts)) for folder, texts in files.items()}
+
+
+def main(wheel: str, types: list[str]) -> None:
+    sources = read_sources(wheel, types)
+    schema = {"provider": Module(sources.pop("provider")).provider(), "resource_schemas": {}, "data_source_schemas": {}}
+    for text in sources.values():
+        module = Module(text)
         try:
             schema[module.kind + "_schemas"][module.type] = module.resource()
         except RecursionError:
@@ -122,4 +143,4 @@ def main(package):
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    main(sys.argv[1], sys.argv[2:])
