@@ -52,7 +52,7 @@ test: ## Run everything that CI checks
 	@scripts/timed "phase 1: build, install, lint" $(MAKE) -j3 timed-build test-clients-install test-static
 	@scripts/timed "phase 2: Rust tests" $(NEXTEST)
 	@scripts/timed "phase 3: other tests" $(MAKE) -j3 --output-sync=recurse \
-		$(addprefix timed-,test-modules test-container test-up test-azure test-s3)
+		$(addprefix timed-,test-terraform test-container test-up test-azure test-s3)
 
 # The caches of Maven and npm do not support concurrent use, so their users run in sequence. Code of other projects is not linted.
 test-clients-install test-static: export RUSTC_WORKSPACE_WRAPPER :=
@@ -190,8 +190,8 @@ $(ZIG)/done:
 TUNED = GLIBC_TUNABLES=$$(sed -n 's/^Environment=GLIBC_TUNABLES=//p' packaging/lockgate.service)
 
 .PHONY: bench
-bench: $(TEST_CACHE)/venv.done $(if $(filter cluster,$(PART)),kafka-deps $(RDKAFKA_PERFORMANCE)) ## Measure the broker and a minimal program; MIB=256 for a short run, PART=groups (or throughput, lone, transactions, partitions, bucket, failover) for one part, PART=cluster for three brokers beside Apache Kafka
-	$(BUILD_RELEASE) --bin lockgate --bin bench
+bench: $(TEST_CACHE)/venv.done $(if $(filter cluster,$(PART)),kafka-deps $(RDKAFKA_PERFORMANCE)) ## Measure the broker and a minimal program; MIB=256 for a short run, PART=groups (or throughput, latency, transactions, partitions, bucket, failover) for one part, PART=cluster for three brokers beside Apache Kafka
+	$(BUILD_RELEASE) --bin lockgate --bin bench --example slow_bucket
 	$(TUNED) target/release/bench $(PART) $(MIB)
 
 .PHONY: help

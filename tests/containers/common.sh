@@ -2,7 +2,7 @@
 # Sourced by the tests in this folder, which run in the root of the repository.
 set -euo pipefail
 
-export ARCHIVE=${DIST:-$PWD/target/dist}/lockgate-image.tar
+export ARCHIVE=${DIST:-$PWD/target/debug/dist}/lockgate-image.tar
 IMAGE=localhost/lockgate:$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 export IMAGE
 
