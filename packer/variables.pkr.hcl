@@ -4,7 +4,7 @@ variable "package" {
 
   validation {
     condition     = length(split("_", basename(var.package))) == 3 && contains(["_amd64.deb", "_arm64.deb"], substr(var.package, -10, 10))
-    error_message = "The package has to be a file with the name lockgate_VERSION_amd64.deb or lockgate_VERSION_arm64.deb."
+    error_message = "The package must be a file with the name lockgate_VERSION_amd64.deb or lockgate_VERSION_arm64.deb."
   }
 }
 
@@ -14,7 +14,7 @@ variable "package_sha256" {
 
   validation {
     condition     = length(var.package_sha256) == 64
-    error_message = "The package_sha256 has to be 64 hexadecimal digits, as printed by sha256sum."
+    error_message = "The package_sha256 must be 64 hexadecimal digits, as printed by sha256sum."
   }
 }
 
@@ -38,7 +38,7 @@ variable "access_cidrs" {
 
 variable "public_ip" {
   type        = bool
-  description = "Whether the build machine gets a public address in the subnet that you select. Without one, Packer has to run in a connected network, and the subnet needs another way to the package repositories, such as a NAT gateway."
+  description = "Whether the build machine gets a public address in the subnet that you select. Without one, Packer must run in a connected network, and the subnet needs another route to the package repositories, such as a NAT gateway."
   default     = true
 }
 
@@ -80,12 +80,12 @@ variable "azure_build_resource_group" {
 
 variable "azure_subnet_id" {
   type        = string
-  description = "Id of the subnet for the build machine. Its network security group has to allow SSH. By default a temporary network."
+  description = "Id of the subnet for the build machine. Its network security group must allow SSH. By default a temporary network."
   default     = ""
 
   validation {
     condition     = var.azure_subnet_id == "" || length(split("/", var.azure_subnet_id)) == 11
-    error_message = "The azure_subnet_id has to be an id such as /subscriptions/.../resourceGroups/acme/providers/Microsoft.Network/virtualNetworks/acme/subnets/private."
+    error_message = "The azure_subnet_id must be an id such as /subscriptions/.../resourceGroups/acme/providers/Microsoft.Network/virtualNetworks/acme/subnets/private."
   }
 }
 
@@ -108,7 +108,7 @@ variable "azure_gallery_image_id" {
 
   validation {
     condition     = var.azure_gallery_image_id == "" || length(split("/", var.azure_gallery_image_id)) == 11
-    error_message = "The azure_gallery_image_id has to be an id such as /subscriptions/.../resourceGroups/lockgate-images/providers/Microsoft.Compute/galleries/acme/images/lockgate."
+    error_message = "The azure_gallery_image_id must be an id such as /subscriptions/.../resourceGroups/lockgate-images/providers/Microsoft.Compute/galleries/acme/images/lockgate."
   }
 }
 
@@ -155,7 +155,7 @@ variable "qemu_accelerator" {
 
   validation {
     condition     = contains(["kvm", "tcg"], var.qemu_accelerator)
-    error_message = "The qemu_accelerator has to be kvm or tcg."
+    error_message = "The qemu_accelerator must be kvm or tcg."
   }
 }
 

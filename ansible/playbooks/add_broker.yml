@@ -9,7 +9,7 @@
         name: lockgate.cluster.hardening
       when: hardening_enabled | default(true) | bool
 
-    - name: Check which services run
+    - name: Gather service facts
       ansible.builtin.service_facts:
 
     - name: Group machines by whether they run a broker
@@ -36,13 +36,13 @@
         tasks_from: exporter
       when: groups['lockgate_monitoring'] | default([]) | length > 0
 
-    - name: Wait until the broker has its share
+    - name: Wait until the broker has its share of the shards
       ansible.builtin.include_role:
         name: lockgate.cluster.broker
         tasks_from: settled
       when: not ansible_check_mode
 
-- name: Update the monitoring
+- name: Update monitoring
   hosts: lockgate_monitoring
   become: true
   tasks:

@@ -1,12 +1,12 @@
 ---
-# Restarts one broker after the other, the controller last. If a broker does not come back, the playbook stops, and continues
+# Restarts one broker at a time, the controller last. If a broker does not come back, the playbook stops, and continues
 # there in the next run.
 - name: Plan the restarts
   hosts: lockgate_brokers
   become: true
   any_errors_fatal: true
   tasks:
-    - name: Check for marks of an interrupted run
+    - name: Check for marker files of an interrupted run
       ansible.builtin.stat:
         path: "/run/lockgate-{{ item }}"
       loop: [restart, roll]
@@ -34,7 +34,7 @@
         broker_all_marks: "{{ ansible_play_hosts | map('extract', hostvars, ['broker_marks', 'results']) | flatten | selectattr('stat.exists') }}"
         broker_interrupted: "{{ broker_all_marks | map(attribute='item') | unique | length == 2 }}"
       block:
-        - name: Remove the marks of the last run
+        - name: Remove the marker files of the last run
           ansible.builtin.file:
             path: /run/lockgate-roll
             state: absent
@@ -47,7 +47,7 @@
             group: root
             mode: "0600"
 
-        - name: Note that all brokers are marked
+        - name: Record that all brokers are marked
           ansible.builtin.copy:
             content: ""
             dest: /run/lockgate-roll
@@ -65,7 +65,7 @@
       # Hosts join a group as their results arrive. With throttle they are sorted by name.
       throttle: 1
 
-- name: Restart one broker after the other
+- name: Restart the brokers one at a time
   hosts: lockgate_turn_1:lockgate_turn_2:lockgate_turn_3
   become: true
   serial: 1
@@ -76,7 +76,7 @@
         name: lockgate.cluster.broker
         tasks_from: restart
 
-    - name: Remove the broker's mark
+    - name: Remove the broker's marker file
       ansible.builtin.file:
         path: /run/lockgate-restart
         state: absent

@@ -4,31 +4,31 @@
 #
 # Clients that have a copy of public/ca.pem need the new one between `begin` and `switch`. Run the playbook twice, and copy it in between:
 #   -e '{"broker_rotation_steps": ["begin"]}', and later ["switch", "finish"]
-- name: Begin the rotation of the certificate authority
+- name: Begin the CA rotation
   hosts: lockgate_brokers
   become: true
   tasks:
-    - name: Add the new authority to the trusted ones
+    - name: Trust the new CA
       ansible.builtin.include_role:
         name: lockgate.cluster.broker
         tasks_from: rotate
       vars:
         broker_steps: [begin]
 
-- name: Trust both authorities in Prometheus
+- name: Trust both CAs in Prometheus
   hosts: lockgate_monitoring
   become: true
   tasks:
-    - name: Get the authorities
+    - name: Get the CA certificates
       ansible.builtin.include_role:
         name: lockgate.cluster.monitoring
         tasks_from: authorities
 
-- name: Complete the rotation and change the passwords
+- name: Complete the CA rotation and rotate the passwords
   hosts: lockgate_brokers
   become: true
   tasks:
-    - name: Sign with the new authority and remove the old one
+    - name: Sign with the new CA and remove the old one
       ansible.builtin.include_role:
         name: lockgate.cluster.broker
         tasks_from: rotate
@@ -36,11 +36,11 @@
         broker_steps: [switch, finish]
         broker_users: [admin, terraform]
 
-- name: Trust only the new authority in Prometheus
+- name: Trust only the new CA in Prometheus
   hosts: lockgate_monitoring
   become: true
   tasks:
-    - name: Get the authority
+    - name: Get the CA certificate
       ansible.builtin.include_role:
         name: lockgate.cluster.monitoring
         tasks_from: authorities

@@ -20,7 +20,7 @@
         tasks_from: exporter
       when: groups['lockgate_monitoring'] | default([]) | length > 0
 
-- name: Install the monitoring
+- name: Install monitoring
   hosts: lockgate_monitoring
   become: true
   tasks:

@@ -19,7 +19,7 @@
       # Hosts join a group as their results arrive. With throttle they are sorted by name.
       throttle: 1
 
-- name: Upgrade one broker after the other
+- name: Upgrade the brokers one at a time
   hosts: lockgate_turn_1:lockgate_turn_2:lockgate_turn_3
   become: true
   serial: 1

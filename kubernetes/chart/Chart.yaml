@@ -3,5 +3,5 @@ name: lockgate
 description: Brokers that speak the Kafka protocol and keep their data in a bucket
 version: 0.1.0
 appVersion: 0.1.0
-# The image has no shell, so the wait before a stop needs the kubelet's own action.
+# The image has no shell, so the preStop hook needs the sleep action.
 kubeVersion: ">=1.30.0-0"

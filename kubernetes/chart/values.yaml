@@ -20,18 +20,18 @@ credentialsSecret: ""
 external:
   # Name or address of the load balancer. Empty: no access from outside.
   host: ""
-  # Of the load balancer and of the nodes. Each node can have one broker.
+  # Port of the load balancer, and host port of the brokers, so each node can run only one.
   port: 9095
-  # Of the Service, such as those that make a cloud's load balancer internal.
+  # Annotations of the Service, such as those that make a cloud's load balancer internal.
   annotations: {}
   sourceRanges: []
 
 schemaRegistry:
   enabled: false
 
-# Further settings, such as LOCKGATE_CLUSTER__ACKNOWLEDGE: journal. They override those of the chart.
+# Additional settings, such as LOCKGATE_CLUSTER__ACKNOWLEDGE: journal. They override those of the chart.
 env: {}
-# For files that settings name.
+# Volumes for files that settings refer to.
 volumes: []
 volumeMounts: []
 

@@ -6,7 +6,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{/* The broker's settings. Kubernetes fills in the $(VARIABLES). */}}
 {{- define "lockgate.settings" -}}
 {{- if not (regexMatch "^(s3|az|gs)://." .Values.url) }}
-{{- fail "Set url to the cluster's place in a bucket, such as s3://my-bucket/kafka." }}
+{{- fail "url is required: the cluster's bucket and prefix, such as s3://my-bucket/kafka." }}
 {{- end }}
 {{- $external := .Values.external }}
 LOCKGATE_CLUSTER: {{ .Values.url | quote }}

@@ -6,7 +6,7 @@ output "cluster_id" {
 }
 
 output "bootstrap_servers" {
-  description = "Addresses for Kafka clients."
+  description = "Bootstrap servers for Kafka clients."
   value       = join(",", data.lockgate_cluster.this.bootstrap_servers)
 }
 

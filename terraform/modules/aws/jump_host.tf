@@ -1,4 +1,4 @@
-# An optional way to the brokers from outside of the network.
+# Optional access to the brokers from outside the network.
 
 locals {
   jump_host_policy = jsonencode({

@@ -1,4 +1,4 @@
-# A cluster: stateless machines in an auto scaling group, and a load balancer for the first connection of clients. All data is in
+# A cluster: stateless machines in an auto scaling group, and a load balancer as bootstrap server. All data is in
 # the bucket.
 
 data "aws_caller_identity" "this" {}
@@ -141,12 +141,12 @@ resource "aws_launch_template" "this" {
   lifecycle {
     precondition {
       condition     = contains(data.aws_ec2_instance_type.this.supported_architectures, data.aws_ami.this.architecture)
-      error_message = "The image is for ${data.aws_ami.this.architecture}, but machines of type ${var.machine_type} have another architecture."
+      error_message = "The image's architecture (${data.aws_ami.this.architecture}) does not match machine type ${var.machine_type}."
     }
 
     precondition {
       condition     = !can(regex("[_.](${local.is_arm ? "amd64|x86_64" : "arm64|aarch64"})\\.(deb|rpm)$", coalesce(var.package, "-")))
-      error_message = "The package is for another architecture than machines of type ${var.machine_type}."
+      error_message = "The package's architecture does not match machine type ${var.machine_type}."
     }
   }
 }
@@ -252,6 +252,6 @@ resource "terraform_data" "protection" {
 check "shards" {
   assert {
     condition     = var.broker_count <= try(var.settings["cluster.shards"], 4)
-    error_message = "There are fewer shards than brokers, so some brokers have no work. Set \"cluster.shards\" in settings."
+    error_message = "There are fewer shards than brokers, so some brokers will be idle. Set \"cluster.shards\" in settings."
   }
 }

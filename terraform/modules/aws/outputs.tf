@@ -24,7 +24,7 @@ output "ssh_host" {
 }
 
 output "bootstrap_servers" {
-  description = "Addresses for the first connection of clients, as host:port."
+  description = "Bootstrap servers for clients, as host:port."
   value       = local.bootstrap_servers
 }
 
@@ -34,7 +34,7 @@ output "schema_registry_url" {
 }
 
 output "ca_certificate" {
-  description = "URL of the CA certificate that clients have to trust."
+  description = "URL of the CA certificate that clients must trust."
   value       = "s3://${local.bucket.name}/${var.name}/public/ca.pem"
 }
 
@@ -64,7 +64,7 @@ output "load_balancer" {
 }
 
 output "security_groups" {
-  description = "Ids of the security groups of brokers and load balancer, for rules of your own."
+  description = "Ids of the security groups of brokers and load balancer, for your own rules."
   value       = { brokers = aws_security_group.brokers.id, load_balancer = aws_security_group.load_balancer.id }
 }
 

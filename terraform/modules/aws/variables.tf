@@ -4,33 +4,33 @@ variable "name" {
 
   validation {
     condition     = can(regex("^[a-z][a-z0-9-]{0,18}[a-z0-9]$", var.name)) && !startswith(var.name, "internal-")
-    error_message = "name has to be 2 to 20 lower-case letters, digits and hyphens, begin with a letter but not with internal-, and not end with a hyphen."
+    error_message = "name must be 2 to 20 lower-case letters, digits and hyphens, begin with a letter but not with internal-, and not end with a hyphen."
   }
 }
 
 variable "package" {
-  description = "Path of the broker's package (.deb, or .rpm for an image of Red Hat's family) on the machine that runs Terraform. It is stored in the bucket, and the machines install it at their first start. Not needed if `image` contains the broker."
+  description = "Path of the broker's package (.deb, or .rpm for a RHEL-compatible image) on the machine that runs Terraform. It is stored in the bucket, and the machines install it on first boot. Not needed if `image` contains the broker."
   type        = string
   default     = null
 
   validation {
     condition     = var.package == null || can(regex("\\.(deb|rpm)$", var.package)) && try(fileexists(var.package), false)
-    error_message = "package has to be the path of an existing file that ends with .deb or .rpm."
+    error_message = "package must be the path of an existing file that ends with .deb or .rpm."
   }
 
   validation {
     condition     = var.image != null || !endswith(coalesce(var.package, "-"), ".rpm")
-    error_message = "Without image the machines run Debian, which needs a .deb package."
+    error_message = "package must be a .deb file when image is not set, because the default image is Debian."
   }
 
   validation {
     condition     = var.image != null || var.package != null
-    error_message = "At least one of image and package is needed: an image with the broker, or a package that Debian's image installs."
+    error_message = "Set package to the path of a .deb package of the broker, or image to an image that contains the broker."
   }
 
   validation {
     condition     = var.name != "packages" || var.package == null
-    error_message = "A cluster with a package cannot have the name packages, because the bucket has a folder of this name for the packages of all clusters."
+    error_message = "name must not be \"packages\" when package is set: that prefix of the bucket is reserved."
   }
 }
 
@@ -41,7 +41,7 @@ variable "image" {
 
   validation {
     condition     = var.image == null || can(regex("^ami-[0-9a-f]+$", var.image))
-    error_message = "image has to be the id of an AMI, such as ami-0123456789abcdef0. Packer's manifest has it after the region's name."
+    error_message = "image must be the id of an AMI, such as ami-0123456789abcdef0. Packer's manifest has it after the region's name."
   }
 }
 
@@ -51,12 +51,12 @@ variable "network_id" {
 }
 
 variable "subnet_ids" {
-  description = "Ids of the subnets for brokers and load balancer, one in each zone to use. Private subnets are sufficient, if they have a way to AWS (`route_table_ids`, `auto_scaling_endpoint`). The monitoring machine is in the first one, and its disk cannot move to another zone."
+  description = "Ids of the subnets for brokers and load balancer, one in each zone to use. Private subnets are sufficient, if they can reach the AWS APIs (`route_table_ids`, `auto_scaling_endpoint`). The monitoring machine is in the first one, and its disk cannot move to another zone."
   type        = list(string)
 
   validation {
     condition     = length(var.subnet_ids) > 0 && length(distinct(var.subnet_ids)) == length(var.subnet_ids)
-    error_message = "subnet_ids has to contain at least one subnet, and each only once."
+    error_message = "subnet_ids must contain at least one subnet, and no duplicates."
   }
 }
 
@@ -67,7 +67,7 @@ variable "broker_count" {
 
   validation {
     condition     = var.broker_count >= 1 && var.broker_count <= 100 && floor(var.broker_count) == var.broker_count
-    error_message = "broker_count has to be a whole number from 1 to 100."
+    error_message = "broker_count must be an integer from 1 to 100."
   }
 }
 
@@ -102,18 +102,18 @@ variable "client_cidrs" {
 
   validation {
     condition     = alltrue([for cidr in var.client_cidrs : can(cidrnetmask(cidr))])
-    error_message = "Each item has to be an IPv4 network, such as 10.0.0.0/16."
+    error_message = "Each item must be an IPv4 CIDR block, such as 10.0.0.0/16."
   }
 }
 
 variable "dns" {
-  description = "Own DNS name for the first connection of clients, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a Route 53 zone as `zone_id`, the module creates the record. Otherwise create an alias for the output `load_balancer`."
+  description = "Custom DNS name of the bootstrap server, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a Route 53 zone as `zone_id`, the module creates the record. Otherwise create an alias for the output `load_balancer`."
   type        = object({ name = string, zone_id = optional(string) })
   default     = null
 }
 
 variable "jump_host" {
-  description = "Adds a machine with a public address that forwards SSH connections to brokers and load balancer, for clients outside of the network: public SSH keys that may use it, networks from which they connect, its type, and a public subnet (by default the first one in `subnet_ids`)."
+  description = "Adds a machine with a public address that forwards SSH connections to brokers and load balancer, for clients outside the network: public SSH keys that may use it, networks from which they connect, its type, and a public subnet (by default the first one in `subnet_ids`)."
   type = object({
     ssh_keys     = list(string)
     cidrs        = list(string)
@@ -124,7 +124,7 @@ variable "jump_host" {
 
   validation {
     condition     = alltrue([for cidr in try(var.jump_host.cidrs, []) : can(cidrnetmask(cidr))])
-    error_message = "Each item of cidrs has to be an IPv4 network, such as 203.0.113.7/32."
+    error_message = "Each item of cidrs must be an IPv4 CIDR block, such as 203.0.113.7/32."
   }
 }
 
@@ -148,7 +148,7 @@ variable "bucket" {
 }
 
 variable "deletion_protection" {
-  description = "Whether deleting the cluster, and a bucket created by the module, is refused."
+  description = "Whether the cluster, and a bucket created by the module, are protected from deletion."
   type        = bool
   default     = true
 }
@@ -176,7 +176,7 @@ variable "monitoring_cidrs" {
 
   validation {
     condition     = alltrue([for cidr in var.monitoring_cidrs : can(cidrnetmask(cidr))])
-    error_message = "Each item has to be an IPv4 network, such as 10.0.0.0/16."
+    error_message = "Each item must be an IPv4 CIDR block, such as 10.0.0.0/16."
   }
 }
 
@@ -187,7 +187,7 @@ variable "alarm_receivers" {
 
   validation {
     condition     = alltrue([for arn in var.alarm_receivers : can(regex("^arn:[a-z-]+:sns:", arn))])
-    error_message = "Each item has to be the ARN of an SNS topic, such as arn:aws:sns:eu-central-1:123456789012:alarms."
+    error_message = "Each item must be the ARN of an SNS topic, such as arn:aws:sns:eu-central-1:123456789012:alarms."
   }
 }
 

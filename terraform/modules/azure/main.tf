@@ -1,4 +1,4 @@
-# A cluster: stateless machines in a scale set, and a load balancer for the first connection of clients. All data is in the
+# A cluster: stateless machines in a scale set, and a load balancer as bootstrap server. All data is in the
 # bucket.
 
 data "azurerm_client_config" "this" {}
@@ -233,6 +233,6 @@ resource "terraform_data" "protection" {
 check "shards" {
   assert {
     condition     = var.broker_count <= try(var.settings["cluster.shards"], 4)
-    error_message = "There are fewer shards than brokers, so some brokers have no work. Set \"cluster.shards\" in settings."
+    error_message = "There are fewer shards than brokers, so some brokers will be idle. Set \"cluster.shards\" in settings."
   }
 }

@@ -1,4 +1,4 @@
-# Security rules, the load balancer for the first connection of clients, and the private endpoint of the bucket. All other
+# Security rules, the bootstrap load balancer, and the private endpoint of the bucket. All other
 # connections are refused. Azure's default rules would allow all connections from the network and connected networks.
 
 locals {

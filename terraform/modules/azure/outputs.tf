@@ -14,7 +14,7 @@ output "cluster_url" {
 }
 
 output "bootstrap_servers" {
-  description = "Addresses for the first connection of clients, as host:port."
+  description = "Bootstrap servers for clients, as host:port."
   value       = var.dns == null ? local.bootstrap_servers : ["${var.dns.name}:${local.ports.clients}"]
 }
 
@@ -44,7 +44,7 @@ output "security_group" {
 }
 
 output "ca_certificate" {
-  description = "URL of the CA certificate that clients have to trust."
+  description = "URL of the CA certificate that clients must trust."
   value       = "${local.account_url}/${local.bucket.container}/${var.name}/public/ca.pem"
 }
 

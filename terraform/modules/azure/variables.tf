@@ -4,7 +4,7 @@ variable "name" {
 
   validation {
     condition     = can(regex("^[a-z][a-z0-9-]{0,18}[a-z0-9]$", var.name))
-    error_message = "name has to be 2 to 20 lower-case letters, digits and hyphens, begin with a letter, and not end with a hyphen."
+    error_message = "name must be 2 to 20 lower-case letters, digits and hyphens, begin with a letter, and not end with a hyphen."
   }
 }
 
@@ -20,12 +20,12 @@ variable "image" {
 
   validation {
     condition     = var.image == null || can(regex("^/subscriptions/[^/]+/resourceGroups/[^/]+/providers/Microsoft.Compute/(images/[^/]+|galleries/[^/]+/images/[^/]+/versions/[^/]+)$", var.image))
-    error_message = "image has to be an id such as /subscriptions/.../resourceGroups/lockgate-images/providers/Microsoft.Compute/images/lockgate-0-1-0. Packer's manifest has it."
+    error_message = "image must be an id such as /subscriptions/.../resourceGroups/lockgate-images/providers/Microsoft.Compute/images/lockgate-0-1-0. Packer's manifest has it."
   }
 }
 
 variable "package" {
-  description = "Path of the broker's .deb package on the machine that runs Terraform. It is stored in the bucket's storage account, and brokers install it at their first start. With an `image` that contains the broker it is not needed."
+  description = "Path of the broker's .deb package on the machine that runs Terraform. It is stored in the bucket's storage account, and brokers install it on first boot. With an `image` that contains the broker it is not needed."
   type        = string
   default     = null
 
@@ -36,12 +36,12 @@ variable "package" {
 
   validation {
     condition     = var.package == null || can(regex(var.image == null ? "\\.deb$" : "\\.(deb|rpm)$", var.package)) && fileexists(coalesce(var.package, "-"))
-    error_message = "package has to be the path of an existing .deb file, or of an .rpm file if image uses such packages."
+    error_message = "package must be the path of an existing .deb file, or of an .rpm file if image uses such packages."
   }
 
   validation {
     condition     = var.package == null || !can(regex(local.arm ? "amd64|x86_64" : "arm64|aarch64", basename(coalesce(var.package, "-"))))
-    error_message = "package is for another processor than machine_type. Sizes with a p after the number, such as Standard_D2ps_v5, have Arm processors."
+    error_message = "The package's architecture does not match machine_type. Sizes with a p after the number, such as Standard_D2ps_v5, have Arm processors."
   }
 }
 
@@ -62,7 +62,7 @@ variable "broker_count" {
 
   validation {
     condition     = var.broker_count >= 1 && var.broker_count <= 100 && floor(var.broker_count) == var.broker_count
-    error_message = "broker_count has to be a whole number from 1 to 100."
+    error_message = "broker_count must be an integer from 1 to 100."
   }
 }
 
@@ -73,7 +73,7 @@ variable "machine_type" {
 
   validation {
     condition     = can(regex("^Standard_[A-Z]+[0-9]+(-[0-9]+)?[a-z]*(_v[0-9]+)?$", var.machine_type))
-    error_message = "machine_type has to be a size such as Standard_D2as_v5."
+    error_message = "machine_type must be a size such as Standard_D2as_v5."
   }
 }
 
@@ -90,12 +90,12 @@ variable "disk_type" {
 
   validation {
     condition     = contains(["Standard_LRS", "StandardSSD_LRS", "StandardSSD_ZRS", "Premium_LRS", "Premium_ZRS"], var.disk_type)
-    error_message = "disk_type has to be Standard_LRS, StandardSSD_LRS, StandardSSD_ZRS, Premium_LRS or Premium_ZRS."
+    error_message = "disk_type must be Standard_LRS, StandardSSD_LRS, StandardSSD_ZRS, Premium_LRS or Premium_ZRS."
   }
 }
 
 variable "encryption_at_host" {
-  description = "Whether disks are also encrypted between host and storage. This has to be enabled once per subscription. Data on disks is always encrypted."
+  description = "Whether encryption at host is enabled. This must be enabled once per subscription. Data on disks is always encrypted."
   type        = bool
   default     = true
 }
@@ -113,23 +113,23 @@ variable "client_cidrs" {
 
   validation {
     condition     = alltrue([for cidr in var.client_cidrs : can(cidrnetmask(cidr))])
-    error_message = "Each item has to be an IPv4 network, such as 10.0.0.0/16."
+    error_message = "Each item must be an IPv4 CIDR block, such as 10.0.0.0/16."
   }
 }
 
 variable "dns" {
-  description = "DNS name for the first connection of clients, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a private or public zone in Azure DNS as `zone_id`, the module creates the record. Otherwise create one for the address in the output `load_balancer`."
+  description = "Custom DNS name of the bootstrap server, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a private or public zone in Azure DNS as `zone_id`, the module creates the record. Otherwise create one for the address in the output `load_balancer`."
   type        = object({ name = string, zone_id = optional(string) })
   default     = null
 
   validation {
     condition     = var.dns == null || can(regex("^([a-z0-9]([a-z0-9-]*[a-z0-9])?\\.)+[a-z0-9-]*[a-z]$", var.dns.name))
-    error_message = "name has to be a complete name in lower-case letters without a port, such as kafka.example.com."
+    error_message = "name must be a fully qualified domain name in lower case, without a port, such as kafka.example.com."
   }
 
   validation {
     condition     = try(var.dns.zone_id, null) == null || can(regex("(?i)/providers/Microsoft.Network/(privateDnsZones|dnsZones)/[^/]+$", var.dns.zone_id)) && endswith(try(".${var.dns.name}", ""), ".${basename(coalesce(try(var.dns.zone_id, null), "-"))}")
-    error_message = "zone_id has to be the id of an azurerm_private_dns_zone or azurerm_dns_zone that contains the name."
+    error_message = "zone_id must be the id of an azurerm_private_dns_zone or azurerm_dns_zone that contains the name."
   }
 }
 
@@ -144,7 +144,7 @@ variable "jump_host" {
 
   validation {
     condition     = var.jump_host == null || try(length(var.jump_host.cidrs) > 0 && alltrue([for cidr in var.jump_host.cidrs : can(cidrnetmask(cidr))]), false)
-    error_message = "cidrs has to contain IPv4 networks, such as 203.0.113.7/32."
+    error_message = "cidrs must contain IPv4 CIDR blocks, such as 203.0.113.7/32."
   }
 }
 
@@ -180,7 +180,7 @@ variable "premium_bucket" {
 }
 
 variable "deletion_protection" {
-  description = "Whether deleting the cluster, and a bucket created by the module, is refused."
+  description = "Whether the cluster, and a bucket created by the module, are protected from deletion."
   type        = bool
   default     = true
 }
@@ -205,12 +205,12 @@ variable "monitoring" {
   validation {
     # Newer sizes have other device names.
     condition     = var.monitoring == null || can(regex("^Standard_[A-Z]+[0-9]+(-[0-9]+)?[a-oq-z]*(_v[1-5])?$", var.monitoring.machine_type))
-    error_message = "The type of the monitoring machine has to be a size such as Standard_B2als_v2, up to version 5 and not Arm."
+    error_message = "The type of the monitoring machine must be a size such as Standard_B2als_v2, up to version 5 and not Arm."
   }
 
   validation {
     condition     = try(var.monitoring.secret, null) == null || can(regex("/providers/(?i:Microsoft.KeyVault/vaults)/[^/]+(?i:/secrets/)[^/]+$", var.monitoring.secret.resource_versionless_id))
-    error_message = "secret has to be an azurerm_key_vault_secret, or { resource_versionless_id = \"/subscriptions/.../vaults/acme/secrets/slack\" }."
+    error_message = "secret must be an azurerm_key_vault_secret, or { resource_versionless_id = \"/subscriptions/.../vaults/acme/secrets/slack\" }."
   }
 }
 
@@ -221,7 +221,7 @@ variable "monitoring_cidrs" {
 
   validation {
     condition     = alltrue([for cidr in var.monitoring_cidrs : can(cidrnetmask(cidr))])
-    error_message = "Each item has to be an IPv4 network, such as 10.0.0.0/16."
+    error_message = "Each item must be an IPv4 CIDR block, such as 10.0.0.0/16."
   }
 }
 
@@ -232,7 +232,7 @@ variable "alarm_receivers" {
 
   validation {
     condition     = alltrue([for id in var.alarm_receivers : can(regex("/providers/(?i:Microsoft.Insights/actionGroups)/[^/]+$", id))])
-    error_message = "Each item has to be the id of an action group: /subscriptions/.../providers/Microsoft.Insights/actionGroups/operators."
+    error_message = "Each item must be the id of an action group: /subscriptions/.../providers/Microsoft.Insights/actionGroups/operators."
   }
 }
 
@@ -249,7 +249,7 @@ variable "zones" {
 
   validation {
     condition     = alltrue([for zone in var.zones : contains(["1", "2", "3"], zone)])
-    error_message = "Zones have to be \"1\", \"2\" or \"3\"."
+    error_message = "Zones must be \"1\", \"2\" or \"3\"."
   }
 }
 

@@ -1,4 +1,4 @@
-# Security groups, and the load balancer for the first connection of clients. All other connections are refused.
+# Security groups, and the load balancer that is the bootstrap server. All other connections are refused.
 
 locals {
   ports  = { clients = 9093, registry = 8081, brokers = 9094, operations = 9644, machine = 9100 }

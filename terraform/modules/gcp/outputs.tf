@@ -16,7 +16,7 @@ output "cluster_url" {
 }
 
 output "bootstrap_servers" {
-  description = "Addresses for the first connection of clients, as host:port."
+  description = "Bootstrap servers for clients, as host:port."
   value       = var.dns == null ? local.bootstrap_servers : ["${var.dns.name}:${local.ports.clients}"]
 }
 
@@ -46,7 +46,7 @@ output "service_account" {
 }
 
 output "ca_certificate" {
-  description = "URL of the CA certificate that clients have to trust."
+  description = "URL of the CA certificate that clients must trust."
   value       = "gs://${local.bucket.name}/${var.name}/public/ca.pem"
 }
 

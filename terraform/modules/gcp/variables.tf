@@ -4,7 +4,7 @@ variable "name" {
 
   validation {
     condition     = can(regex("^[a-z][a-z0-9-]{0,18}[a-z0-9]$", var.name))
-    error_message = "name has to be 2 to 20 lower-case letters, digits and hyphens, begin with a letter, and not end with a hyphen."
+    error_message = "name must be 2 to 20 lower-case letters, digits and hyphens, begin with a letter, and not end with a hyphen."
   }
 }
 
@@ -15,12 +15,12 @@ variable "image" {
 
   validation {
     condition     = var.image == null || can(regex("^projects/[^/]+/global/images/[^/]+$", var.image))
-    error_message = "image has to be a path such as projects/acme/global/images/lockgate-0-1-0-202612190046. Packer's manifest has the name."
+    error_message = "image must be a path such as projects/acme/global/images/lockgate-0-1-0-202612190046. Packer's manifest has the name."
   }
 }
 
 variable "package" {
-  description = "Path of the broker's .deb package on the machine that runs Terraform. It is stored in the bucket, and brokers install it at their first start. With an `image` that contains the broker it is not needed."
+  description = "Path of the broker's .deb package on the machine that runs Terraform. It is stored in the bucket, and brokers install it on first boot. With an `image` that contains the broker it is not needed."
   type        = string
   default     = null
 
@@ -31,18 +31,18 @@ variable "package" {
 
   validation {
     condition     = var.package == null || can(regex(var.image == null ? "\\.deb$" : "\\.(deb|rpm)$", var.package)) && fileexists(coalesce(var.package, "-"))
-    error_message = "package has to be the path of an existing .deb file, or of an .rpm file if image uses such packages."
+    error_message = "package must be the path of an existing .deb file, or of an .rpm file if image uses such packages."
   }
 
   validation {
     condition     = var.package == null || !can(regex(local.machines.broker.arm ? "amd64|x86_64" : "arm64|aarch64", basename(coalesce(var.package, "-"))))
-    error_message = "package is for another processor than machine_type. Series with Arm processors are c4a, n4a and t2a."
+    error_message = "The package's architecture does not match machine_type. Series with Arm processors are c4a, n4a and t2a."
   }
 
   # Its brokers could write the packages of other clusters in the bucket.
   validation {
     condition     = var.package == null || var.name != "packages"
-    error_message = "A cluster with the name \"packages\" cannot use package."
+    error_message = "name must not be \"packages\" when package is set: that prefix of the bucket is reserved."
   }
 }
 
@@ -52,7 +52,7 @@ variable "subnet_id" {
 
   validation {
     condition     = can(regex("projects/[^/]+/regions/[^/]+/subnetworks/[^/]+$", var.subnet_id))
-    error_message = "subnet_id has to be an id such as projects/acme/regions/europe-west3/subnetworks/private."
+    error_message = "subnet_id must be an id such as projects/acme/regions/europe-west3/subnetworks/private."
   }
 }
 
@@ -63,7 +63,7 @@ variable "broker_count" {
 
   validation {
     condition     = var.broker_count >= 1 && var.broker_count <= 100 && floor(var.broker_count) == var.broker_count
-    error_message = "broker_count has to be a whole number from 1 to 100."
+    error_message = "broker_count must be an integer from 1 to 100."
   }
 }
 
@@ -74,7 +74,7 @@ variable "machine_type" {
 
   validation {
     condition     = can(regex("^(e2|n1|n2|n2d|n4|n4a|n4d|t2a|t2d|c2|c2d|c3|c3d|c4|c4a|c4d)-", var.machine_type))
-    error_message = "machine_type has to be a type for general use, such as n2d-standard-2, or c4a-standard-2 with an Arm processor."
+    error_message = "machine_type must be a general-purpose machine type, such as n2d-standard-2, or c4a-standard-2 with an Arm processor."
   }
 }
 
@@ -85,7 +85,7 @@ variable "disk_gib" {
 
   validation {
     condition     = var.disk_gib == null || try(var.disk_gib >= 10 && floor(var.disk_gib) == var.disk_gib, false)
-    error_message = "disk_gib has to be a whole number, 10 or more."
+    error_message = "disk_gib must be an integer of at least 10."
   }
 }
 
@@ -108,23 +108,23 @@ variable "client_cidrs" {
 
   validation {
     condition     = alltrue([for cidr in var.client_cidrs : can(cidrnetmask(cidr))])
-    error_message = "Each item has to be an IPv4 network, such as 10.0.0.0/16."
+    error_message = "Each item must be an IPv4 CIDR block, such as 10.0.0.0/16."
   }
 }
 
 variable "dns" {
-  description = "DNS name for the first connection of clients, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a zone in Cloud DNS as `zone_id`, the module creates the record. Otherwise create one for the address in the output `load_balancer`."
+  description = "Custom DNS name of the bootstrap server, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a zone in Cloud DNS as `zone_id`, the module creates the record. Otherwise create one for the address in the output `load_balancer`."
   type        = object({ name = string, zone_id = optional(string) })
   default     = null
 
   validation {
     condition     = var.dns == null || can(regex("^([a-z0-9]([a-z0-9-]*[a-z0-9])?\\.)+[a-z0-9-]*[a-z]$", var.dns.name))
-    error_message = "name has to be a complete name in lower-case letters without a port, such as kafka.example.com."
+    error_message = "name must be a fully qualified domain name in lower case, without a port, such as kafka.example.com."
   }
 
   validation {
     condition     = try(var.dns.zone_id, null) == null || can(regex("^projects/[^/]+/managedZones/[^/]+$", var.dns.zone_id))
-    error_message = "zone_id has to be the id of a google_dns_managed_zone, such as projects/acme/managedZones/internal."
+    error_message = "zone_id must be the id of a google_dns_managed_zone, such as projects/acme/managedZones/internal."
   }
 }
 
@@ -139,12 +139,12 @@ variable "jump_host" {
 
   validation {
     condition     = alltrue([for cidr in try(var.jump_host.cidrs, []) : can(cidrnetmask(cidr))])
-    error_message = "Each item of cidrs has to be an IPv4 network, such as 203.0.113.7/32."
+    error_message = "Each item of cidrs must be an IPv4 CIDR block, such as 203.0.113.7/32."
   }
 }
 
 variable "schema_registry" {
-  description = "Whether the brokers serve the schema registry to client_cidrs, on port 8081 of the load balancer. Changing this replaces the forwarding rule, for which deletion_protection has to be off."
+  description = "Whether the brokers serve the schema registry to client_cidrs, on port 8081 of the load balancer. Changing this replaces the forwarding rule, for which deletion_protection must be off."
   type        = bool
   default     = false
   nullable    = false
@@ -163,7 +163,7 @@ variable "bucket" {
 }
 
 variable "deletion_protection" {
-  description = "Whether deleting the cluster, and a bucket created by the module that is not empty, is refused."
+  description = "Whether the cluster, and a non-empty bucket created by the module, are protected from deletion."
   type        = bool
   default     = true
 }
@@ -187,7 +187,7 @@ variable "monitoring" {
 
   validation {
     condition     = try(var.monitoring.secret, null) == null || can(regex("^projects/[^/]+/secrets/[^/]+$", var.monitoring.secret.id))
-    error_message = "secret has to be a google_secret_manager_secret, or { id = \"projects/acme/secrets/slack\" }."
+    error_message = "secret must be a google_secret_manager_secret, or { id = \"projects/acme/secrets/slack\" }."
   }
 }
 
@@ -198,7 +198,7 @@ variable "monitoring_cidrs" {
 
   validation {
     condition     = alltrue([for cidr in var.monitoring_cidrs : can(cidrnetmask(cidr))])
-    error_message = "Each item has to be an IPv4 network, such as 10.0.0.0/16."
+    error_message = "Each item must be an IPv4 CIDR block, such as 10.0.0.0/16."
   }
 }
 
@@ -209,7 +209,7 @@ variable "alarm_receivers" {
 
   validation {
     condition     = alltrue([for id in var.alarm_receivers : can(regex("^projects/[^/]+/notificationChannels/[^/]+$", id))])
-    error_message = "Each item has to be the id of a notification channel, such as projects/acme/notificationChannels/1234567890."
+    error_message = "Each item must be the id of a notification channel, such as projects/acme/notificationChannels/1234567890."
   }
 }
 
@@ -226,6 +226,6 @@ variable "tags" {
 
   validation {
     condition     = alltrue([for key, value in var.tags : can(regex("^[a-z][a-z0-9_-]{0,62}=[a-z0-9_-]{0,63}$", "${key}=${value}"))])
-    error_message = "Labels have to consist of lower-case letters, digits, hyphens and underscores, and their names have to begin with a letter."
+    error_message = "Labels must consist of lower-case letters, digits, hyphens and underscores, and their names must begin with a letter."
   }
 }

@@ -65,7 +65,7 @@ argument_specs:
         type: str
         default: ""
       broker_ready_timeout:
-        description: Time in which a started broker has to become ready, in seconds.
+        description: Timeout for a started broker to become ready, in seconds.
         type: int
         default: 300
   install:

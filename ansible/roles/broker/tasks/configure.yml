@@ -43,7 +43,7 @@
   when: not item.wanted
   no_log: true
 
-- name: Write the configuration after the broker has validated it
+- name: Validate and write the configuration
   ansible.builtin.template:
     src: lockgate.toml.j2
     dest: /etc/lockgate/lockgate.toml

@@ -32,7 +32,7 @@
     - ansible_facts.os_family == "Debian"
     - not ansible_check_mode or not broker_package
 
-- name: Install the package on Red Hat's family
+- name: Install the package on RHEL-compatible systems
   ansible.builtin.dnf:
     name: >-
       {{ ('/var/cache/' ~ (broker_package | basename)) if broker_package

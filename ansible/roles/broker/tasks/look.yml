@@ -1,5 +1,5 @@
 ---
-# Facts for playbooks that process one broker after the other.
+# Facts for playbooks that process one broker at a time.
 - name: Get the status of the cluster
   ansible.builtin.command: "{{ broker_lockgate }} --json cluster status"
   register: broker_asked

@@ -15,12 +15,12 @@ argument_specs:
         description: Port of this machine's SSH server. By default C(ansible_port) or 22; set it if that port is forwarded.
         type: int
       hardening_ssh_sources:
-        description: Sources that may connect to SSH. They have to include the Ansible controller.
+        description: Sources that may connect to SSH. They must include the Ansible controller.
         type: list
         elements: str
         default: ["0.0.0.0/0", "::/0"]
       hardening_client_sources:
-        description: Sources that may connect to the port for clients. By default none.
+        description: Sources that may connect to the client port. By default none.
         type: list
         elements: str
         default: []
@@ -40,7 +40,7 @@ argument_specs:
         type: list
         elements: str
       hardening_probe_sources:
-        description: Load balancers and other sources that may connect to the port for clients and to the health checks.
+        description: Load balancers and other sources that may connect to the client port and to the health checks.
         type: list
         elements: str
         default: []

@@ -3,10 +3,11 @@
   ansible.builtin.assert:
     that: ansible_password is not defined and ansible_ssh_pass is not defined
     fail_msg: >-
-      Ansible uses a password for this machine, which this role disables. Install an SSH key first, or set hardening_enabled to false.
+      Ansible connects to this machine with a password, but this role disables password authentication.
+      Install an SSH key first, or set hardening_enabled to false.
     quiet: true
 
-- name: Check that all sources are addresses or networks
+- name: Check that all sources are IP addresses or CIDR blocks
   ansible.builtin.assert:
     that: item.value | reject('match', '^[0-9a-fA-F:.]+(/[0-9]+)?$') | list | length == 0
     fail_msg: >-
@@ -33,7 +34,7 @@
     - ansible_facts.os_family == "Debian"
     - not hardening_nft.stat.exists
 
-- name: Install nftables on Red Hat's family
+- name: Install nftables on RHEL-compatible systems
   ansible.builtin.dnf:
     name: nftables
   when:
@@ -52,7 +53,7 @@
   loop: [firewalld, ufw]
   when: ansible_facts.services[item ~ '.service'].status | default('not-found') not in ['not-found', 'masked']
 
-- name: Write the firewall rules after nft has validated them
+- name: Validate and write the firewall rules
   ansible.builtin.template:
     src: nftables.conf.j2
     dest: "{{ hardening_rules }}"
@@ -67,7 +68,7 @@
     enabled: true
     state: started
 
-- name: Write the kernel settings
+- name: Write the sysctl settings
   ansible.builtin.copy:
     src: sysctl.conf
     dest: /etc/sysctl.d/60-lockgate.conf
@@ -81,7 +82,7 @@
   register: hardening_sshd
 
 # The first value of a setting applies, and cloud-init also has a file.
-- name: Disable SSH logins with passwords
+- name: Disable SSH password authentication
   ansible.builtin.copy:
     src: sshd.conf
     dest: /etc/ssh/sshd_config.d/00-lockgate.conf
@@ -96,7 +97,7 @@
   changed_when: false
 
 # In containers, some settings belong to the host and cannot be changed.
-- name: Load the kernel settings
+- name: Load the sysctl settings
   ansible.builtin.command: sysctl --ignore --load /etc/sysctl.d/60-lockgate.conf
   changed_when: false
   failed_when: false

@@ -35,5 +35,5 @@ argument_specs:
         default: https://apt.grafana.com
   exporter:
     short_description: Node exporter for Prometheus on another machine
-    description: Red Hat's family needs the repository EPEL. Machines without it are reported and get no node exporter.
+    description: RHEL-compatible systems need the EPEL repository. Machines without it are reported and get no node exporter.
     options: {}

@@ -9,7 +9,7 @@
   when: ansible_facts.os_family == "Debian"
 
 # The machine may have no access to a repository with this package, and brokers work without it.
-- name: Install the node exporter on Red Hat's family from EPEL
+- name: Install the node exporter on RHEL-compatible systems from EPEL
   ansible.builtin.dnf:
     name: node-exporter
   register: monitoring_epel
@@ -21,12 +21,12 @@
     path: /usr/bin/prometheus-node-exporter
   register: monitoring_exporter
 
-- name: Report a machine without metrics
+- name: Warn about a machine without a node exporter
   ansible.builtin.debug:
     msg: >-
       Prometheus gets no metrics of the machine {{ inventory_hostname }}, such as free space and load, only those of its broker: the
       package node-exporter could not be installed. {{ monitoring_epel.failures | default([monitoring_epel.msg], true) | join(' ') }}
-      Add the repository EPEL (https://docs.fedoraproject.org/en-US/epel/getting-started/), and run this playbook again.
+      Add the EPEL repository (https://docs.fedoraproject.org/en-US/epel/getting-started/), and run this playbook again.
   when:
     - ansible_facts.os_family == "RedHat"
     - not monitoring_exporter.stat.exists

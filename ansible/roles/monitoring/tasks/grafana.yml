@@ -66,7 +66,7 @@
 
     # Everyone with access to this machine's loopback address can read the dashboards, as in Prometheus. There is no administrator
     # with a default password.
-    - name: Listen on loopback and allow anonymous reading
+    - name: Listen on loopback and allow anonymous read access
       ansible.builtin.copy:
         content: |
           [Service]

@@ -50,7 +50,7 @@
   register: monitoring_exporters
   ignore_unreachable: true
 
-- name: Write the configuration of Prometheus
+- name: Write the Prometheus configuration
   ansible.builtin.template:
     src: prometheus.yml.j2
     dest: /etc/prometheus/prometheus.yml
@@ -76,7 +76,7 @@
     label: "{{ item.name }}"
   tags: [install]
 
-- name: Write the configuration of Alertmanager
+- name: Write the Alertmanager configuration
   ansible.builtin.template:
     src: alertmanager.yml.j2
     dest: /etc/prometheus/alertmanager.yml

@@ -5,7 +5,7 @@ variable "region" {
 }
 
 variable "package" {
-  description = "Path of the broker's package (.deb) for x86-64, which Debian's image installs. Not needed with `image`."
+  description = "Path of the broker's package (.deb) for x86-64, which is installed on the Debian image. Not needed with `image`."
   type        = string
   default     = null
 }

@@ -4,7 +4,7 @@ output "cluster_url" {
 }
 
 output "bootstrap_servers" {
-  description = "Addresses for Kafka clients in the network."
+  description = "Bootstrap servers for Kafka clients in the network."
   value       = join(",", module.cluster.bootstrap_servers)
 }
 

@@ -12,7 +12,7 @@ data "aws_ec2_instance_type_offerings" "this" {
   lifecycle {
     postcondition {
       condition     = length(self.locations) > 0
-      error_message = "This region has no machines of type ${var.machine_type}."
+      error_message = "Machine type ${var.machine_type} is not available in this region."
     }
   }
 }

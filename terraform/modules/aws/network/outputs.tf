@@ -4,7 +4,7 @@ output "network_id" {
 }
 
 output "cidr" {
-  description = "Address range of the network."
+  description = "CIDR block of the network."
   value       = aws_vpc.this.cidr_block
 }
 

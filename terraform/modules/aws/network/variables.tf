@@ -4,7 +4,7 @@ variable "name" {
 }
 
 variable "cidr" {
-  description = "Address range of the network, /16 to /20. It must not overlap with connected networks."
+  description = "CIDR block of the network, /16 to /20. It must not overlap with connected networks."
   type        = string
   default     = "10.20.0.0/16"
 }

@@ -95,7 +95,7 @@ run "replacement" {
       aws_autoscaling_group.this.instance_refresh[0].preferences[0].min_healthy_percentage == 100 &&
       aws_autoscaling_group.this.instance_refresh[0].preferences[0].max_healthy_percentage == 110
     )
-    error_message = "A new image is not rolled out to one broker after the other."
+    error_message = "A new image is not rolled out to one broker at a time."
   }
 
   assert {

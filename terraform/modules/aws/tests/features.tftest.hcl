@@ -54,7 +54,7 @@ run "clients" {
       for rules in [aws_vpc_security_group_ingress_rule.brokers, aws_vpc_security_group_ingress_rule.load_balancer] :
       [for rule in rules : rule.from_port if rule.cidr_ipv4 == "10.1.0.0/16"] == [9093]
     ])
-    error_message = "Clients have to reach the load balancer and the brokers on one port only."
+    error_message = "Clients must reach the load balancer and the brokers on one port only."
   }
 }
 
@@ -70,7 +70,7 @@ run "a_prometheus_of_your_own" {
       toset([for rule in aws_vpc_security_group_ingress_rule.brokers : rule.from_port if rule.cidr_ipv4 != null]) == toset([9100, 9644]) &&
       [for rule in aws_vpc_security_group_ingress_rule.load_balancer : rule.from_port] == [9644]
     )
-    error_message = "Prometheus has to reach metrics only."
+    error_message = "Prometheus must reach metrics only."
   }
 }
 

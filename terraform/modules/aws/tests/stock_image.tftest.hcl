@@ -58,6 +58,6 @@ run "a_new_package" {
 
   assert {
     condition     = aws_launch_template.this.image_id == "ami-0fedcba9876543210"
-    error_message = "A new package does not bring a newer image along."
+    error_message = "A new package does not update the image."
   }
 }

@@ -4,7 +4,7 @@ variable "name" {
 
   validation {
     condition     = can(regex("^[a-z0-9]{3,24}$", var.name))
-    error_message = "name has to be 3 to 24 lower-case letters and digits."
+    error_message = "name must be 3 to 24 lower-case letters and digits."
   }
 }
 
@@ -14,7 +14,7 @@ variable "resource_group" {
 }
 
 variable "zone_redundant" {
-  description = "Whether data is copied to three zones. Set it to false in regions without zones, or for testing."
+  description = "Whether the storage is zone-redundant. Set it to false in regions without zones, or for testing."
   type        = bool
   default     = true
 }
@@ -32,12 +32,12 @@ variable "operator_cidrs" {
 
   validation {
     condition     = alltrue([for cidr in var.operator_cidrs : can(cidrnetmask(length(split("/", cidr)) == 1 ? "${cidr}/32" : cidr))])
-    error_message = "Each item has to be an IPv4 address or network, such as 203.0.113.7 or 203.0.113.0/24."
+    error_message = "Each item must be an IPv4 address or CIDR block, such as 203.0.113.7 or 203.0.113.0/24."
   }
 }
 
 variable "deletion_protection" {
-  description = "Whether deleting the bucket is refused."
+  description = "Whether the bucket is protected from deletion."
   type        = bool
   default     = true
 }
@@ -49,7 +49,7 @@ variable "version_retention_days" {
 
   validation {
     condition     = var.version_retention_days >= 1 && var.version_retention_days <= 365 && floor(var.version_retention_days) == var.version_retention_days
-    error_message = "version_retention_days has to be a whole number from 1 to 365."
+    error_message = "version_retention_days must be an integer from 1 to 365."
   }
 }
 

@@ -24,12 +24,12 @@ variable "machine_type" {
 }
 
 variable "image" {
-  description = "Image of the machine, which has to be Debian with cloud-init."
+  description = "Image of the machine, which must be Debian with cloud-init."
   type        = object({ publisher = string, offer = string, sku = string, version = string })
 }
 
 variable "encryption_at_host" {
-  description = "Whether the disk is also encrypted between host and storage."
+  description = "Whether encryption at host is enabled."
   type        = bool
 }
 

@@ -80,7 +80,7 @@ variable "shell_access" {
 }
 
 variable "encryption_at_host" {
-  description = "Whether disks are also encrypted between host and storage."
+  description = "Whether encryption at host is enabled."
   type        = bool
 }
 

@@ -24,7 +24,7 @@ run "network" {
       brokers       = "${azurerm_application_security_group.brokers.id} 9093 9094"
       load-balancer = "AzureLoadBalancer 9644"
     }
-    error_message = "Connections are allowed from others than brokers and the load balancer's probe, or on unexpected ports."
+    error_message = "Connections are allowed from sources other than brokers and the load balancer's probe, or on unexpected ports."
   }
 
   assert {
@@ -49,7 +49,7 @@ run "network" {
       for rule in azurerm_network_security_rule.outbound :
       rule.destination_application_security_group_ids != null ? true : rule.destination_address_prefix == "VirtualNetwork"
     ])
-    error_message = "Brokers can connect to others than brokers and the bucket."
+    error_message = "Brokers can connect to destinations other than brokers and the bucket."
   }
 
   assert {
@@ -174,7 +174,7 @@ run "replacement" {
       azurerm_linux_virtual_machine_scale_set.this.rolling_upgrade_policy[0].max_batch_instance_percent == 5 &&
       azurerm_linux_virtual_machine_scale_set.this.rolling_upgrade_policy[0].max_unhealthy_upgraded_instance_percent == 0
     )
-    error_message = "A new image is not rolled out to one broker after the other, or the rollout continues after a failure."
+    error_message = "A new image is not rolled out to one broker at a time, or the rollout continues after a failure."
   }
 
   assert {

@@ -50,7 +50,7 @@ run "clients" {
       azurerm_network_security_rule.inbound["clients"].source_address_prefixes == toset(["10.1.0.0/16", "10.2.0.0/16"]) &&
       azurerm_network_security_rule.inbound["clients"].destination_port_ranges == toset(["9093"])
     )
-    error_message = "Clients have to reach the load balancer and the brokers on one port only."
+    error_message = "Clients must reach the load balancer and the brokers on one port only."
   }
 }
 
@@ -66,7 +66,7 @@ run "a_prometheus_of_your_own" {
       azurerm_network_security_rule.inbound["prometheus"].source_address_prefix == "10.2.0.0/16" &&
       azurerm_network_security_rule.inbound["prometheus"].destination_port_ranges == toset(["9100", "9644"])
     )
-    error_message = "Prometheus has to reach metrics only."
+    error_message = "Prometheus must reach metrics only."
   }
 }
 
@@ -171,7 +171,7 @@ run "monitoring" {
       azurerm_network_security_rule.inbound["monitoring"].source_application_security_group_ids == toset(module.monitoring[*].group_id) &&
       azurerm_network_security_rule.inbound["monitoring"].destination_port_ranges == toset(["9100", "9644"])
     )
-    error_message = "The monitoring machine has to reach metrics only."
+    error_message = "The monitoring machine must reach metrics only."
   }
 }
 
@@ -333,7 +333,7 @@ run "dns" {
         ["Microsoft.Network/privateDnsZones/A", "example.com/kafka", "10.0.0.4"],
       ]
     )
-    error_message = "The name does not lead to the load balancer."
+    error_message = "The name does not resolve to the load balancer."
   }
 }
 

@@ -22,7 +22,7 @@ run "brokers" {
 
   assert {
     condition     = output.ssh_host == "jump@203.0.113.20"
-    error_message = "Nobody knows the address of the jump host."
+    error_message = "The output has no address of the jump host."
   }
 
   assert {
@@ -30,7 +30,7 @@ run "brokers" {
       azurerm_network_security_rule.inbound["jump-host"].source_application_security_group_ids == toset(module.jump_host[*].group_id) &&
       azurerm_network_security_rule.inbound["jump-host"].destination_port_ranges == toset(["9093", "9644"])
     )
-    error_message = "The jump host has to reach clients' and operations' ports only."
+    error_message = "The jump host must reach clients' and operations' ports only."
   }
 }
 
@@ -68,7 +68,7 @@ run "machine" {
       to-bucket        = "Outbound * VirtualNetwork 443"
       to-names         = "Outbound * VirtualNetwork 53"
     }
-    error_message = "The jump host accepts connections from others, or connects to others than brokers and the bucket."
+    error_message = "The jump host accepts connections from others, or connects to destinations other than brokers and the bucket."
   }
 
   assert {

@@ -23,7 +23,7 @@ run "package" {
         (filesha256(var.package)) = ["events/${filesha256(var.package)}.deb", azurerm_storage_container.packages[0].id]
       }
     )
-    error_message = "The package is not where its checksum says."
+    error_message = "The package is not stored under its checksum."
   }
 
   # Who may write there runs code as root on the brokers.
@@ -76,7 +76,7 @@ run "arm" {
 
   assert {
     condition     = azurerm_linux_virtual_machine_scale_set.this.source_image_reference[0].sku == "13-arm64"
-    error_message = "The image is for other processors."
+    error_message = "The image has the wrong architecture."
   }
 }
 

@@ -20,7 +20,7 @@ variable "key" {
 }
 
 variable "deletion_protection" {
-  description = "Whether deleting the bucket is refused while it is not empty."
+  description = "Whether the bucket is protected from deletion while it is not empty."
   type        = bool
   default     = true
 }
@@ -32,7 +32,7 @@ variable "version_retention_days" {
 
   validation {
     condition     = var.version_retention_days >= 1 && floor(var.version_retention_days) == var.version_retention_days
-    error_message = "version_retention_days has to be a whole number, 1 or more."
+    error_message = "version_retention_days must be an integer of at least 1."
   }
 }
 

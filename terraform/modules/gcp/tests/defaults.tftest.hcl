@@ -16,7 +16,7 @@ run "network" {
 
   assert {
     condition     = keys(google_compute_firewall.in) == ["brokers", "probes"]
-    error_message = "Connections are allowed from others than brokers and Google's health checks."
+    error_message = "Connections are allowed from sources other than brokers and Google's health checks."
   }
 
   assert {
@@ -33,7 +33,7 @@ run "network" {
       length(google_compute_firewall.in["brokers"].source_ranges) == 0 &&
       one(google_compute_firewall.in["brokers"].allow).ports == tolist(["9093", "9094"])
     )
-    error_message = "Others than brokers can connect to brokers, or on unexpected ports."
+    error_message = "Sources other than brokers can connect to brokers, or on unexpected ports."
   }
 
   assert {
@@ -47,7 +47,7 @@ run "network" {
       google_compute_firewall.no_other_way_out.priority > max([for rule in google_compute_firewall.out : coalesce(rule.priority, 1000)]...) &&
       toset(flatten([for rule in google_compute_firewall.out : one(rule.allow).ports if rule.destination_ranges == toset(["0.0.0.0/0"])])) == toset(["443"])
     )
-    error_message = "Brokers can connect to others than brokers and Google."
+    error_message = "Brokers can connect to destinations other than brokers and Google."
   }
 }
 

@@ -47,7 +47,7 @@ run "clients" {
       google_compute_firewall.in["clients"].source_ranges == toset(["10.1.0.0/16"]) &&
       one(google_compute_firewall.in["clients"].allow).ports == tolist(["9093"])
     )
-    error_message = "Clients have to reach the load balancer and the brokers on one port only."
+    error_message = "Clients must reach the load balancer and the brokers on one port only."
   }
 }
 
@@ -63,7 +63,7 @@ run "a_prometheus_of_your_own" {
       google_compute_firewall.in["watchers"].source_ranges == toset(["10.2.0.0/16"]) &&
       one(google_compute_firewall.in["watchers"].allow).ports == tolist(["9644", "9100"])
     )
-    error_message = "Prometheus has to reach metrics only."
+    error_message = "Prometheus must reach metrics only."
   }
 }
 
@@ -79,7 +79,7 @@ run "shells" {
       google_compute_firewall.in["shells"].source_ranges == toset(["35.235.240.0/20"]) &&
       one(google_compute_firewall.in["shells"].allow).ports == tolist(["22"])
     )
-    error_message = "SSH accepts connections from others than Identity-Aware Proxy."
+    error_message = "SSH accepts connections from sources other than Identity-Aware Proxy."
   }
 }
 
@@ -195,7 +195,7 @@ run "package" {
         ["events-acme", "packages/events/${filesha256("tests/lockgate_amd64.deb")}.deb", "tests/lockgate_amd64.deb"],
       ]
     )
-    error_message = "The package is not in the bucket, or its name does not tell its content."
+    error_message = "The package is not in the bucket, or its name does not contain its checksum."
   }
 
   assert {
@@ -330,7 +330,7 @@ run "jump_host" {
 
   assert {
     condition     = output.ssh_host == "jump@198.51.100.9" && google_compute_instance.jump_host[0].network_interface[0].access_config[0].nat_ip == "198.51.100.9"
-    error_message = "The jump host has another address than the one that is announced."
+    error_message = "The jump host has an address other than the one in the output."
   }
 
   assert {

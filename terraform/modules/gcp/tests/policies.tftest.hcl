@@ -121,6 +121,6 @@ run "machines" {
       google_storage_bucket_iam_member.names.member == "serviceAccount:made@acme.iam.gserviceaccount.com" &&
       google_storage_bucket_iam_member.names.role == "roles/storage.legacyBucketReader"
     )
-    error_message = "Others than brokers can list the whole bucket, or brokers have more permissions in it."
+    error_message = "Identities other than brokers can list the whole bucket, or brokers have more permissions in it."
   }
 }

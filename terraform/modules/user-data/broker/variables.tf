@@ -4,7 +4,7 @@ variable "cluster_url" {
 }
 
 variable "bootstrap_servers" {
-  description = "Addresses of the load balancer for the first connection of clients, each as host:port."
+  description = "Bootstrap servers at the load balancer, each as host:port."
   type        = list(string)
 }
 
@@ -24,7 +24,7 @@ variable "settings" {
       for key, value in var.settings :
       can(regex("^[a-z_]+(\\.[a-z0-9_.]+)?$", key)) && value != null && (can(tostring(value)) || can(tolist(value)))
     ])
-    error_message = "Keys have to be names such as \"cluster.shards\" or \"topic_defaults.retention.ms\", and values strings, numbers, true, false or lists."
+    error_message = "Keys must be names such as \"cluster.shards\" or \"topic_defaults.retention.ms\", and values strings, numbers, true, false or lists."
   }
 
   validation {
@@ -32,23 +32,23 @@ variable "settings" {
       for key in keys(var.settings) :
       !can(regex("^(data$|listeners|http\\.|cluster\\.(url|bind|advertised|bootstrap_servers|zone)$)", key))
     ])
-    error_message = "settings cannot contain data, listeners, http.* or cluster.url, .bind, .advertised, .bootstrap_servers and .zone."
+    error_message = "settings must not contain data, listeners, http.* or cluster.url, .bind, .advertised, .bootstrap_servers and .zone."
   }
 
   validation {
     condition     = length(setintersection(keys(var.settings), ["schema_registry.enabled", "schema_registry.bind"])) == 0
-    error_message = "settings cannot contain schema_registry.enabled and .bind. Set the variable schema_registry, which also opens the port."
+    error_message = "settings must not contain schema_registry.enabled and .bind. Set the variable schema_registry, which also opens the port."
   }
 
-  # A broker refuses to start with a name that it does not know, and its machine would be replaced again and again.
+  # A broker does not start with an unknown setting, and its machine would be replaced in a loop.
   validation {
     condition     = length(setsubtract(keys(var.settings), local.known_settings)) == 0
-    error_message = "settings contains names that brokers do not know: ${join(", ", setsubtract(keys(var.settings), local.known_settings))}. docs/configuration.md lists all settings. For a setting of a newer release, update the modules too."
+    error_message = "Unknown settings: ${join(", ", setsubtract(keys(var.settings), local.known_settings))}. docs/configuration.md lists all settings. For a setting of a newer release, update the modules too."
   }
 }
 
 variable "package" {
-  description = "Package that the machine installs at its first start: a shell command that downloads it to the file \"$1\", and its SHA-256 checksum. Without it, the image has to contain the broker."
+  description = "Package that the machine installs on first boot: a shell command that downloads it to the file \"$1\", and its SHA-256 checksum. Without it, the image must contain the broker."
   type        = object({ download = string, sha256 = string })
   default     = null
 }

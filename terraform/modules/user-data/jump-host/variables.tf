@@ -5,7 +5,7 @@ variable "ssh_keys" {
   validation {
     # An option such as command="..." in front of a key would override the machine's own restrictions.
     condition     = length(var.ssh_keys) > 0 && alltrue([for key in var.ssh_keys : can(regex("^(ssh-|ecdsa-|sk-)[a-z0-9@.-]+ [A-Za-z0-9+/=]+( [^\n]*)?\n?$", key))])
-    error_message = "ssh_keys has to contain at least one public key such as \"ssh-ed25519 AAAA... name\", which ssh-keygen writes to a file that ends with .pub."
+    error_message = "ssh_keys must contain at least one public key such as \"ssh-ed25519 AAAA... name\", which ssh-keygen writes to a file that ends with .pub."
   }
 }
 

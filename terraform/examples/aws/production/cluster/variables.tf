@@ -1,5 +1,5 @@
 variable "package" {
-  description = "Path of the broker's package (.deb), which Debian's image installs. Not needed with `image`."
+  description = "Path of the broker's package (.deb), which is installed on the Debian image. Not needed with `image`."
   type        = string
   default     = null
 }
@@ -17,7 +17,7 @@ variable "monitoring_image" {
 }
 
 variable "jump_host" {
-  description = "Adds a jump host, for Terraform and administrators outside of the network: public SSH keys that may use it, and networks from which they connect."
+  description = "Adds a jump host, for Terraform and administrators outside the network: public SSH keys that may use it, and networks from which they connect."
   type        = object({ ssh_keys = list(string), cidrs = list(string) })
   default     = null
 }

@@ -9,7 +9,7 @@ output "bucket" {
 }
 
 output "network" {
-  description = "Id, address range and subnets of the network."
+  description = "Id, CIDR block and subnets of the network."
   value = {
     id         = aws_vpc.this.id
     cidr       = aws_vpc.this.cidr_block

@@ -11,7 +11,7 @@ variable "name" {
 }
 
 variable "cidr" {
-  description = "Address range of the network. It must not overlap with connected networks."
+  description = "CIDR block of the network. It must not overlap with connected networks."
   type        = string
   default     = "10.30.0.0/16"
 }

@@ -9,6 +9,6 @@ output "bucket" {
 }
 
 output "network" {
-  description = "Id, address range and subnet of the network."
+  description = "Id, CIDR block and subnet of the network."
   value       = { id = azurerm_virtual_network.this.id, cidr = var.cidr, subnet_id = azurerm_subnet.this.id }
 }

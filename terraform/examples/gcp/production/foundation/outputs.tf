@@ -14,7 +14,7 @@ output "bucket" {
 }
 
 output "subnet" {
-  description = "Id and address range of the subnet."
+  description = "Id and CIDR block of the subnet."
   value = {
     id   = google_compute_subnetwork.this.id
     cidr = google_compute_subnetwork.this.ip_cidr_range
