@@ -17,8 +17,9 @@ DENY_BIN := .cache/cargo-deny/0.19.0/bin/cargo-deny
 
 # scripts/requirements installs Terraform in .cache/bin, and Rust in ~/.cargo/bin.
 export PATH := $(CURDIR)/.cache/bin:$(CURDIR)/$(dir $(NEXTEST_BIN)):$(HOME)/.cargo/bin:$(PATH)
-# Terraform and Packer do not check for updates.
+# Terraform, Packer and checkov do not check for updates.
 export CHECKPOINT_DISABLE := 1
+export CKV_SKIP_PACKAGE_UPDATE_CHECK := true
 # Python compiles the modules that it imports, which are few of those that pip installs.
 export PIP_COMPILE := 0
 MAKEFLAGS += --no-print-directory
