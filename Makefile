@@ -66,7 +66,7 @@ test-static:
 		$(addprefix timed-,lint-version lint-shell lint-terraform machete deny lint-ansible lint-packer checkov providers)
 
 timed-%:
-	@scripts/timed $* $(MAKE) -j1 $*
+	@scripts/timed $* $(MAKE) $*
 
 .PHONY: test-release
 test-release: ## Run everything that a release has to pass: make test, lab and test-aws
