@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use lockgate::server::{Components, Server};
-use lockgate::{config, logging};
-use lockgate_client::bucket::Bucket;
-use lockgate_storage::clock::SystemClock;
+use lockgate::logging;
+use lockgate_bucket::Bucket;
+use lockgate_common::clock::SystemClock;
+use lockgate_config as config;
+use lockgate_server::{Components, Server};
 use lockgate_storage::store::local::fs::RealFs;
 use object_store::memory::InMemory;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};

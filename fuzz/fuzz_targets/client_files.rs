@@ -5,8 +5,9 @@
 use std::io::Read;
 
 use libfuzzer_sys::fuzz_target;
-use lockgate_client::text::Utf8Reader;
-use lockgate_client::{pem, properties};
+use lockgate_client::properties;
+use lockgate_common::pem;
+use lockgate_common::text::Utf8Reader;
 
 fuzz_target!(|file: &[u8]| {
     let mut text = Vec::new();

@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use lockgate::cluster::journal::JournalRow;
+use lockgate_cluster_state::journal::JournalRow;
 use lockgate_storage::store::bucket::fuzz_journal_write;
 
 fuzz_target!(|input: &[u8]| {

@@ -3,8 +3,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use lockgate::auth::sasl::oauthbearer;
-use lockgate::auth::token::{KeySet, UnverifiedToken};
+use lockgate_auth::sasl::oauthbearer;
+use lockgate_auth::token::{KeySet, UnverifiedToken};
 
 fuzz_target!(|message: &[u8]| {
     if let Ok(response) = oauthbearer::parse(message) {

@@ -4,4 +4,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|frame: &[u8]| lockgate::protocol::api::fuzz_request(frame));
+fuzz_target!(|frame: &[u8]| lockgate_protocol::api::fuzz_request(frame));

@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use lockgate::auth::sasl::{plain, scram};
+use lockgate_auth::sasl::{plain, scram};
 
 fuzz_target!(|message: &[u8]| {
     let _ = plain::parse(message);

@@ -6,11 +6,11 @@ use lockgate_client::{
     AdminUser, HostKeyPolicy, SaslMechanism, SaslSettings, Secret, Settings, SshAddress, SshSettings, SshTunnel,
     TlsSettings,
 };
+use lockgate_tfplugin::{Attribute, AttributePath, Diagnostic, Diagnostics, Field, Schema, Type, TypedValue, model};
 use tonic::async_trait;
 
 use crate::cluster::BrokerAdmin;
 use crate::session::{ClusterConnection, ClusterConnector, ConnectionTimeouts};
-use crate::tfplugin::{Attribute, AttributePath, Diagnostic, Diagnostics, Field, Schema, Type, TypedValue, model};
 
 /// Longest time for one server, whatever the limit for the connection to the cluster.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,12 +5,12 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use lockgate_client::admin::{AclOperation, AclPatternType, AclPermission, AclResourceType};
+use lockgate_tfplugin::{
+    Field, Function, FunctionError, Parameter, Signature, StringSet, Type, TypedValue, Value, model,
+};
 
 use crate::cluster::AclScope;
 use crate::resources::{acl::principal_problem, acl_id};
-use crate::tfplugin::{
-    Field, Function, FunctionError, Parameter, Signature, StringSet, Type, TypedValue, Value, model,
-};
 
 const PRINCIPAL: Parameter = parameter("principal", "The principal, such as `User:alice`.");
 const TOPIC: Parameter = parameter("topic", "Name of the topic, or `*` for all.");

@@ -1,6 +1,6 @@
 //! The Terraform provider for Lockgate and any other Kafka cluster.
 //!
-//! [`tfplugin`] is the plugin protocol and knows nothing of Kafka. Resources and data sources call the cluster through the
+//! [`lockgate_tfplugin`] is the plugin protocol and knows nothing of Kafka. Resources and data sources call the cluster through the
 //! trait in [`cluster`], over the connection that [`session`] holds.
 
 pub mod cluster;
@@ -18,7 +18,6 @@ pub mod resources;
 pub mod session;
 mod shared_read;
 mod terminal;
-pub mod tfplugin;
 
 use std::process::ExitCode;
 
@@ -26,7 +25,9 @@ use std::process::ExitCode;
 pub fn run() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let served = runtime.map_err(|error| error.to_string()).and_then(|runtime| {
-        runtime.block_on(tfplugin::serve(provider::LockgateProvider::default())).map_err(|error| error.to_string())
+        runtime
+            .block_on(lockgate_tfplugin::serve(provider::LockgateProvider::default()))
+            .map_err(|error| error.to_string())
     });
     match served {
         Ok(()) => ExitCode::SUCCESS,

@@ -13,9 +13,8 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use lockgate_client::Secret;
+use lockgate_tfplugin::PrivateState;
 use tokio::sync::OwnedMutexGuard;
-
-use crate::tfplugin::PrivateState;
 
 /// The key of the objects to keep in the private state of a planned removal.
 const KEPT_OBJECTS: &str = "kept";

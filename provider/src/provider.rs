@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use lockgate_tfplugin::{Diagnostics, DynDataSource, DynResource, Function, Provider, Schema};
 use tonic::async_trait;
 
 use crate::config::{self, ProviderConfig, ProviderSettings, SettingsConnector};
@@ -12,7 +13,6 @@ use crate::data_sources::{
 use crate::functions::{AclId, ConsumerAcls, ProducerAcls};
 use crate::resources::{AclResource, FleetResource, QuotaResource, SchemaResource, TopicResource, UserResource};
 use crate::session::Session;
-use crate::tfplugin::{Diagnostics, DynDataSource, DynResource, Function, Provider, Schema};
 
 /// The Lockgate provider.
 #[derive(Default)]
@@ -86,8 +86,9 @@ impl Provider for LockgateProvider {
 
 #[cfg(test)]
 mod tests {
+    use lockgate_tfplugin::TypedValue;
+
     use super::*;
-    use crate::tfplugin::TypedValue;
 
     /// An attribute that is missing or misspelt in a model, or has another type there, fails here.
     #[test]

@@ -13,6 +13,7 @@ use std::time::Duration;
 use lockgate_client::Error;
 use lockgate_client::admin::Cluster;
 use lockgate_ssh::SshError;
+use lockgate_tfplugin::Diagnostic;
 use tokio::sync::{Mutex, RwLock};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -21,7 +22,6 @@ use tonic::async_trait;
 use crate::cluster::ClusterAdmin;
 use crate::ownership::Ownership;
 use crate::terminal;
-use crate::tfplugin::Diagnostic;
 
 /// Time between log messages of an apply that waits.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -410,9 +410,10 @@ impl ConfiguredCluster {
 mod tests {
     use std::sync::atomic::AtomicUsize;
 
+    use lockgate_tfplugin::Severity;
+
     use super::*;
     use crate::fake::FakeCluster;
-    use crate::tfplugin::Severity;
 
     /// Fails this often, and then connects.
     struct FlakyConnector {

@@ -1,8 +1,8 @@
 //! Compares schemas, functions, import ids and environment variables of the provider with the released ones.
 
 use lockgate_interfaces::check;
+use lockgate_tfplugin::{Attribute, AttributeShape, Number, Provider, Schema, Value};
 use terraform_provider_lockgate::provider::LockgateProvider;
-use terraform_provider_lockgate::tfplugin::{Attribute, AttributeShape, Number, Provider, Schema, Value};
 
 /// Import ids of every supported form.
 const IMPORT_IDS: [(&str, &[&str]); 6] = [

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::TopicName;
 use super::acl::AclBinding;
-use super::name::TopicName;
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue, QuotaValues};
 use super::record::CatalogRecord;
 use crate::limits;

@@ -15,8 +15,8 @@ pub mod group_config;
 mod image;
 mod leader;
 pub mod limits;
+#[cfg(any(test, feature = "testing"))]
 pub mod memory_log;
-mod name;
 mod partition_log;
 pub mod quota;
 pub mod record;
@@ -39,7 +39,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 pub use image::{Acls, CatalogImage, ScramCredential, ScramMechanism, Topic, UserCredentials};
-pub use name::{InvalidTopicName, TopicName};
+pub use lockgate_common::names::{InvalidTopicName, TopicName};
 pub use partition_log::{CATALOG_PARTITION, PartitionCatalogLog};
 pub use record::CatalogRecord;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use lockgate_storage::clock::Clock;
+use lockgate_common::clock::Clock;
 use lockgate_storage::log::records::{NewRecord, read_records};
 use lockgate_storage::log::{LogBounds, LogConfig, LogError, LogManager, Partition, read_slice};
 use lockgate_storage::store::PartitionId;

@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use lockgate_client::bucket::ClusterUrl;
-use lockgate_storage::clock::{Clock, SystemClock};
+use lockgate_bucket::ClusterUrl;
+use lockgate_cli::Output;
+use lockgate_cli::{CliError, CliResult};
+use lockgate_cluster_state::ClusterTiming;
+use lockgate_common::clock::{Clock, SystemClock};
+use lockgate_config as config;
+use lockgate_config::Config;
 use lockgate_storage::store::bucket::probe::probe_and_delete;
 use serde::Serialize;
-
-use super::failure::{CliError, CliResult};
-use super::output::Output;
-use crate::cluster::ClusterTiming;
-use crate::config::{self, Config};
 
 /// Longest time for all requests to the bucket. A single one is repeated for up to 20 s.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(60);

@@ -9,18 +9,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use lockgate_cli::ConnectionArgs;
+use lockgate_cli::Output;
+use lockgate_cli::{CliError, CliResult};
 use lockgate_client::Admin;
+use lockgate_common::limits;
+use lockgate_console::gate::{BrowserRequest, Gate, HttpResponse};
+use lockgate_console::{PageError, PageRequest, PageResponse, ProxyRequest};
+use lockgate_http as http;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-
-use super::connection::ConnectionArgs;
-use super::failure::{CliError, CliResult};
-use super::output::Output;
-use crate::console::gate::{BrowserRequest, Gate, HttpResponse};
-use crate::console::{PageError, PageRequest, PageResponse, ProxyRequest};
-use crate::{http, limits};
 
 #[derive(Debug, Args)]
 pub(super) struct ConsoleArgs {

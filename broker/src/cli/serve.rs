@@ -7,16 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use lockgate_storage::clock::SystemClock;
+use lockgate_cli::EXIT_BAD_CONFIG;
+use lockgate_common::clock::SystemClock;
+use lockgate_config as config;
+use lockgate_config::{Config, ConfigError};
+use lockgate_server::{Components, Server};
 use lockgate_storage::store::local::fs::RealFs;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{EXIT_BAD_CONFIG, systemd};
-use crate::config::{self, Config, ConfigError};
+use super::systemd;
 use crate::instance;
 use crate::logging;
-use crate::server::{Components, Server};
 
 /// Idle time after which a blocking thread ends. The start needs more of these threads than normal operation, and each
 /// takes memory.
@@ -203,8 +205,8 @@ fn log_start(server: &Server) {
         tracing::info!(listener = &**name, %address, "listener bound");
     }
     let services = server.services();
-    if let Some(listener) = services.console.listener.get() {
-        tracing::info!(url = format!("{}{}", listener.origin, crate::console::ROOT), "console ready");
+    if let Some(url) = server.console_url() {
+        tracing::info!(url, "console ready");
     }
     let url = services.config.cluster.url.as_deref();
     let (id, version) = (services.cluster.membership.id(), env!("CARGO_PKG_VERSION"));

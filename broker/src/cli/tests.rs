@@ -81,7 +81,7 @@ fn no_flag_takes_a_password() {
 
 /// `docs/cli.md` is generated from the command tree: `make docs`.
 #[test]
-fn cli_page_is_up_to_date() {
+fn cli_page_is_current() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/cli.md");
     let wanted = page();
     if std::env::var_os("LOCKGATE_WRITE_DOCS").is_some() {
@@ -102,6 +102,11 @@ fn page() -> String {
          usage, 64 wrong broker config, 130 interrupted.\n",
     );
     let root = command().term_width(100);
+    page.push_str("\n| command | purpose |\n| --- | --- |\n");
+    for sub in root.get_subcommands() {
+        let (name, about) = (sub.get_name(), sub.get_about().expect("every command has a description"));
+        page.push_str(&format!("| [`{name}`](#lockgate-{name}) | {about} |\n"));
+    }
     section(&root, "lockgate", &mut page);
     page
 }

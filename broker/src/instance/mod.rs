@@ -17,10 +17,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use async_trait::async_trait;
-use lockgate_client::bucket::http;
+use lockgate_bucket::http;
+use lockgate_config::{AUTO, ClusterSettings, Config};
 use reqwest::{RequestBuilder, StatusCode};
-
-use crate::config::{AUTO, ClusterSettings, Config};
 
 /// Interval between checks for a termination notice. Google's spot instances stop 30 s after it.
 const NOTICE_POLL_INTERVAL: Duration = Duration::from_secs(5);

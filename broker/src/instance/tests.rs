@@ -203,7 +203,7 @@ async fn lifecycle_allows_termination_after_handover() {
 
 #[tokio::test]
 async fn resolve_auto_settings_fills_in_addresses() {
-    let listener = |advertised: &str, bind: &str| crate::config::ListenerSettings {
+    let listener = |advertised: &str, bind: &str| lockgate_config::ListenerSettings {
         advertised: Some(advertised.to_owned()),
         bind: bind.parse().expect("an address"),
         ..Default::default()

@@ -3,7 +3,6 @@
 //! `log` knows offsets, epochs, producers, transactions, retention and compaction, and no files. `store` knows batches and
 //! opaque state, and nothing of Kafka.
 
-pub mod clock;
 pub mod descriptors;
 pub mod limits;
 pub mod log;

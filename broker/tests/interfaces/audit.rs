@@ -4,10 +4,10 @@ use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex};
 
-use lockgate::auth::audit::AuditLog;
-use lockgate::auth::{Principal, Session};
+use lockgate_auth::audit::AuditLog;
+use lockgate_auth::{Principal, Session};
 use lockgate_catalog::acl::{Operation, ResourceType};
-use lockgate_storage::clock::ManualClock;
+use lockgate_common::clock::ManualClock;
 use serde_json::Value;
 
 #[derive(Clone, Default)]

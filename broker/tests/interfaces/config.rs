@@ -1,7 +1,7 @@
 //! Keys of the config file and their variables, from the reference of all settings, which other tests keep complete.
 
-use lockgate::config::{Config, load, reference};
 use lockgate_catalog::topic_config::TOPIC_CONFIGS;
+use lockgate_config::{Config, load, reference};
 
 /// One value of each type that a setting may have.
 const TYPES: [(&str, &str); 4] =

@@ -7,9 +7,9 @@ mod metrics;
 
 use std::cell::RefCell;
 
-use lockgate::protocol::api::APIS;
 use lockgate_client::Settings;
 use lockgate_interfaces::check;
+use lockgate_protocol::api::APIS;
 
 #[test]
 fn the_command_line_keeps_its_commands_and_flags() {
@@ -44,7 +44,7 @@ fn audit_entries_keep_their_fields() {
 
 #[test]
 fn the_protocol_keeps_its_versions() {
-    let versions = |api: &lockgate::protocol::api::Api| {
+    let versions = |api: &lockgate_protocol::api::Api| {
         let key = api.key;
         (api.min..=api.max).map(move |version| format!("{key:?} version {version}"))
     };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lockgate::metrics::{
+use lockgate_metrics::{
     Metrics, ObservedCluster, ObservedGroup, ObservedRequests, ObservedShard, ObservedState, RequestOutcome,
 };
 

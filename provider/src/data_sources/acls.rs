@@ -4,12 +4,12 @@ use std::str::FromStr;
 
 use lockgate_client::Error;
 use lockgate_client::admin::{Acl, AclFilter};
+use lockgate_tfplugin::{Attribute, Diagnostics, Field, Schema, Type, model};
 use tonic::async_trait;
 
 use super::Query;
 use crate::resources::acl::{enum_errors, operation_error};
 use crate::session::ClusterConnection;
-use crate::tfplugin::{Attribute, Diagnostics, Field, Schema, Type, model};
 
 /// Names and descriptions of an ACL's parts, which are attributes of the filter and of each ACL found.
 const PARTS: [(&str, &str); 7] = [

@@ -1,11 +1,11 @@
 //! `lockgate_cluster`: the cluster that the provider is connected to.
 
 use lockgate_client::admin::Broker;
+use lockgate_tfplugin::{Attribute, Field, Number, Schema, Type, model};
 use tonic::async_trait;
 
 use super::Query;
 use crate::session::ClusterConnection;
-use crate::tfplugin::{Attribute, Field, Number, Schema, Type, model};
 
 model! {
     pub(crate) struct ClusterModel {

@@ -1,11 +1,11 @@
 //! `lockgate_consumer_group`: a consumer group with its members, offsets and lag.
 
 use lockgate_client::admin::{GroupMember, Lag, TopicPartitions};
+use lockgate_tfplugin::{Attribute, Field, Number, Schema, Type, model};
 use tonic::async_trait;
 
 use super::Query;
 use crate::session::ClusterConnection;
-use crate::tfplugin::{Attribute, Field, Number, Schema, Type, model};
 
 model! {
     pub(crate) struct ConsumerGroupModel {

@@ -20,10 +20,10 @@ pub(crate) use users::UsersQuery;
 
 use std::marker::PhantomData;
 
+use lockgate_tfplugin::{DataSource, Diagnostic, Diagnostics, Schema, TypedValue};
 use tonic::async_trait;
 
 use crate::session::{ClusterConnection, PlanConnection, Session};
-use crate::tfplugin::{DataSource, Diagnostic, Diagnostics, Schema, TypedValue};
 
 /// The part of a data source that differs from the others.
 #[async_trait]

@@ -1,12 +1,12 @@
 //! `lockgate_quotas`: the quotas that fit a filter.
 
 use lockgate_client::admin::{Quota, QuotaEntity};
+use lockgate_tfplugin::{Attribute, AttributePath, Diagnostic, Diagnostics, Field, Schema, Type, model};
 use tonic::async_trait;
 
 use super::Query;
 use crate::resources::quota::{QuotaModel, entity_of, rate_descriptions};
 use crate::session::ClusterConnection;
-use crate::tfplugin::{Attribute, AttributePath, Diagnostic, Diagnostics, Field, Schema, Type, model};
 
 /// Names and descriptions of an entity's parts, which are attributes of the filter and of each quota found.
 const PARTS: [(&str, &str); 3] = [

@@ -2,12 +2,12 @@
 
 use lockgate_client::Result;
 use lockgate_client::registry::optional;
+use lockgate_tfplugin::{Attribute, Field, Number, Schema, Type, model};
 use tonic::async_trait;
 
 use super::Query;
 use crate::resources::schema_model::{ReferenceModel, reference_attributes, reference_models, version_number};
 use crate::session::ClusterConnection;
-use crate::tfplugin::{Attribute, Field, Number, Schema, Type, model};
 
 model! {
     pub(crate) struct SchemaDataModel {

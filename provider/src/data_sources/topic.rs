@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use lockgate_tfplugin::{Attribute, Field, Number, Schema, Type, model};
 use tonic::async_trait;
 
 use super::Query;
 use crate::cluster::describe_topic_with_configs;
 use crate::resources::topic_state::{ConfigField, topic_configs};
 use crate::session::ClusterConnection;
-use crate::tfplugin::{Attribute, Field, Number, Schema, Type, model};
 
 model! {
     pub(crate) struct TopicDataModel {

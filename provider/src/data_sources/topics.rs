@@ -1,12 +1,12 @@
 //! `lockgate_topics`: the topics that match a filter.
 
+use lockgate_tfplugin::{Attribute, AttributePath, Diagnostic, Diagnostics, Field, Number, Schema, Type, model};
 use regex::Regex;
 use tonic::async_trait;
 
 use super::Query;
 use crate::cluster::TopicInfo;
 use crate::session::ClusterConnection;
-use crate::tfplugin::{Attribute, AttributePath, Diagnostic, Diagnostics, Field, Number, Schema, Type, model};
 
 model! {
     pub(crate) struct TopicsModel {

@@ -1,11 +1,11 @@
 //! `lockgate_users`: the users that have SCRAM credentials.
 
 use lockgate_client::admin::ScramCredential;
+use lockgate_tfplugin::{Attribute, Field, Number, Schema, Type, model};
 use tonic::async_trait;
 
 use super::Query;
 use crate::session::ClusterConnection;
-use crate::tfplugin::{Attribute, Field, Number, Schema, Type, model};
 
 model! {
     pub(crate) struct UsersModel {

@@ -7,6 +7,10 @@ use std::collections::BTreeSet;
 
 use lockgate_client::admin::{AclOperation, AclPatternType, AclPermission, AclResourceType};
 use lockgate_client::{Error, Result as ClientResult};
+use lockgate_tfplugin::{
+    Attribute, Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
+    StringSet, Type, model,
+};
 use tonic::async_trait;
 
 use super::{
@@ -16,10 +20,6 @@ use super::{
 use crate::cluster::AclScope;
 use crate::ownership::{ObjectNames, kept_objects, store_kept_objects};
 use crate::session::{ChangeKind, ClusterConnection, Session};
-use crate::tfplugin::{
-    Attribute, Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
-    StringSet, Type, model,
-};
 
 /// The name of the only resource of type Cluster.
 const CLUSTER_RESOURCE_NAME: &str = "kafka-cluster";

@@ -23,11 +23,11 @@ pub(crate) use topic::TopicResource;
 pub(crate) use user::UserResource;
 
 use lockgate_client::{Error, ErrorCode};
+use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, PrivateState, ResourceOutcome, ResourcePlan};
 
 use crate::cluster::ReadError;
 use crate::ownership::{ObjectNames, store_kept_objects};
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
-use crate::tfplugin::{AttributePath, Diagnostic, Diagnostics, PrivateState, ResourceOutcome, ResourcePlan};
 
 /// The key of the cluster's id in the private state of a resource.
 const CLUSTER_ID: &str = "cluster_id";

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use lockgate_client::admin::{AclOperation, ScramMechanism};
+use lockgate_tfplugin::{Diagnostics, DynResource, PrivateState, ResourcePlan, TypedValue, Value, plan_by_schema};
 
 use super::acl::AclModel;
 use super::quota::QuotaModel;
@@ -13,7 +14,6 @@ use super::user::UserModel;
 use super::{AclResource, QuotaResource, TopicResource, UserResource};
 use crate::fake::FakeCluster;
 use crate::session::Session;
-use crate::tfplugin::{Diagnostics, DynResource, PrivateState, ResourcePlan, TypedValue, Value, plan_by_schema};
 
 type ResourceFactory = fn(Session) -> Arc<dyn DynResource>;
 

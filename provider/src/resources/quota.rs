@@ -7,6 +7,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use lockgate_client::admin::{QuotaEntity, QuotaName};
+use lockgate_tfplugin::{
+    Attribute, Diagnostic, Diagnostics, Field, Number, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
+    Type, model,
+};
 use tonic::async_trait;
 
 use super::{
@@ -15,10 +19,6 @@ use super::{
 };
 use crate::ownership::{ObjectNames, kept_objects, store_kept_objects};
 use crate::session::{ChangeKind, Session};
-use crate::tfplugin::{
-    Attribute, Diagnostic, Diagnostics, Field, Number, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
-    Type, model,
-};
 
 /// A rate that can be limited. Its attribute has the name of Kafka's key.
 struct QuotaRate {
@@ -379,10 +379,10 @@ fn rate_problem(rate: &QuotaRate, number: &Number, config: &QuotaModel) -> Optio
 #[cfg(test)]
 mod tests {
     use lockgate_client::ErrorCode;
+    use lockgate_tfplugin::{AttributePath, plan_model};
 
     use super::*;
     use crate::fake::FakeCluster;
-    use crate::tfplugin::{AttributePath, plan_model};
 
     fn alice() -> QuotaModel {
         QuotaModel { user: "alice".into(), ..QuotaModel::default() }

@@ -3,6 +3,9 @@
 use lockgate_client::Error;
 use lockgate_client::registry::{Registry, RegistryError, SchemaDefinition, optional};
 use lockgate_schema::{CompatibilityLevel, SchemaType};
+use lockgate_tfplugin::{
+    AttributePath, Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
+};
 use tonic::async_trait;
 
 use super::schema_model::{SchemaModel, schema, version_number};
@@ -12,9 +15,6 @@ use super::{
 };
 use crate::ownership::ObjectNames;
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
-use crate::tfplugin::{
-    AttributePath, Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
-};
 
 pub(crate) struct SchemaResource {
     session: Session,

@@ -2,8 +2,7 @@
 
 use lockgate_client::registry::{RegisteredSchema, SchemaDefinition};
 use lockgate_schema::{CompatibilityLevel, SchemaReference};
-
-use crate::tfplugin::{Attribute, Field, Number, Schema, Type, model};
+use lockgate_tfplugin::{Attribute, Field, Number, Schema, Type, model};
 
 model! {
     pub(crate) struct SchemaModel {

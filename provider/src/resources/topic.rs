@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use lockgate_client::admin::NewTopic;
 use lockgate_client::{Error, ErrorCode};
+use lockgate_tfplugin::{
+    Attribute, AttributePath, Diagnostic, Diagnostics, Field, Number, PrivateState, Resource, ResourceOutcome,
+    ResourcePlan, Schema, Type, TypedValue, model,
+};
 use tonic::async_trait;
 
 use super::topic_plan::{
@@ -20,10 +24,6 @@ use super::{
 use crate::cluster::{ClusterAdmin, TopicInfo};
 use crate::ownership::ObjectNames;
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
-use crate::tfplugin::{
-    Attribute, AttributePath, Diagnostic, Diagnostics, Field, Number, PrivateState, Resource, ResourceOutcome,
-    ResourcePlan, Schema, Type, TypedValue, model,
-};
 
 /// Longest time until all brokers describe a topic as it was changed.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -415,9 +415,10 @@ fn new_topic(planned: &TopicModel) -> NewTopic {
 
 #[cfg(test)]
 mod tests {
+    use lockgate_tfplugin::plan_model;
+
     use super::*;
     use crate::fake::FakeCluster;
-    use crate::tfplugin::plan_model;
 
     fn orders() -> TopicModel {
         TopicModel { name: "orders".into(), ..TopicModel::default() }

@@ -1,9 +1,9 @@
 //! The checks of a planned topic that need no request to the cluster, and their errors.
 
 use lockgate_client::{Error, ErrorCode};
+use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, ResourcePlan};
 
 use super::topic::TopicModel;
-use crate::tfplugin::{AttributePath, Diagnostic, Diagnostics, ResourcePlan};
 
 /// Kafka's limit: the name and a partition number become the name of a folder.
 const MAX_NAME_LENGTH: usize = 249;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use lockgate_client::admin::{ConfigChange, ConfigEntry, ConfigSource};
+use lockgate_tfplugin::{Diagnostic, Field, PrivateState, ResourceOutcome};
 
 use super::topic::TopicModel;
 use crate::cluster::TopicInfo;
-use crate::tfplugin::{Diagnostic, Field, PrivateState, ResourceOutcome};
 
 /// The key of the reported replication factor in the private state, when it is not the configured one: Lockgate accepts any
 /// factor and reports one replica.

@@ -7,6 +7,10 @@ use std::collections::BTreeSet;
 
 use lockgate_client::admin::{ScramCredential, ScramMechanism};
 use lockgate_client::{FIRST_USERS, Secret};
+use lockgate_tfplugin::{
+    Attribute, AttributePath, Diagnostic, Diagnostics, Field, Number, PrivateState, Resource, ResourceOutcome,
+    ResourcePlan, Schema, StringSet, Type, model,
+};
 use tonic::async_trait;
 
 use super::user_plan::{
@@ -19,10 +23,6 @@ use super::{
 use crate::cluster::{ClusterAdmin, NewCredential};
 use crate::ownership::{ObjectNames, kept_objects, store_kept_objects};
 use crate::session::{ChangeKind, PlanConnection, Session};
-use crate::tfplugin::{
-    Attribute, AttributePath, Diagnostic, Diagnostics, Field, Number, PrivateState, Resource, ResourceOutcome,
-    ResourcePlan, Schema, StringSet, Type, model,
-};
 
 const MECHANISMS: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
 
@@ -480,9 +480,10 @@ fn refreshed_state(state: UserModel, present: &[ScramCredential]) -> Option<User
 
 #[cfg(test)]
 mod tests {
+    use lockgate_tfplugin::plan_model;
+
     use super::*;
     use crate::fake::FakeCluster;
-    use crate::tfplugin::plan_model;
 
     fn alice() -> UserModel {
         UserModel { username: "alice".into(), ..UserModel::default() }

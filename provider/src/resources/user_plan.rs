@@ -1,9 +1,9 @@
 //! The defaults and checks of a planned user that need no request to the cluster, and their errors.
 
 use lockgate_client::admin::ScramMechanism;
+use lockgate_tfplugin::{AttributePath, Diagnostic, ResourcePlan};
 
 use super::user::UserModel;
-use crate::tfplugin::{AttributePath, Diagnostic, ResourcePlan};
 
 const DEFAULT_MECHANISM: ScramMechanism = ScramMechanism::Sha512;
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use terraform_provider_lockgate::tfplugin::{Signature, Type};
+use lockgate_tfplugin::{Signature, Type};
 
 use super::examples::Folder;
 use super::{page, schema};

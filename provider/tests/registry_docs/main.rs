@@ -10,8 +10,8 @@ mod schema;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use lockgate_tfplugin::{Attribute, AttributeShape, Provider, Schema};
 use terraform_provider_lockgate::provider::LockgateProvider;
-use terraform_provider_lockgate::tfplugin::{Attribute, AttributeShape, Provider, Schema};
 
 use examples::Folder;
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use terraform_provider_lockgate::tfplugin::Schema;
+use lockgate_tfplugin::Schema;
 
 use super::examples::Folder;
 use super::schema;

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use terraform_provider_lockgate::tfplugin::{Attribute, AttributeShape, NestingMode, Schema, Type};
+use lockgate_tfplugin::{Attribute, AttributeShape, NestingMode, Schema, Type};
 
 const WRITE_ONLY: &str = "https://developer.hashicorp.com/terraform/language/resources/ephemeral#write-only-arguments";
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::Catalog;
-use lockgate_storage::clock::Clock;
+use lockgate_common::clock::Clock;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

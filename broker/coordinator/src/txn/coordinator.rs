@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
-use lockgate_storage::clock::Clock;
+use lockgate_common::clock::Clock;
 use lockgate_storage::log::LogError;
 use lockgate_storage::log::records::NewRecord;
 use tokio::sync::MutexGuard;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
-use lockgate_storage::clock::ManualClock;
+use lockgate_common::clock::ManualClock;
 use lockgate_storage::log::records::{NewRecord, Record};
 use lockgate_storage::log::{DecodedBatch, EndMarker, LogError, VerificationGuard};
 use parking_lot::Mutex;

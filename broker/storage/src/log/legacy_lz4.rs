@@ -172,6 +172,7 @@ fn with_independent_blocks(header: &BatchHeader, batch: &[u8]) -> Option<Vec<u8>
 
 #[cfg(test)]
 mod tests {
+    use lockgate_common::clock::ManualClock;
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
     use uuid::Uuid;
@@ -182,7 +183,6 @@ mod tests {
     use super::super::tests::{NOW, batch_of, record};
     use super::super::{IsolationLevel, LogConfig, LogManager, read_slice};
     use super::*;
-    use crate::clock::ManualClock;
     use crate::store::local::fs::RealFs;
     use crate::store::local::{Durability, LocalSettings, LocalStore};
     use crate::store::{FlushTiming, NewBatch, PartitionId, Store};

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream;
+use lockgate_common::clock::Clock;
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
@@ -15,7 +16,6 @@ use uuid::Uuid;
 use super::LogError;
 use super::config::LogConfig;
 use super::partition::{Partition, partition_options};
-use crate::clock::Clock;
 use crate::store::{PartitionId, StorageSpace, Store, StoreError};
 
 /// Partitions that are opened, deleted or closed at the same time: enough to keep a disk busy, and few enough to bound

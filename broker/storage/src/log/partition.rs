@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use kafka_protocol::ResponseError;
+use lockgate_common::clock::Clock;
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 
@@ -17,7 +18,6 @@ use super::handle::PartitionHandle;
 use super::header::BatchHeader;
 use super::producer_state::ActiveProducer;
 use super::{EpochEnd, LogBounds, LogError, refusal};
-use crate::clock::Clock;
 use crate::store::{DurableEnd, Offset, PartitionId, PartitionOptions, Store, StoreError};
 
 /// A partition as clients use it. Owned by [`LogManager`](super::LogManager); stays the same object when it is

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use kafka_protocol::ResponseError;
+use lockgate_common::clock::{Clock, ManualClock};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use uuid::Uuid;
 
@@ -13,7 +14,6 @@ use super::header::{Attributes, BatchHeader};
 use super::memory::MemoryStore;
 use super::records::{NewRecord, build_batch, read_records};
 use super::*;
-use crate::clock::{Clock, ManualClock};
 use crate::store::local::fs::RealFs;
 use crate::store::local::{Durability, LocalSettings, LocalStore};
 use crate::store::{PartitionId, Store};

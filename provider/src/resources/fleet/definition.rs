@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use lockgate_common::Secret;
 use lockgate_fleet::{FleetDefinition, FleetSecrets, HostDefinition, NewHosts, SshDefinition};
-use lockgate_ssh::{Secret, SshAddress};
+use lockgate_ssh::SshAddress;
+use lockgate_tfplugin::{Field, Number, TypedValue};
 
 use super::model::{FleetModel, HostModel, SshModel, TextMap};
-use crate::tfplugin::{Field, Number, TypedValue};
 
 /// The section of topic configs, whose names contain dots and whose values are always text.
 pub(super) const TOPIC_DEFAULTS: &str = "topic_defaults";

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use lockgate_fleet::{FleetDefinition, FleetError, FleetSecrets};
 use lockgate_ssh::SshAddress;
+use lockgate_tfplugin::{Diagnostic, Diagnostics, Field};
 use toml::Value;
 
 use super::definition::{TOPIC_DEFAULTS, host_in, known_definition, setting_value};
@@ -11,7 +12,6 @@ use super::engine::Purpose;
 use super::messages::fleet_errors;
 use super::model::{FleetModel, HostModel, TextMap};
 use super::{FleetResource, connection_problems, running_version, text_map};
-use crate::tfplugin::{Diagnostic, Diagnostics, Field};
 
 const FORM: &str = "The id of a fleet is the cluster's URL and the addresses of its hosts, separated by commas: \
                     s3://bucket/prefix,b1=root@10.0.0.1,b2=root@10.0.0.2. Single brokers have no URL.";

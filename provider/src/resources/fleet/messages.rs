@@ -1,9 +1,9 @@
 //! What the user reads: the changes that a plan brings to the hosts, and why something failed.
 
 use lockgate_fleet::{Change, FleetError, FleetPlan, HostPlan, HostProblem, HostState};
+use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics};
 
 use super::model::FleetModel;
-use crate::tfplugin::{AttributePath, Diagnostic, Diagnostics};
 
 /// The errors of an operation. The definition may have several problems.
 pub(super) fn fleet_errors(what: &str, error: &FleetError) -> Diagnostics {

@@ -20,6 +20,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lockgate_fleet::{FleetError, HostProblem, HostState, HostStatus};
+use lockgate_tfplugin::{
+    Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
+};
 use tonic::async_trait;
 
 use self::definition::{entries, known_definition, secrets};
@@ -28,7 +31,6 @@ use self::messages::{deletion_protection_error, fleet_errors, interruption_error
 use self::model::{FleetModel, TextMap};
 use self::rollout::{Rollout, unfinished_state};
 use crate::session::Session;
-use crate::tfplugin::{Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema};
 
 /// The key in the private state of a fleet whose last apply has failed: the next one has to continue.
 const UNFINISHED: &str = "unfinished";

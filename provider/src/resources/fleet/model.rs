@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::tfplugin::{Attribute, Field, Number, Schema, Type, model};
+use lockgate_tfplugin::{Attribute, Field, Number, Schema, Type, model};
 
 pub(super) type TextMap = Field<BTreeMap<String, Field<String>>>;
 

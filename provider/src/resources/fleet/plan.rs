@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use lockgate_fleet::{Change, FleetDefinition, FleetError, FleetPlan, HostPlan};
+use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, Field, Number, PrivateState, ResourcePlan};
 
 use super::definition::{NEW_HOSTS, address_of, entries, known_definition, secrets};
 use super::engine::{FleetEngine, Purpose};
@@ -12,7 +13,6 @@ use super::messages::{
 use super::model::{FleetModel, HostModel, TextMap};
 use super::{FleetResource, UNFINISHED, UNREACHABLE, text_map};
 use crate::resources::{enum_error, invalid_attribute};
-use crate::tfplugin::{AttributePath, Diagnostic, Diagnostics, Field, Number, PrivateState, ResourcePlan};
 
 /// Files whose content comes from write-only attributes. A new value of these counts only with a new version.
 const ENVIRONMENT_FILE: &str = "/etc/lockgate/environment";

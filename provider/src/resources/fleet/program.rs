@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use lockgate_common::version::ProgramVersion;
 use tokio::process::Command;
 
 const NAME: &str = "lockgate";
@@ -51,13 +52,13 @@ async fn find_in(folders: &[PathBuf]) -> Result<PathBuf, String> {
     ))
 }
 
-/// What `lockgate --version` prints after the name.
+/// The version that `lockgate --version` prints.
 async fn version(program: &Path) -> Option<String> {
     let mut command = Command::new(program);
     command.arg("--version").stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(VERSION_TIMEOUT, command.output()).await.ok()?.ok()?;
     let text = String::from_utf8(output.stdout).ok()?;
-    text.trim().strip_prefix(NAME).map(|version| version.trim().to_owned()).filter(|version| !version.is_empty())
+    ProgramVersion::parse(&text).map(|parsed| parsed.version.to_owned())
 }
 
 #[cfg(test)]

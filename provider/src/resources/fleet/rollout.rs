@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lockgate_fleet::{FleetDefinition, FleetError, FleetSecrets, HostState, HostStatus};
+use lockgate_tfplugin::{Diagnostics, Field};
 use tokio::time::Instant;
 
 use super::definition::{address_of, entries, known_definition, secrets};
@@ -12,7 +13,6 @@ use super::messages::{fleet_errors, unreachable_warning};
 use super::model::{FleetModel, TextMap};
 use super::plan::{is_same_machine, kept_keys};
 use super::{connection_problems, running_version, text_map};
-use crate::tfplugin::{Diagnostics, Field};
 
 /// A machine that answers later than this has just been started.
 const START_DELAY: Duration = Duration::from_secs(2);

@@ -1,9 +1,10 @@
 //! The resource with machines in memory.
 
+use lockgate_tfplugin::plan_model;
+
 use super::fake::{FakeFleet, FakeMachine, VERSION};
 use super::model::{HostModel, SshModel};
 use super::*;
-use crate::tfplugin::plan_model;
 
 const CLUSTER: &str = "s3://acme-events/prod";
 

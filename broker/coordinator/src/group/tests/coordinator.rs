@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic, TopicName};
-use lockgate_storage::clock::ManualClock;
+use lockgate_common::clock::ManualClock;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;

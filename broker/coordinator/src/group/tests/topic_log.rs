@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::{CATALOG_PARTITION, Catalog, CatalogRecord, PartitionCatalogLog, Topic, TopicName};
-use lockgate_storage::clock::{Clock, ManualClock};
+use lockgate_common::clock::{Clock, ManualClock};
 use lockgate_storage::log::{LogConfig, LogManager};
 use lockgate_storage::store::PartitionId;
 use lockgate_storage::store::local::{Durability, LocalSettings, LocalStore, fs::RealFs};

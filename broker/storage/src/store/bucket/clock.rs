@@ -14,21 +14,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chrono::{DateTime, Utc};
+use lockgate_common::clock::Clock;
+use lockgate_common::clock::ClockTooFarAhead;
 use parking_lot::Mutex;
 use slatedb_common::clock::{SystemClock, SystemClockTicker};
-use thiserror::Error;
-
-use crate::clock::Clock;
 
 /// Allowed difference between the clocks of brokers (ms).
 pub const MAX_SKEW_MS: i64 = 60_000;
-
-/// A time that is too far ahead of this machine's clock.
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-#[error("a time {ahead_ms} ms ahead of this machine's clock is refused; set the clocks of all brokers by NTP")]
-pub struct ClockTooFarAhead {
-    pub ahead_ms: i64,
-}
 
 /// The time of the cluster as this broker knows it. Shared by all its shards.
 pub struct ClusterClock {
@@ -162,8 +154,9 @@ impl SystemClock for ClusterClock {
 
 #[cfg(test)]
 mod tests {
+    use lockgate_common::clock::ManualClock;
+
     use super::*;
-    use crate::clock::ManualClock;
 
     const NOW: i64 = 1_700_000_000_000;
     const YEAR: i64 = 365 * 86_400_000;

@@ -35,6 +35,7 @@ mod shard;
 mod tail;
 mod writer;
 
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@
 use std::fmt::Display;
 
 use futures_util::future::{join, join_all};
-use lockgate_client::bucket::Bucket;
+use lockgate_bucket::Bucket;
 use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt, PutMode, PutPayload, UpdateVersion};
 use thiserror::Error as ThisError;

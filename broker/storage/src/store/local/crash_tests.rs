@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lockgate_common::clock::ManualClock;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::fault::{FaultFs, SkippedSyncs};
 use super::wal::WalSettings;
 use super::{Durability, LocalSettings, LocalStore};
-use crate::clock::ManualClock;
 use crate::store::conformance::{append, batch, bytes_of, new_id, options};
 use crate::store::{FlushTiming, Offset, PartitionId, PartitionStore, ReadRange, StateEntry, Store, StoreError};
 

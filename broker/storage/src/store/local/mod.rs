@@ -54,6 +54,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use lockgate_common::clock::Clock;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -73,7 +74,6 @@ use self::wal::{WalSettings, WriteAheadLog};
 use super::{
     OpenPartition, PartitionId, PartitionOptions, PartitionStore, ScrubStatus, StorageSpace, Store, StoreError,
 };
-use crate::clock::Clock;
 use crate::descriptors::DescriptorPurpose;
 
 const PARTITIONS_FOLDER: &str = "partitions";

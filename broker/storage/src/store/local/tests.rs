@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use lockgate_common::clock::ManualClock;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tempfile::TempDir;
@@ -16,7 +17,6 @@ use tempfile::TempDir;
 use super::fault::FaultFs;
 use super::fs::RealFs;
 use super::{Durability, LocalSettings, LocalStore, folder_name};
-use crate::clock::ManualClock;
 use crate::store::conformance::{self, StoreFixture, append, batch, bytes_of, new_id, options, read_all, wait_durable};
 use crate::store::{FlushTiming, OpenPartition, PartitionId, PartitionStore, ReadRange, Store, StoreError};
 

@@ -81,6 +81,7 @@ impl ShardRetention {
 
 #[cfg(test)]
 mod tests {
+    use lockgate_common::clock::ManualClock;
     use uuid::Uuid;
 
     use super::super::keys::RetentionClass;
@@ -88,7 +89,6 @@ mod tests {
     use super::super::registry::ShardPartitions;
     use super::super::rows::{PartitionRow, SegmentRow};
     use super::*;
-    use crate::clock::ManualClock;
     use crate::store::PartitionId;
 
     const HOUR: i64 = 3_600_000;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use lockgate_client::bucket::{Bucket, ClusterUrl};
+use lockgate_bucket::{Bucket, ClusterUrl};
 use tempfile::TempDir;
 
 use super::super::probe::probe;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use lockgate_client::bucket::Bucket;
+use lockgate_bucket::Bucket;
 
 use super::super::testing::{ConditionalWrites, TestStore};
 use super::super::{BucketSettings, Shard};

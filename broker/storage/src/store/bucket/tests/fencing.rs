@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lockgate_client::bucket::Bucket;
+use lockgate_bucket::Bucket;
 
 use super::super::requests::count_requests;
 use super::super::testing::{ConditionalWrites, TestStore};

@@ -10,14 +10,14 @@ mod retention;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lockgate_client::bucket::Bucket;
+use lockgate_bucket::Bucket;
+use lockgate_common::clock::{Clock, ManualClock, SystemClock};
 use object_store::ObjectStore;
 use object_store::memory::InMemory;
 use object_store::path::Path;
 
 use super::clock::ClusterClock;
 use super::{BucketSettings, BucketStore, Shard, ShardEnvironment, block_cache};
-use crate::clock::{Clock, ManualClock, SystemClock};
 
 /// With short intervals, because requests cost nothing here.
 fn settings() -> BucketSettings {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use lockgate_client::bucket::{Bucket, ClusterUrl};
+use lockgate_bucket::{Bucket, ClusterUrl};
+use lockgate_common::clock::{Clock, SystemClock};
 
 use super::super::probe::{ProbeError, ProbeResult, probe, probe_and_delete};
 use super::super::testing::{ConditionalWrites, TestStore, stored_bytes};
 use super::{bucket_on, in_memory};
-use crate::clock::{Clock, SystemClock};
 
 async fn probe_store(conditional_writes: ConditionalWrites) -> Result<ProbeResult, ProbeError> {
     probe(&bucket_on(TestStore::new(conditional_writes))).await

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lockgate_client::bucket::Bucket;
+use lockgate_bucket::Bucket;
+use lockgate_common::clock::{Clock, ManualClock, SystemClock};
 
 use super::super::keys::{RetentionClass, SegmentPrefix};
 use super::super::testing::stored_bytes;
 use super::super::{BucketSettings, BucketStore, Shard, ShardEnvironment};
 use super::{in_memory, manual_environment, open_with, settings, store_of};
-use crate::clock::{Clock, ManualClock, SystemClock};
 use crate::store::conformance::{append, batch, bytes_of, new_id, options, read_all, wait_durable};
 use crate::store::{FlushTiming, Offset, PartitionId, PartitionOptions, PartitionStore, ReadRange, Store};
 

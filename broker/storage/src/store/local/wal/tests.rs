@@ -3,13 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use lockgate_common::clock::ManualClock;
+
 use super::super::fault::FaultFs;
 use super::super::fs::RealFs;
 use super::super::segment::{LOG_EXTENSION, file_path};
 use super::super::tests::{created, settings, temp};
 use super::super::{Durability, LocalSettings, LocalStore, folder_name};
 use super::{WAL_FOLDER, WalSettings};
-use crate::clock::ManualClock;
 use crate::store::conformance::{append, batch, options, read_all, wait_durable};
 use crate::store::{FlushTiming, Offset, PartitionStore, Store};
 

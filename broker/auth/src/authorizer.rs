@@ -1,0 +1,105 @@
+//! Creates the [`Access`] of each request, with an index of the newest ACLs.
+
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwap;
+use lockgate_catalog::{Acls, CatalogImage};
+
+use super::acl::AclIndex;
+use super::audit::AuditLog;
+use super::{Access, Principal, Session};
+
+/// One per broker.
+pub struct Authorizer {
+    super_users: Arc<[Principal]>,
+    audit: Arc<AuditLog>,
+    indexed: ArcSwap<IndexedAcls>,
+}
+
+/// A set of ACLs and its index, which is built at the first use: super users need none, and may create thousands of
+/// ACLs in a row. Holding the `Arc` keeps its address in use, so equal addresses mean equal sets.
+pub(super) struct IndexedAcls {
+    acls: Arc<Acls>,
+    index: OnceLock<AclIndex>,
+}
+
+impl IndexedAcls {
+    pub(super) fn new(acls: Arc<Acls>) -> Self {
+        Self { acls, index: OnceLock::new() }
+    }
+
+    pub(super) fn index(&self) -> &AclIndex {
+        self.index.get_or_init(|| AclIndex::new(self.acls.iter().map(AsRef::as_ref)))
+    }
+}
+
+impl Authorizer {
+    /// `super_users` with their type: `User:admin`.
+    pub fn new(super_users: &[String], audit: Arc<AuditLog>) -> Self {
+        let super_users = super_users.iter().map(|name| Principal::parse(name)).collect();
+        let indexed = ArcSwap::from_pointee(IndexedAcls::new(Arc::default()));
+        Self { super_users, audit, indexed }
+    }
+
+    pub fn audit(&self) -> &Arc<AuditLog> {
+        &self.audit
+    }
+
+    /// The access of a request from this session, by the ACLs of this image.
+    pub fn access(&self, session: Arc<Session>, image: Arc<CatalogImage>) -> Access {
+        let acls = self.index_of(&image.acls);
+        Access { session, image, super_users: self.super_users.clone(), acls, audit: self.audit.clone() }
+    }
+
+    fn index_of(&self, acls: &Arc<Acls>) -> Arc<IndexedAcls> {
+        let indexed = self.indexed.load();
+        if Arc::ptr_eq(&indexed.acls, acls) {
+            return indexed.clone();
+        }
+        // Concurrent requests may index the same set twice. Both indexes are equal, so either may be kept.
+        let indexed = Arc::new(IndexedAcls::new(acls.clone()));
+        self.indexed.store(indexed.clone());
+        indexed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_catalog::CatalogRecord;
+    use lockgate_catalog::acl::{AclBinding, Operation, PatternType, Permission, ResourceType};
+    use lockgate_common::clock::ManualClock;
+
+    use super::*;
+
+    #[test]
+    fn access_reuses_index_until_acls_change() {
+        let audit = Arc::new(AuditLog::new(Arc::new(ManualClock::at(0))));
+        let authorizer = Authorizer::new(&["User:admin".to_owned()], audit);
+        let session = |user: &str| {
+            Arc::new(Session { principal: Principal::user(user), host: [10, 0, 0, 1].into(), listener: "l".into() })
+        };
+        let may = |user: &str, image: &CatalogImage| {
+            let access = authorizer.access(session(user), Arc::new(image.clone()));
+            access.allows(Operation::Read, ResourceType::Topic, "orders")
+        };
+        let mut image = CatalogImage::default();
+        assert!(!may("alice", &image));
+        assert!(may("admin", &image), "a super user needs no ACL");
+        let binding = AclBinding {
+            resource_type: ResourceType::Topic,
+            pattern_type: PatternType::Literal,
+            resource_name: "orders".to_owned(),
+            principal: "User:alice".to_owned(),
+            host: "*".to_owned(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        };
+        image.apply(&CatalogRecord::Acl(binding.clone()));
+        assert!(may("alice", &image));
+        let index = authorizer.index_of(&image.acls);
+        image.apply(&CatalogRecord::ProducerIds { next: 1 });
+        assert!(Arc::ptr_eq(&index, &authorizer.index_of(&image.acls)), "other changes keep the index");
+        image.apply(&CatalogRecord::AclDeleted(binding));
+        assert!(!may("alice", &image));
+    }
+}

@@ -1,0 +1,169 @@
+//! Consumer groups, their members and offsets.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
+use kafka_protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
+use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestTopic, OffsetFetchRequestTopics};
+use kafka_protocol::messages::{
+    ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, DescribeGroupsRequest,
+    FindCoordinatorRequest, GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest,
+    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, SyncGroupRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_catalog::acl::{Operation, ResourceType};
+
+use crate::{Access, AuthorizationError, AuthorizeRequest};
+
+const GROUP_KEY: i8 = 0;
+const TRANSACTION_KEY: i8 = 1;
+
+fn require_on_group(access: &Access, operation: Operation, group: &str) -> Result<(), AuthorizationError> {
+    match access.allows(operation, ResourceType::Group, group) {
+        true => Ok(()),
+        false => Err(AuthorizationError(ResponseError::GroupAuthorizationFailed)),
+    }
+}
+
+impl AuthorizeRequest for FindCoordinatorRequest {
+    /// Keys of a batch (version 4 and later) with their errors.
+    type Denied = Vec<(StrBytes, ResponseError)>;
+
+    fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
+        let (resource, error) = match self.key_type {
+            GROUP_KEY => (ResourceType::Group, ResponseError::GroupAuthorizationFailed),
+            TRANSACTION_KEY => (ResourceType::TransactionalId, ResponseError::TransactionalIdAuthorizationFailed),
+            // The service answers that the type is invalid.
+            _ => return Ok(Vec::new()),
+        };
+        let allowed = |key: &str| access.allows(Operation::Describe, resource, key);
+        // A batch without keys and an empty single key look the same. Neither needs a check.
+        if self.coordinator_keys.is_empty() && !self.key.is_empty() && !allowed(&self.key) {
+            return Err(AuthorizationError(error));
+        }
+        Ok(self.coordinator_keys.extract_if(.., |key| !allowed(key)).map(|key| (key, error)).collect())
+    }
+}
+
+/// Requests of group members need Read on the group.
+macro_rules! member_requests {
+    ($($request:ty),+) => {
+        $(impl AuthorizeRequest for $request {
+            type Denied = ();
+
+            fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
+                require_on_group(access, Operation::Read, &self.group_id)
+            }
+        })+
+    };
+}
+
+member_requests!(JoinGroupRequest, SyncGroupRequest, HeartbeatRequest, LeaveGroupRequest);
+
+impl AuthorizeRequest for ConsumerGroupHeartbeatRequest {
+    /// Whether the request names a topic that the session may not describe.
+    type Denied = bool;
+
+    fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
+        require_on_group(access, Operation::Read, &self.group_id)?;
+        let names = self.subscribed_topic_names.iter().flatten();
+        Ok(!names.into_iter().all(|name| access.allows(Operation::Describe, ResourceType::Topic, name)))
+    }
+}
+
+impl AuthorizeRequest for ConsumerGroupDescribeRequest {
+    type Denied = Vec<GroupId>;
+
+    fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
+        Ok(self.group_ids.extract_if(.., |name| require_on_group(access, Operation::Describe, name).is_err()).collect())
+    }
+}
+
+impl AuthorizeRequest for OffsetCommitRequest {
+    type Denied = Vec<OffsetCommitRequestTopic>;
+
+    fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
+        require_on_group(access, Operation::Read, &self.group_id)?;
+        let denied =
+            |topic: &mut OffsetCommitRequestTopic| !access.allows(Operation::Read, ResourceType::Topic, &topic.name);
+        Ok(self.topics.extract_if(.., denied).collect())
+    }
+}
+
+/// Denied items of an OffsetFetch.
+#[derive(Debug, Default)]
+pub struct DeniedOffsets {
+    /// Topics of the single group in versions up to 7.
+    pub topics: Vec<OffsetFetchRequestTopic>,
+    /// Groups of a batch (version 8 and later).
+    pub groups: Vec<GroupId>,
+    /// Topics of allowed groups in a batch.
+    pub group_topics: Vec<(GroupId, Vec<OffsetFetchRequestTopics>)>,
+}
+
+impl AuthorizeRequest for OffsetFetchRequest {
+    /// If the request asks for all topics, the service omits those that the session may not describe.
+    type Denied = DeniedOffsets;
+
+    fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
+        // Up to version 7 an empty name is the group's name. In a batch it means nothing.
+        if self.groups.is_empty() {
+            require_on_group(access, Operation::Describe, &self.group_id)?;
+        }
+        let hidden = |name: &str| !access.allows(Operation::Describe, ResourceType::Topic, name);
+        let mut denied = DeniedOffsets::default();
+        if let Some(topics) = &mut self.topics {
+            denied.topics = topics.extract_if(.., |topic| hidden(&topic.name)).collect();
+        }
+        let refused = self
+            .groups
+            .extract_if(.., |requested| require_on_group(access, Operation::Describe, &requested.group_id).is_err());
+        denied.groups = refused.map(|requested| requested.group_id).collect();
+        for requested in &mut self.groups {
+            let Some(topics) = &mut requested.topics else { continue };
+            let topics: Vec<_> = topics.extract_if(.., |topic| hidden(&topic.name)).collect();
+            if !topics.is_empty() {
+                denied.group_topics.push((requested.group_id.clone(), topics));
+            }
+        }
+        Ok(denied)
+    }
+}
+
+impl AuthorizeRequest for OffsetDeleteRequest {
+    type Denied = Vec<OffsetDeleteRequestTopic>;
+
+    fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
+        require_on_group(access, Operation::Delete, &self.group_id)?;
+        let denied =
+            |topic: &mut OffsetDeleteRequestTopic| !access.allows(Operation::Read, ResourceType::Topic, &topic.name);
+        Ok(self.topics.extract_if(.., denied).collect())
+    }
+}
+
+impl AuthorizeRequest for DescribeGroupsRequest {
+    type Denied = Vec<GroupId>;
+
+    fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
+        Ok(self.groups.extract_if(.., |name| require_on_group(access, Operation::Describe, name).is_err()).collect())
+    }
+}
+
+impl AuthorizeRequest for ListGroupsRequest {
+    type Denied = ();
+
+    /// The service omits groups that the session may not describe.
+    fn authorize(&mut self, _: &Access) -> Result<(), AuthorizationError> {
+        Ok(())
+    }
+}
+
+impl AuthorizeRequest for DeleteGroupsRequest {
+    type Denied = Vec<GroupId>;
+
+    fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
+        Ok(self
+            .groups_names
+            .extract_if(.., |name| require_on_group(access, Operation::Delete, name).is_err())
+            .collect())
+    }
+}

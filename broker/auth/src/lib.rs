@@ -1,0 +1,146 @@
+//! Authentication and authorization: SASL, tokens, principals, ACLs, quotas and the audit log.
+//!
+//! A service takes an [`AuthorizedRequest`], which only [`authorize`] creates. So a handler without an ACL check does
+//! not compile. The checks are in `guard`, one file per request family.
+
+pub mod acl;
+pub mod audit;
+mod authorizer;
+pub mod credentials;
+mod guard;
+pub mod mapping;
+mod operations;
+mod principal;
+pub mod quota;
+pub mod sasl;
+pub mod token;
+mod token_bucket;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+
+pub use authorizer::Authorizer;
+pub use guard::requests_cluster_status;
+pub use principal::Principal;
+
+use lockgate_catalog::CatalogImage;
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_common::clock::SystemClock;
+
+use audit::AuditLog;
+use authorizer::IndexedAcls;
+
+/// An authenticated connection, as far as authorization needs it.
+#[derive(Clone, Debug)]
+pub struct Session {
+    pub principal: Principal,
+    pub host: IpAddr,
+    /// Name of the listener that the client connected to.
+    pub listener: Arc<str>,
+}
+
+/// What one session may do, by the ACLs of one catalog image.
+#[derive(Clone)]
+pub struct Access {
+    session: Arc<Session>,
+    image: Arc<CatalogImage>,
+    super_users: Arc<[Principal]>,
+    acls: Arc<IndexedAcls>,
+    audit: Arc<AuditLog>,
+}
+
+impl Access {
+    /// Builds a new index of the image's ACLs, for a single use. Connections use an [`Authorizer`], which keeps the
+    /// index.
+    pub fn new(session: Arc<Session>, image: Arc<CatalogImage>, super_users: Arc<[Principal]>) -> Self {
+        let acls = Arc::new(IndexedAcls::new(image.acls.clone()));
+        Self { session, image, super_users, acls, audit: Arc::new(AuditLog::new(Arc::new(SystemClock))) }
+    }
+
+    pub fn session(&self) -> &Session {
+        &self.session
+    }
+
+    /// The catalog as it was when the request was authorized.
+    pub fn image(&self) -> &Arc<CatalogImage> {
+        &self.image
+    }
+
+    /// Whether the session may do the operation. A denial is written to the audit log.
+    pub fn allows(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
+        let allowed = self.allows_unaudited(operation, resource, name);
+        if !allowed {
+            self.log_denied(operation, resource, name);
+        }
+        allowed
+    }
+
+    /// Like [`Self::allows`] without an audit entry, for lists that omit what the client may not see.
+    pub fn allows_unaudited(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
+        let principal = &self.session.principal;
+        self.is_super_user()
+            || self.acls.index().allows(principal.as_str(), self.session.host, operation, resource, name)
+    }
+
+    /// Like [`Self::allows_unaudited`], by the ACLs of several resources.
+    pub fn allows_together(&self, operation: Operation, resources: &[(ResourceType, &str)]) -> bool {
+        let principal = &self.session.principal;
+        self.is_super_user()
+            || self.acls.index().allows_together(principal.as_str(), self.session.host, operation, resources)
+    }
+
+    pub fn log_denied(&self, operation: Operation, resource: ResourceType, name: &str) {
+        self.audit.log_denied(&self.session, operation, resource, name);
+    }
+
+    /// Whether the session may do the operation on any resource of the type (Kafka's authorizeByResourceType).
+    pub fn allows_any(&self, operation: Operation, resource: ResourceType) -> bool {
+        let principal = &self.session.principal;
+        self.is_super_user() || self.acls.index().allows_any(principal.as_str(), self.session.host, operation, resource)
+    }
+
+    fn is_super_user(&self) -> bool {
+        self.super_users.contains(&self.session.principal)
+    }
+}
+
+/// Why a whole request is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AuthorizationError(pub ResponseError);
+
+/// The ACL checks of a request type.
+pub trait AuthorizeRequest: Sized {
+    /// Denied items, with all that their responses need.
+    type Denied;
+
+    /// Removes the denied items from the request and returns them, or refuses the whole request.
+    fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError>;
+}
+
+/// A request without its denied items.
+pub struct AuthorizedRequest<R: AuthorizeRequest> {
+    request: R,
+    denied: R::Denied,
+    access: Access,
+}
+
+impl<R: AuthorizeRequest> AuthorizedRequest<R> {
+    /// The allowed items, the denied ones, and the access for further checks.
+    pub fn into_parts(self) -> (R, R::Denied, Access) {
+        (self.request, self.denied, self.access)
+    }
+}
+
+/// The only constructor of [`AuthorizedRequest`]. A request that is refused as a whole is returned, since its response
+/// may need it.
+pub fn authorize<R: AuthorizeRequest>(
+    mut request: R,
+    access: Access,
+) -> Result<AuthorizedRequest<R>, (AuthorizationError, R)> {
+    match request.authorize(&access) {
+        Ok(denied) => Ok(AuthorizedRequest { request, denied, access }),
+        Err(refusal) => Err((refusal, request)),
+    }
+}

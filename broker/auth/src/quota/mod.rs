@@ -1,0 +1,360 @@
+//! Client quotas: the rates of the catalog, and how long a client that exceeds one has to wait.
+//!
+//! Rates are kept by token buckets that hold one second of the rate (eleven for changes of topics, as in Kafka) and may
+//! go into debt. If a key is not set for any client, checking it costs one relaxed load. In a cluster each broker has a
+//! share of every rate.
+
+mod buckets;
+#[cfg(test)]
+mod cluster_tests;
+mod connection_rate;
+mod divider;
+mod rules;
+mod shares;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use lockgate_catalog::quota::QuotaKey;
+use lockgate_catalog::{Catalog, CatalogImage};
+use lockgate_common::clock::Clock;
+use lockgate_common::limits;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use crate::Session;
+use crate::token_bucket::{BucketRate, TokenBucket};
+use buckets::QuotaBuckets;
+pub use connection_rate::ConnectionRateLimiter;
+pub use divider::{QuotaDivider, QuotaShare, QuotaUsage};
+use rules::{QuotaOwner, QuotaRules, key_bit};
+use shares::LocalShares;
+
+const BURST_SECONDS: f64 = 1.0;
+/// For changes of topics: Kafka's `controller.quota.window.num` × `controller.quota.window.size.seconds`.
+const MUTATION_BURST_SECONDS: f64 = 11.0;
+
+/// The names that decide which quota applies to a request.
+#[derive(Clone, Copy, Debug)]
+pub struct QuotaClient<'a> {
+    pub user: &'a str,
+    pub client_id: &'a str,
+}
+
+impl<'a> QuotaClient<'a> {
+    pub fn new(session: &'a Session, client_id: Option<&'a str>) -> Self {
+        Self { user: session.principal.name(), client_id: client_id.unwrap_or_default() }
+    }
+}
+
+/// Requests that had to wait, and for how long altogether.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ThrottleTotal {
+    pub requests: u64,
+    pub milliseconds: u64,
+}
+
+#[derive(Debug, Default)]
+struct ThrottleCounters {
+    requests: AtomicU64,
+    milliseconds: AtomicU64,
+}
+
+/// All client quotas, as this broker enforces them. One per broker.
+pub struct ClientQuotas {
+    clock: Arc<dyn Clock>,
+    /// One bit for each key that is set for any client.
+    keys: AtomicU8,
+    rules: ArcSwap<QuotaRules>,
+    buckets: Mutex<QuotaBuckets>,
+    shares: LocalShares,
+    totals: [ThrottleCounters; QuotaKey::ALL.len()],
+}
+
+impl ClientQuotas {
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            clock,
+            keys: AtomicU8::new(0),
+            rules: ArcSwap::default(),
+            buckets: Mutex::default(),
+            shares: LocalShares::default(),
+            totals: Default::default(),
+        }
+    }
+
+    /// Uses the quotas of this image from the next request on, also for open connections.
+    pub fn apply(&self, image: &CatalogImage) {
+        let rules = QuotaRules::new(&image.quotas);
+        let keys = rules.keys();
+        self.rules.store(Arc::new(rules));
+        self.keys.store(keys, Ordering::Relaxed);
+        if keys == 0 {
+            self.buckets.lock().clear();
+        }
+    }
+
+    /// Applies every change of the catalog until cancelled.
+    pub async fn follow_catalog(self: Arc<Self>, catalog: Arc<Catalog>, stop: CancellationToken) {
+        let mut changes = catalog.watch();
+        let mut applied = None;
+        loop {
+            let image = catalog.image();
+            if applied.as_ref().is_none_or(|quotas| !Arc::ptr_eq(quotas, &image.quotas)) {
+                self.apply(&image);
+                applied = Some(Arc::clone(&image.quotas));
+            }
+            match stop.run_until_cancelled(changes.changed()).await {
+                Some(Ok(())) => {}
+                _ => return,
+            }
+        }
+    }
+
+    /// Whether the key is set for any client.
+    pub fn is_set(&self, key: QuotaKey) -> bool {
+        self.keys.load(Ordering::Relaxed) & key_bit(key) != 0
+    }
+
+    /// This broker's share of the client's rate (per second).
+    pub fn rate(&self, key: QuotaKey, client: QuotaClient<'_>) -> Option<f64> {
+        if !self.is_set(key) {
+            return None;
+        }
+        let rules = self.rules.load();
+        let (owner, rate) = rules.find(key, client.user, client.client_id)?;
+        Some(rate * self.shares.fraction(owner.quota_id(key), self.clock.now_ms()))
+    }
+
+    /// Number of brokers that share the rates.
+    pub fn set_broker_count(&self, count: u32) {
+        self.shares.set_broker_count(count);
+    }
+
+    /// The usages to report to the controller, about every second.
+    pub fn take_usages(&self) -> Vec<QuotaUsage> {
+        self.shares.take_usages(self.clock.now_ms())
+    }
+
+    /// Uses the shares that the controller assigned.
+    pub fn apply_shares(&self, shares: &[QuotaShare]) {
+        self.shares.apply(shares, self.clock.now_ms());
+    }
+
+    /// Takes `amount` from the client's rate. Returns how long the client has to wait (ms), 0 for not at all.
+    pub fn charge(&self, key: QuotaKey, client: QuotaClient<'_>, amount: f64) -> i32 {
+        if !self.is_set(key) {
+            return 0;
+        }
+        let wait_ms = self.take(key, client, amount);
+        self.count_throttle(key, wait_ms)
+    }
+
+    /// How long a client that is in debt has to wait (ms) before its request is started.
+    pub fn debt_ms(&self, key: QuotaKey, client: QuotaClient<'_>) -> i32 {
+        self.charge(key, client, 0.0)
+    }
+
+    fn take(&self, key: QuotaKey, client: QuotaClient<'_>, amount: f64) -> f64 {
+        let rules = self.rules.load();
+        let Some((owner, rate)) = rules.find(key, client.user, client.client_id) else { return 0.0 };
+        let (rate, burst_seconds) = match key {
+            // Amounts are milliseconds of processor time: one percent is ten of them per second.
+            QuotaKey::RequestPercentage => (rate * 10.0, BURST_SECONDS),
+            QuotaKey::ControllerMutationRate => (rate, MUTATION_BURST_SECONDS),
+            _ => (rate, BURST_SECONDS),
+        };
+        let (quota, now_ms) = (owner.quota_id(key), self.clock.now_ms());
+        let local = BucketRate { per_second: rate * self.shares.fraction(quota, now_ms), burst_seconds };
+        let full = TokenBucket::full(local, now_ms);
+        let wait_ms = self.buckets.lock().get_or_insert(quota, full, now_ms).take(local, amount, now_ms);
+        self.shares.record_usage(quota, amount / rate, wait_ms, now_ms);
+        wait_ms
+    }
+
+    /// Limits a wait to the longest one that clients accept, and counts it.
+    fn count_throttle(&self, key: QuotaKey, wait_ms: f64) -> i32 {
+        let longest = match key {
+            QuotaKey::RequestPercentage => limits::REQUEST_THROTTLE_MS,
+            _ => limits::THROTTLE_MS,
+        };
+        let wait_ms = (wait_ms.ceil() as i64).clamp(0, i64::from(longest)) as i32;
+        if wait_ms > 0 {
+            let total = &self.totals[key as usize];
+            total.requests.fetch_add(1, Ordering::Relaxed);
+            total.milliseconds.fetch_add(wait_ms as u64, Ordering::Relaxed);
+        }
+        wait_ms
+    }
+
+    /// Whether an address may connect now. Otherwise the connection is closed after the returned time, so that
+    /// reconnecting at once does not help the client.
+    pub fn admit_connection(&self, address: IpAddr) -> Result<(), Duration> {
+        let key = QuotaKey::ConnectionCreationRate;
+        if !self.is_set(key) {
+            return Ok(());
+        }
+        let Some(rate) = self.rules.load().connection_rate(address) else { return Ok(()) };
+        let (quota, now_ms) = (QuotaOwner::Address(address).quota_id(key), self.clock.now_ms());
+        let per_second = rate * self.shares.fraction(quota, now_ms);
+        let local = BucketRate { per_second, burst_seconds: BURST_SECONDS.max(1.0 / per_second) };
+        let full = TokenBucket::full(local, now_ms);
+        let taken = self.buckets.lock().get_or_insert(quota, full, now_ms).take_one(local, now_ms);
+        let (used, wait_ms) = taken.map_or_else(|wait_ms| (0.0, wait_ms), |()| (1.0, 0.0));
+        self.shares.record_usage(quota, used / rate, wait_ms, now_ms);
+        taken.map_err(|wait_ms| Duration::from_millis(self.count_throttle(key, wait_ms.min(1000.0)) as u64))
+    }
+
+    /// The quota for changes of topics. If `strict`, changes beyond it are refused; otherwise the client waits
+    /// afterwards.
+    pub fn topic_mutations<'a>(&'a self, client: QuotaClient<'a>, strict: bool) -> TopicMutationQuota<'a> {
+        TopicMutationQuota { quotas: self, client, strict, throttle_ms: 0 }
+    }
+
+    /// Waits since the start, by key.
+    pub fn throttle_totals(&self) -> impl Iterator<Item = (QuotaKey, ThrottleTotal)> {
+        QuotaKey::ALL.into_iter().map(|key| {
+            let total = &self.totals[key as usize];
+            let requests = total.requests.load(Ordering::Relaxed);
+            (key, ThrottleTotal { requests, milliseconds: total.milliseconds.load(Ordering::Relaxed) })
+        })
+    }
+
+    /// Users, client ids and addresses whose usage is counted now.
+    pub fn bucket_count(&self) -> usize {
+        self.buckets.lock().len()
+    }
+}
+
+/// The quota for one request's changes of topics, counted in partitions.
+pub struct TopicMutationQuota<'a> {
+    quotas: &'a ClientQuotas,
+    client: QuotaClient<'a>,
+    strict: bool,
+    throttle_ms: i32,
+}
+
+impl TopicMutationQuota<'_> {
+    const KEY: QuotaKey = QuotaKey::ControllerMutationRate;
+
+    /// Whether this number of partitions may be created or deleted now.
+    pub fn take(&mut self, partitions: i32) -> bool {
+        if !self.quotas.is_set(Self::KEY) {
+            return true;
+        }
+        if self.strict {
+            self.throttle_ms = self.quotas.debt_ms(Self::KEY, self.client);
+            if self.throttle_ms > 0 {
+                return false;
+            }
+            self.quotas.take(Self::KEY, self.client, f64::from(partitions));
+            return true;
+        }
+        self.throttle_ms = self.quotas.charge(Self::KEY, self.client, f64::from(partitions));
+        true
+    }
+
+    /// Returns what was taken for a change that failed.
+    pub fn refund(&mut self, partitions: i32) {
+        if self.quotas.is_set(Self::KEY) {
+            self.quotas.take(Self::KEY, self.client, -f64::from(partitions));
+        }
+    }
+
+    pub fn throttle_ms(&self) -> i32 {
+        self.throttle_ms
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_catalog::CatalogRecord;
+    use lockgate_catalog::quota::{EntityType, QuotaEntity, QuotaValue};
+    use lockgate_common::clock::ManualClock;
+
+    use super::*;
+
+    const ALICE: QuotaClient<'_> = QuotaClient { user: "alice", client_id: "app" };
+
+    fn quotas(kind: EntityType, name: &str, key: QuotaKey, rate: f64) -> (ClientQuotas, Arc<ManualClock>) {
+        let clock = Arc::new(ManualClock::at(1_000_000));
+        let quotas = ClientQuotas::new(clock.clone());
+        set(&quotas, kind, name, key, Some(rate));
+        (quotas, clock)
+    }
+
+    pub(super) fn set(quotas: &ClientQuotas, kind: EntityType, name: &str, key: QuotaKey, rate: Option<f64>) {
+        let mut image = CatalogImage::default();
+        let entity = QuotaEntity([(kind, Some(name.to_owned()))].into());
+        image.apply(&CatalogRecord::ClientQuota { entity, key, value: rate.map(QuotaValue) });
+        quotas.apply(&image);
+    }
+
+    #[test]
+    fn charge_beyond_rate_throttles_only_that_user() {
+        let key = QuotaKey::ProducerByteRate;
+        let (quotas, clock) = quotas(EntityType::User, "alice", key, 1000.0);
+        assert_eq!(quotas.charge(key, ALICE, 1000.0), 0);
+        assert_eq!(quotas.charge(key, ALICE, 500.0), 500);
+        assert_eq!(quotas.charge(key, QuotaClient { client_id: "other", ..ALICE }, 500.0), 1000, "client ids share");
+        assert_eq!(quotas.charge(key, QuotaClient { user: "bob", ..ALICE }, 1e9), 0);
+        assert_eq!(quotas.charge(key, ALICE, 1e9), limits::THROTTLE_MS);
+        clock.advance((limits::QUOTA_DEBT_SECONDS * 1000.0) as i64);
+        assert_eq!(quotas.debt_ms(key, ALICE), 0);
+        assert_eq!(quotas.bucket_count(), 1);
+        let (_, total) = quotas.throttle_totals().next().expect("there is a total for each key");
+        assert_eq!(total, ThrottleTotal { requests: 3, milliseconds: 1500 + limits::THROTTLE_MS as u64 });
+    }
+
+    #[test]
+    fn apply_uses_changed_rate_at_once_and_drops_removed_rate() {
+        let key = QuotaKey::ConsumerByteRate;
+        let (quotas, _clock) = quotas(EntityType::ClientId, "app", key, 1000.0);
+        assert_eq!(quotas.charge(key, ALICE, 2000.0), 1000);
+        set(&quotas, EntityType::ClientId, "app", key, Some(10_000.0));
+        assert_eq!(quotas.debt_ms(key, ALICE), 100);
+        set(&quotas, EntityType::ClientId, "app", key, None);
+        assert!(!quotas.is_set(key) && quotas.bucket_count() == 0);
+        assert_eq!(quotas.charge(key, ALICE, 1e9), 0);
+    }
+
+    #[test]
+    fn charge_of_request_percentage_counts_processor_time_and_waits_one_second_at_most() {
+        let key = QuotaKey::RequestPercentage;
+        let (quotas, _clock) = quotas(EntityType::User, "alice", key, 50.0);
+        assert_eq!(quotas.charge(key, ALICE, 500.0), 0, "half a second of every second");
+        assert_eq!(quotas.charge(key, ALICE, 100.0), 200);
+        assert_eq!(quotas.charge(key, ALICE, 100_000.0), limits::REQUEST_THROTTLE_MS);
+    }
+
+    #[test]
+    fn topic_mutations_in_debt_are_refused_if_strict_and_wait_otherwise() {
+        let key = QuotaKey::ControllerMutationRate;
+        let (quotas, clock) = quotas(EntityType::User, "alice", key, 1.0);
+        let mut strict = quotas.topic_mutations(ALICE, true);
+        assert!(strict.take(11) && strict.throttle_ms() == 0);
+        assert!(strict.take(5), "the last one may go beyond");
+        assert!(!strict.take(1) && strict.throttle_ms() == 5000);
+        strict.refund(5);
+        assert!(strict.take(1));
+        let mut lenient = quotas.topic_mutations(ALICE, false);
+        assert!(lenient.take(1) && lenient.throttle_ms() == 2000);
+        clock.advance(2000);
+        assert!(quotas.topic_mutations(ALICE, true).take(1));
+    }
+
+    #[test]
+    fn admit_connection_follows_rate_of_address() {
+        let key = QuotaKey::ConnectionCreationRate;
+        let (quotas, clock) = quotas(EntityType::Ip, "10.0.0.1", key, 5.0);
+        let host = IpAddr::from([10, 0, 0, 1]);
+        assert_eq!((0..9).filter(|_| quotas.admit_connection(host).is_ok()).count(), 5);
+        assert_eq!(quotas.admit_connection(host), Err(Duration::from_millis(200)));
+        assert_eq!(quotas.admit_connection([10, 0, 0, 2].into()), Ok(()));
+        clock.advance(200);
+        assert_eq!(quotas.admit_connection(host), Ok(()));
+    }
+}

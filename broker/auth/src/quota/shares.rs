@@ -1,0 +1,112 @@
+//! This broker's shares of quotas, and how much it uses of them.
+//!
+//! A quota's rate holds for the whole cluster. A broker may use the share that the controller assigned, until that
+//! expires; then the rate divided by the number of brokers. A single broker has the whole rate.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use lockgate_common::limits;
+use parking_lot::Mutex;
+
+use super::divider::{QuotaId, QuotaShare, QuotaUsage};
+
+/// How long an assigned share is valid (ms): a few reports may be lost.
+const SHARE_MS: i64 = 5_000;
+/// Usage below this fraction of a rate is not reported, unless clients had to wait.
+const MIN_REPORTED_USAGE: f64 = 0.01;
+/// How much of the previous usage still counts when the current one is lower: traffic comes in bursts.
+const USAGE_DECAY: f64 = 0.5;
+
+#[derive(Default)]
+struct LocalUsage {
+    /// Since the last report, in seconds of the whole rate.
+    used: f64,
+    /// Fraction of the whole rate in earlier reports.
+    average: f64,
+    throttled_until_ms: i64,
+    share: f64,
+    share_until_ms: i64,
+}
+
+pub(super) struct LocalShares {
+    broker_count: AtomicU32,
+    usages: Mutex<LocalUsages>,
+}
+
+#[derive(Default)]
+struct LocalUsages {
+    by_quota: HashMap<QuotaId, LocalUsage>,
+    reported_ms: i64,
+}
+
+impl Default for LocalShares {
+    fn default() -> Self {
+        Self { broker_count: AtomicU32::new(1), usages: Mutex::default() }
+    }
+}
+
+impl LocalShares {
+    pub(super) fn set_broker_count(&self, count: u32) {
+        self.broker_count.store(count.max(1), Ordering::Relaxed);
+    }
+
+    /// The fraction of a rate that this broker may use, from 0 to 1.
+    pub(super) fn fraction(&self, quota: QuotaId, now_ms: i64) -> f64 {
+        let brokers = self.broker_count.load(Ordering::Relaxed);
+        if brokers == 1 {
+            return 1.0;
+        }
+        let usages = self.usages.lock();
+        let assigned = usages.by_quota.get(&quota).filter(|local| now_ms < local.share_until_ms);
+        assigned.map_or(1.0 / f64::from(brokers), |local| local.share)
+    }
+
+    /// Counts `used`, in seconds of the whole rate, and the time that the client has to wait.
+    pub(super) fn record_usage(&self, quota: QuotaId, used: f64, wait_ms: f64, now_ms: i64) {
+        if self.broker_count.load(Ordering::Relaxed) == 1 {
+            return;
+        }
+        let mut usages = self.usages.lock();
+        if usages.by_quota.len() < limits::QUOTA_BUCKETS || usages.by_quota.contains_key(&quota) {
+            let local = usages.by_quota.entry(quota).or_default();
+            local.used += used;
+            if wait_ms > 0.0 {
+                local.throttled_until_ms = local.throttled_until_ms.max(now_ms.saturating_add(wait_ms as i64));
+            }
+        }
+    }
+
+    /// The report for the controller: the quotas that were used most since the last one.
+    pub(super) fn take_usages(&self, now_ms: i64) -> Vec<QuotaUsage> {
+        let mut local_usages = self.usages.lock();
+        let seconds = now_ms.saturating_sub(local_usages.reported_ms).clamp(100, 10_000) as f64 / 1_000.0;
+        let since_ms = std::mem::replace(&mut local_usages.reported_ms, now_ms);
+        let mut usages = Vec::new();
+        local_usages.by_quota.retain(|quota, local| {
+            local.average = (std::mem::take(&mut local.used) / seconds).max(local.average * USAGE_DECAY);
+            let throttled = local.throttled_until_ms > since_ms;
+            if throttled || local.average >= MIN_REPORTED_USAGE {
+                usages.push(QuotaUsage { quota: *quota, used: local.average as f32, throttled });
+                return true;
+            }
+            now_ms < local.share_until_ms
+        });
+        if usages.len() > limits::QUOTA_REPORTED {
+            usages.sort_unstable_by(|one, other| other.rank().total_cmp(&one.rank()));
+            usages.truncate(limits::QUOTA_REPORTED);
+        }
+        usages
+    }
+
+    /// Stores the shares that the controller assigned.
+    pub(super) fn apply(&self, shares: &[QuotaShare], now_ms: i64) {
+        let mut usages = self.usages.lock();
+        for share in shares {
+            if let Some(local) = usages.by_quota.get_mut(&share.quota) {
+                local.share = f64::from(share.fraction).clamp(0.001, 1.0);
+                local.share_until_ms = now_ms.saturating_add(SHARE_MS);
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! PLAIN (RFC 4616). Passwords are checked against the SCRAM credentials in the catalog, and never stored.
+//!
+//! Deriving a credential from a password is expensive on purpose. So a keyed hash of each correct password and its
+//! credential is cached: reconnects are cheap, and a changed credential invalidates the entry.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_catalog::{ScramCredential, ScramMechanism, UserCredentials};
+use parking_lot::Mutex;
+use subtle::ConstantTimeEq;
+use tokio::sync::Semaphore;
+
+use super::SaslMechanism;
+use super::{SaslFailure, SaslStep};
+use crate::Principal;
+
+/// Users with a cached password hash (about 200 bytes each).
+const MAX_CACHED: usize = 10_000;
+/// Concurrent derivations. More would let wrong passwords occupy all processors.
+const MAX_DERIVATIONS: usize = 2;
+/// Longest user name and password (bytes).
+const MAX_PART: usize = 1024;
+
+pub(super) struct PlainVerifier {
+    secret: [u8; 32],
+    cache: Mutex<HashMap<String, Vec<u8>>>,
+    derivations: Arc<Semaphore>,
+}
+
+/// Reads user name and password from a message. Never panics.
+pub fn parse(message: &[u8]) -> Result<(&str, &str), &'static str> {
+    let text = std::str::from_utf8(message).map_err(|_| "it is not UTF-8")?;
+    let mut parts = text.split('\0');
+    let (Some(authzid), Some(user), Some(password), None) = (parts.next(), parts.next(), parts.next(), parts.next())
+    else {
+        return Err("it does not have three parts");
+    };
+    if user.is_empty() || password.is_empty() {
+        return Err("user name or password is empty");
+    }
+    if user.len() > MAX_PART || password.len() > MAX_PART {
+        return Err("user name or password is too long");
+    }
+    if !authzid.is_empty() && authzid != user {
+        return Err("the authorization id is not the user");
+    }
+    Ok((user, password))
+}
+
+/// The strongest credential of the user.
+fn strongest_credential(user: &UserCredentials) -> Option<(ScramMechanism, &ScramCredential)> {
+    user.iter().next_back().map(|(mechanism, credential)| (*mechanism, credential))
+}
+
+impl PlainVerifier {
+    pub(super) fn new() -> Self {
+        Self { secret: rand::random(), cache: Mutex::default(), derivations: Arc::new(Semaphore::new(MAX_DERIVATIONS)) }
+    }
+
+    pub(super) async fn authenticate(
+        &self,
+        users: &BTreeMap<String, Arc<UserCredentials>>,
+        message: &[u8],
+    ) -> SaslStep {
+        let (user, password) = match parse(message) {
+            Ok(parts) => parts,
+            Err(reason) => return SaslStep::Failed(SaslFailure::malformed(SaslMechanism::Plain, reason)),
+        };
+        let known = users.get(user).and_then(|credentials| strongest_credential(credentials));
+        if self.verify(user, password, known).await {
+            return SaslStep::Done { principal: Principal::user(user), bytes: Bytes::new(), ends_ms: None };
+        }
+        SaslStep::Failed(SaslFailure::refused(SaslMechanism::Plain, user, "unknown user or wrong password"))
+    }
+
+    async fn verify(&self, user: &str, password: &str, known: Option<(ScramMechanism, &ScramCredential)>) -> bool {
+        // An unknown user takes the same derivation, so that the response time does not reveal which users exist.
+        let (mechanism, credential) = match known {
+            Some((mechanism, credential)) => (mechanism, credential.clone()),
+            None => (ScramMechanism::Sha512, super::scram::fake_credential(ScramMechanism::Sha512, user, &self.secret)),
+        };
+        let tag = self.cache_tag(password, &credential);
+        if self.is_cached(user, &tag) {
+            return true;
+        }
+        if !self.matches(mechanism, password.to_owned(), credential).await {
+            return false;
+        }
+        self.add_to_cache(user, tag);
+        true
+    }
+
+    /// Derives on a blocking thread, so that it does not hold up connections.
+    async fn matches(&self, mechanism: ScramMechanism, password: String, credential: ScramCredential) -> bool {
+        let Ok(permit) = self.derivations.clone().acquire_owned().await else { return false };
+        let work = move || {
+            let _permit = permit;
+            let salted = mechanism.salted_password(password.as_bytes(), &credential.salt, credential.iterations);
+            let derived = ScramCredential::from_salted(mechanism, &salted, Vec::new(), credential.iterations);
+            bool::from(derived.stored_key.ct_eq(&credential.stored_key))
+        };
+        tokio::task::spawn_blocking(work).await.unwrap_or(false)
+    }
+
+    fn cache_tag(&self, password: &str, credential: &ScramCredential) -> Vec<u8> {
+        let mut message = Vec::with_capacity(credential.stored_key.len() + password.len());
+        message.extend_from_slice(&credential.stored_key);
+        message.extend_from_slice(password.as_bytes());
+        ScramMechanism::Sha256.hmac(&self.secret, &message)
+    }
+
+    fn is_cached(&self, user: &str, tag: &[u8]) -> bool {
+        self.cache.lock().get(user).is_some_and(|known| known.ct_eq(tag).into())
+    }
+
+    fn add_to_cache(&self, user: &str, tag: Vec<u8>) {
+        let mut cache = self.cache.lock();
+        if cache.len() >= MAX_CACHED && !cache.contains_key(user) {
+            cache.clear();
+        }
+        cache.insert(user.to_owned(), tag);
+    }
+}

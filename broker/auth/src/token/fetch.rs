@@ -1,0 +1,168 @@
+//! Reads an issuer's key set from a file or an HTTP endpoint, with limits for size and time.
+
+use std::fmt;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockgate_common::limits;
+use lockgate_common::{pem, text};
+use reqwest::{Client, Url, redirect};
+use rustls::{ClientConfig, RootCertStore};
+use thiserror::Error;
+
+use super::jwk::{JwksError, KeySet};
+
+#[derive(Debug, Error)]
+pub enum KeySetError {
+    #[error("cannot read {path}: {source}")]
+    Read { path: PathBuf, source: io::Error },
+    #[error("{path} holds no PEM certificate that can be used: {reason}")]
+    Authority { path: PathBuf, reason: String },
+    #[error("HTTPS cannot be set up: {0}")]
+    Tls(String),
+    #[error("the place of the key set is not a URL: {0}")]
+    Url(String),
+    #[error("{url} cannot be fetched: {reason}")]
+    Http { url: String, reason: String },
+    #[error("what {place} holds cannot be used: {source}")]
+    Unusable { place: String, source: JwksError },
+}
+
+/// Where the JSON Web Key Set is.
+pub enum KeySetSource {
+    File(PathBuf),
+    Endpoint { url: Url, client: Client },
+}
+
+impl fmt::Display for KeySetSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(path) => path.display().fmt(f),
+            Self::Endpoint { url, .. } if url.query().is_none() => url.fmt(f),
+            // The query may contain a secret.
+            Self::Endpoint { url, .. } => {
+                let mut url = url.clone();
+                url.set_query(None);
+                write!(f, "{url}?…")
+            }
+        }
+    }
+}
+
+/// Whether the location is an endpoint and not a file.
+pub fn is_url(place: &str) -> bool {
+    place.starts_with("https://") || place.starts_with("http://")
+}
+
+/// The error in an endpoint's URL, if any. HTTPS is required, because an attacker in the network could insert a key.
+pub fn url_problem(place: &str) -> Option<String> {
+    let url = match Url::parse(place) {
+        Ok(url) => url,
+        Err(error) => return Some(format!("is not a URL: {error}")),
+    };
+    if !url.username().is_empty() || url.password().is_some() {
+        return Some("holds a user name or password, which would show in logs".to_owned());
+    }
+    let host = url.host_str().unwrap_or_default();
+    let address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
+    let loopback = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
+    (url.scheme() == "http" && !loopback)
+        .then(|| format!("must begin with https://, since {host} is not loopback: keys would come unprotected"))
+}
+
+/// A client for an endpoint of the issuer.
+pub fn issuer_client(url: &Url, authorities: Option<&Path>) -> Result<Client, KeySetError> {
+    Client::builder()
+        .use_preconfigured_tls(tls_config(authorities, url.scheme() == "https")?)
+        .timeout(Duration::from_secs(limits::JWKS_SECONDS))
+        // A redirect could lead to an endpoint without TLS.
+        .redirect(redirect::Policy::none())
+        .user_agent(concat!("lockgate/", env!("CARGO_PKG_VERSION")))
+        .build()
+        .map_err(|error| KeySetError::Tls(error.to_string()))
+}
+
+impl KeySetSource {
+    /// `authorities`: PEM file with the authorities for the endpoint's certificate; by default the system's.
+    pub fn open(place: &str, authorities: Option<&Path>) -> Result<Self, KeySetError> {
+        if !is_url(place) {
+            return Ok(Self::File(PathBuf::from(place)));
+        }
+        let url = Url::parse(place).map_err(|error| KeySetError::Url(error.to_string()))?;
+        let client = issuer_client(&url, authorities)?;
+        Ok(Self::Endpoint { url, client })
+    }
+
+    pub fn is_file(&self) -> bool {
+        matches!(self, Self::File(_))
+    }
+
+    pub async fn read(&self) -> Result<KeySet, KeySetError> {
+        let json = match self {
+            Self::File(path) => read_file(path).await?,
+            Self::Endpoint { url, client } => {
+                get(client, url).await.map_err(|reason| KeySetError::Http { url: self.to_string(), reason })?
+            }
+        };
+        KeySet::parse(&json).map_err(|source| KeySetError::Unusable { place: self.to_string(), source })
+    }
+}
+
+async fn read_file(path: &Path) -> Result<Vec<u8>, KeySetError> {
+    let from = path.to_owned();
+    let read = tokio::task::spawn_blocking(move || text::read(&from)).await.map_err(std::io::Error::other);
+    let json = read.flatten().map_err(|source| KeySetError::Read { path: path.to_owned(), source })?;
+    Ok(json.into_bytes())
+}
+
+async fn get(client: &Client, url: &Url) -> Result<Vec<u8>, String> {
+    let mut response = client.get(url.clone()).send().await.map_err(error_chain)?;
+    if response.status() != reqwest::StatusCode::OK {
+        return Err(format!("it answers {}", response.status()));
+    }
+    let mut body = Vec::new();
+    while let Some(piece) = response.chunk().await.map_err(error_chain)? {
+        if body.len() + piece.len() > limits::JWKS_BYTES {
+            return Err(JwksError::TooLong.to_string());
+        }
+        body.extend_from_slice(&piece);
+    }
+    Ok(body)
+}
+
+/// The error with all its causes: the outermost one only says that a request failed.
+fn error_chain(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    let mut text = error.to_string();
+    let mut cause = std::error::Error::source(&error);
+    while let Some(inner) = cause {
+        text.push_str(": ");
+        text.push_str(&inner.to_string());
+        cause = inner.source();
+    }
+    text
+}
+
+fn tls_config(authorities: Option<&Path>, needed: bool) -> Result<ClientConfig, KeySetError> {
+    let mut roots = RootCertStore::empty();
+    if let Some(path) = authorities {
+        let unusable = |reason: String| KeySetError::Authority { path: path.to_owned(), reason };
+        let pem = text::read(path).map_err(|source| KeySetError::Read { path: path.to_owned(), source })?;
+        for certificate in pem::certificates(&pem).map_err(|error| unusable(error.to_string()))? {
+            roots.add(certificate).map_err(|error| unusable(error.to_string()))?;
+        }
+    } else if needed {
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        if roots.is_empty() {
+            return Err(KeySetError::Tls(
+                "this machine has no certificate authorities; name some in ca_file".to_owned(),
+            ));
+        }
+    }
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let builder = builder.map_err(|error| KeySetError::Tls(error.to_string()))?;
+    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+}

@@ -1,0 +1,126 @@
+//! The cached keys of the token issuer.
+//!
+//! They are read at the start, at regular intervals, and when a token names an unknown key, but then only every few
+//! seconds. If they cannot be read, the cached ones stay valid for a limited time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use lockgate_common::clock::Clock;
+use lockgate_common::limits;
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::fetch::{KeySetError, KeySetSource};
+use super::jwk::{KeySet, SignatureAlgorithm, VerificationKey};
+
+struct CachedKeySet {
+    keys: KeySet,
+    /// Time of the last successful read, milliseconds since 1970.
+    read_ms: i64,
+}
+
+/// The keys of one issuer. One per broker.
+pub struct IssuerKeys {
+    source: KeySetSource,
+    clock: Arc<dyn Clock>,
+    refresh: Duration,
+    keep_ms: i64,
+    cached: ArcSwapOption<CachedKeySet>,
+    /// Time of the last attempt. Locked during a read, so that concurrent requests share one read.
+    attempt_ms: Mutex<Option<i64>>,
+}
+
+impl IssuerKeys {
+    /// A file has to exist. An endpoint may become available later.
+    pub async fn open(
+        source: KeySetSource,
+        refresh: Duration,
+        keep: Duration,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, KeySetError> {
+        let keep_ms = keep.as_millis().min(i64::MAX as u128) as i64;
+        let keys =
+            Self { source, clock, refresh, keep_ms, cached: ArcSwapOption::empty(), attempt_ms: Mutex::default() };
+        if keys.source.is_file() {
+            keys.refresh().await?;
+        }
+        Ok(keys)
+    }
+
+    /// Keys to verify a signature with. Empty if there are none, or if the cached keys are too old.
+    pub async fn candidates(&self, id: Option<&str>, algorithm: SignatureAlgorithm) -> Vec<VerificationKey> {
+        let cached = self.cached_candidates(id, algorithm);
+        if !cached.is_empty() {
+            return cached;
+        }
+        self.refresh_for_unknown_key(id, algorithm).await;
+        self.cached_candidates(id, algorithm)
+    }
+
+    /// When the keys were last read, milliseconds since 1970.
+    pub fn read_ms(&self) -> Option<i64> {
+        self.cached.load().as_ref().map(|cached| cached.read_ms)
+    }
+
+    fn cached_candidates(&self, id: Option<&str>, algorithm: SignatureAlgorithm) -> Vec<VerificationKey> {
+        match self.cached.load().as_ref() {
+            Some(cached) if self.clock.now_ms().saturating_sub(cached.read_ms) <= self.keep_ms => {
+                cached.keys.candidates(id, algorithm).cloned().collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Reads the keys again if none fits. Clients can send tokens with invented keys, so there is a pause between
+    /// reads.
+    async fn refresh_for_unknown_key(&self, id: Option<&str>, algorithm: SignatureAlgorithm) {
+        let mut attempt_ms = self.attempt_ms.lock().await;
+        let now_ms = self.clock.now_ms();
+        let recent = attempt_ms.is_some_and(|at| now_ms.abs_diff(at) < limits::JWKS_PAUSE_MS);
+        if recent || !self.cached_candidates(id, algorithm).is_empty() {
+            return;
+        }
+        *attempt_ms = Some(now_ms);
+        let _ = self.read().await;
+    }
+
+    async fn refresh(&self) -> Result<(), KeySetError> {
+        let mut attempt_ms = self.attempt_ms.lock().await;
+        *attempt_ms = Some(self.clock.now_ms());
+        self.read().await
+    }
+
+    async fn read(&self) -> Result<(), KeySetError> {
+        match self.source.read().await {
+            Ok(keys) => {
+                let changed = self.cached.load().as_ref().is_none_or(|cached| cached.keys != keys);
+                if changed {
+                    tracing::info!(source = %self.source, keys = keys.len(), "token keys read");
+                }
+                self.cached.store(Some(Arc::new(CachedKeySet { keys, read_ms: self.clock.now_ms() })));
+                Ok(())
+            }
+            Err(error) => {
+                let kept_seconds = self.keep_ms / 1000;
+                tracing::warn!(
+                    source = %self.source, %error, kept_seconds,
+                    "token keys cannot be read: the cached ones stay valid for the configured time"
+                );
+                Err(error)
+            }
+        }
+    }
+
+    /// Reads the keys at regular intervals until cancelled, and sooner after a failure.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let every = if self.source.is_file() { limits::JWKS_FILE_INTERVAL.min(self.refresh) } else { self.refresh };
+        while let Some(outcome) = stop.run_until_cancelled(self.refresh()).await {
+            let pause = if outcome.is_ok() { every } else { limits::JWKS_RETRY.min(every) };
+            if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+                return;
+            }
+        }
+    }
+}

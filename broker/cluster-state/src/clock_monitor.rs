@@ -1,0 +1,163 @@
+//! Decides whether this broker's wall clock can be trusted, and knows the cluster's time for messages between
+//! brokers.
+//!
+//! The cluster's time is the latest time that any broker has seen. Records get their timestamps from
+//! [`ClusterClock`](lockgate_storage::store::bucket::clock::ClusterClock), which receives this time. It reads the
+//! system's clocks, while this state machine gets all times as arguments and can be simulated. Which broker may write
+//! never depends on clocks.
+
+use lockgate_common::clock::ClockTooFarAhead;
+
+use super::lease::SET_BACK_MS;
+use super::time::ClockReading;
+
+/// Compares this machine's wall clock with its steady clock, with the bucket and with other brokers.
+#[derive(Clone, Debug)]
+pub(super) struct ClockMonitor {
+    max_skew_ms: u64,
+    /// Both clocks of this machine when the wall clock was last trusted.
+    trusted: ClockReading,
+    /// The latest time from another broker, with the steady clock at that moment.
+    remote: Option<ClockReading>,
+    /// The last returned time; the cluster's time never goes back (ms since 1970).
+    last_ms: i64,
+    /// Difference between the wall clock and the steady clock since `trusted` (ms).
+    jump_ms: i64,
+    /// How far the wall clock was ahead of the bucket's clock at the last comparison (ms).
+    ahead_of_store_ms: i64,
+}
+
+impl ClockMonitor {
+    /// `max_skew_ms`: limit for the difference between clocks and for jumps of the wall clock.
+    pub(super) fn new(now: ClockReading, max_skew_ms: u64) -> Self {
+        Self { max_skew_ms, trusted: now, remote: None, last_ms: now.wall_ms, jump_ms: 0, ahead_of_store_ms: 0 }
+    }
+
+    /// Checks the wall clock, and returns the cluster's time (ms since 1970).
+    pub(super) fn now_ms(&mut self, now: ClockReading) -> i64 {
+        let expected = extrapolate(self.trusted, now);
+        self.jump_ms = now.wall_ms.saturating_sub(expected);
+        let own = if self.is_far(self.jump_ms) {
+            expected
+        } else {
+            // Following small corrections keeps them from adding up to a jump.
+            self.trusted = now;
+            now.wall_ms
+        };
+        let remote = self.remote.map_or(own, |remote| extrapolate(remote, now));
+        self.last_ms = self.last_ms.max(own).max(remote);
+        self.last_ms
+    }
+
+    /// Takes the time of another broker (ms since 1970).
+    pub(super) fn observe(&mut self, now: ClockReading, remote_ms: i64) -> Result<(), ClockTooFarAhead> {
+        let ahead_ms = remote_ms.saturating_sub(extrapolate(self.trusted, now).min(now.wall_ms));
+        if self.is_far(ahead_ms) && ahead_ms > 0 {
+            return Err(ClockTooFarAhead { ahead_ms });
+        }
+        if self.remote.is_none_or(|remote| extrapolate(remote, now) < remote_ms) {
+            self.remote = Some(ClockReading { monotonic: now.monotonic, wall_ms: remote_ms });
+        }
+        Ok(())
+    }
+
+    /// Compares the wall clock with the bucket's clock (ms since 1970, the `last_modified` of a new object). If they
+    /// agree, the wall clock is trusted again, also after a jump: the clock of a machine that was suspended is right
+    /// after its jump.
+    pub(super) fn compare_with_store(&mut self, now: ClockReading, store_ms: i64) {
+        self.ahead_of_store_ms = now.wall_ms.saturating_sub(store_ms);
+        if !self.is_far(self.ahead_of_store_ms) {
+            self.trusted = now;
+            self.jump_ms = 0;
+            // Times from a clock that was wrong since the start were never used for a shard.
+            if self.is_far(self.last_ms.saturating_sub(store_ms).max(0)) {
+                self.last_ms = now.wall_ms;
+                self.remote = None;
+            }
+        }
+    }
+
+    /// Whether the wall clock can be trusted. If not, the broker releases its shards.
+    pub(super) fn is_trusted(&self) -> bool {
+        !self.is_far(self.jump_ms) && !self.is_far(self.ahead_of_store_ms)
+    }
+
+    /// Whether the wall clock was set back since the event before the last one. Then it cannot show a suspension.
+    pub(super) fn was_set_back(&self) -> bool {
+        self.jump_ms < -SET_BACK_MS
+    }
+
+    /// How far the cluster's time is ahead of this machine's wall clock (ms).
+    pub(super) fn skew_ms(&self, now: ClockReading) -> i64 {
+        self.last_ms.saturating_sub(now.wall_ms)
+    }
+
+    fn is_far(&self, ms: i64) -> bool {
+        ms.unsigned_abs() > self.max_skew_ms
+    }
+}
+
+/// The time of an earlier reading, continued with the steady clock.
+fn extrapolate(reading: ClockReading, now: ClockReading) -> i64 {
+    let since = i64::try_from(now.monotonic.since(reading.monotonic)).unwrap_or(i64::MAX);
+    reading.wall_ms.saturating_add(since)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::time::MonotonicTime;
+    use super::*;
+
+    const WALL: i64 = 1_700_000_000_000;
+    const YEAR: i64 = 365 * 86_400_000;
+
+    fn at(steady: u64, jump_ms: i64) -> ClockReading {
+        ClockReading { monotonic: MonotonicTime::from_millis(steady), wall_ms: WALL + steady as i64 + jump_ms }
+    }
+
+    fn clock() -> ClockMonitor {
+        ClockMonitor::new(at(0, 0), 60_000)
+    }
+
+    #[test]
+    fn cluster_time_follows_fastest_clock_and_never_decreases() {
+        let mut clock = clock();
+        clock.observe(at(0, 0), WALL + 30_000).expect("believed");
+        assert_eq!(clock.now_ms(at(1_000, 0)), WALL + 31_000);
+        assert_eq!(clock.skew_ms(at(1_000, 0)), 30_000);
+        assert_eq!(clock.now_ms(at(1_000, -30_000)), WALL + 31_000);
+    }
+
+    #[test]
+    fn observe_refuses_time_far_ahead() {
+        let mut clock = clock();
+        assert_eq!(clock.observe(at(0, 0), WALL + YEAR), Err(ClockTooFarAhead { ahead_ms: YEAR }));
+        assert!(clock.observe(at(0, 0), i64::MAX).is_err());
+        assert!(clock.observe(at(0, YEAR), WALL + YEAR).is_err(), "the own clock has jumped: it vouches for nothing");
+        assert_eq!(clock.now_ms(at(0, 0)), WALL);
+    }
+
+    #[test]
+    fn clock_jump_is_ignored_until_bucket_agrees() {
+        for jump in [YEAR, -YEAR, 61_000, -61_000] {
+            let mut clock = clock();
+            assert_eq!(clock.now_ms(at(10, jump)), WALL + 10);
+            assert!(!clock.is_trusted());
+            clock.compare_with_store(at(20, jump), WALL + 20);
+            assert!(!clock.is_trusted(), "the bucket says another time");
+            clock.compare_with_store(at(30, jump), WALL + 30 + jump);
+            assert!(clock.is_trusted(), "the machine slept");
+            let told = clock.now_ms(at(40, jump));
+            assert!(told >= WALL + 40 + jump, "{told}");
+        }
+    }
+
+    #[test]
+    fn clock_wrong_since_start_is_detected_by_bucket() {
+        let mut clock = ClockMonitor::new(at(0, YEAR), 60_000);
+        clock.now_ms(at(0, YEAR));
+        assert!(clock.is_trusted());
+        clock.compare_with_store(at(0, YEAR), WALL);
+        assert!(!clock.is_trusted());
+    }
+}

@@ -1,0 +1,97 @@
+//! The selection of a shard's journal members.
+
+use super::JournalMember;
+use crate::{BrokerView, Incarnation, ShardId, View};
+
+/// With the owner, a write is in the memory of three machines.
+const MEMBERS: usize = 2;
+
+/// Chooses the members of a shard. Working ones stay. New ones are in other zones than the owner and each other, if there
+/// are such brokers.
+///
+/// `working`: the present members. `excluded`: first the shard's owner, then failed members.
+pub fn choose_members(
+    view: &View,
+    shard: ShardId,
+    working: &[JournalMember],
+    excluded: &[Incarnation],
+) -> Vec<JournalMember> {
+    let is_working = |broker: &BrokerView| working.iter().any(|member| member.incarnation == broker.incarnation);
+    let mut candidates: Vec<&BrokerView> =
+        view.brokers.values().filter(|broker| !broker.draining && !excluded.contains(&broker.incarnation)).collect();
+    // Different shards prefer different brokers.
+    let count = candidates.len().max(1);
+    candidates.rotate_left(shard as usize % count);
+    let owner = view.brokers.values().find(|broker| excluded.first() == Some(&broker.incarnation));
+    let mut zones: Vec<_> = owner.map(|owner| &owner.zone).into_iter().collect();
+    let mut chosen = Vec::new();
+    while chosen.len() < MEMBERS && !candidates.is_empty() {
+        let cost = |broker: &&BrokerView| (!is_working(broker), zones.contains(&&broker.zone));
+        let best = (0..candidates.len()).min_by_key(|index| cost(&candidates[*index])).unwrap_or(0);
+        let broker = candidates.remove(best);
+        zones.push(&broker.zone);
+        chosen.push(JournalMember { incarnation: broker.incarnation, address: broker.address.clone() });
+    }
+    chosen.sort();
+    chosen
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn id(number: i32) -> Incarnation {
+        Incarnation(Uuid::from_u128(number as u128))
+    }
+
+    /// Brokers from 1 on, in these zones.
+    fn view(zones: &[&str]) -> View {
+        let broker = |(number, zone): (i32, &&str)| BrokerView {
+            incarnation: id(number),
+            address: format!("b{number}:9").into(),
+            listeners: [].into(),
+            zone: (*zone).into(),
+            metrics: None,
+            draining: false,
+        };
+        let brokers: BTreeMap<_, _> = (1..).zip(zones).map(|pair| (pair.0, broker(pair))).collect();
+        View { brokers, ..View::default() }
+    }
+
+    fn chosen(view: &View, shard: ShardId, working: &[i32], failed: &[i32]) -> Vec<u128> {
+        let member = |number: &i32| JournalMember { incarnation: id(*number), address: "b:9".into() };
+        let working: Vec<_> = working.iter().map(member).collect();
+        let excluded: Vec<_> = [1].iter().chain(failed).map(|number| id(*number)).collect();
+        let chosen = choose_members(view, shard, &working, &excluded);
+        chosen.iter().map(|member| member.incarnation.0.as_u128()).collect()
+    }
+
+    #[test]
+    fn members_are_in_other_zones_if_possible() {
+        let three = view(&["a", "a", "b", "a", "c"]);
+        assert!((0..5).all(|shard| chosen(&three, shard, &[], &[]) == [3, 5]));
+        assert_eq!(chosen(&view(&["a", "a", "a"]), 0, &[], &[]), [2, 3]);
+        assert_eq!(chosen(&view(&["a"]), 0, &[], &[]), [] as [u128; 0]);
+    }
+
+    #[test]
+    fn shards_have_different_members() {
+        let view = view(&["a"; 6]);
+        let all: std::collections::BTreeSet<_> = (0..5).flat_map(|shard| chosen(&view, shard, &[], &[])).collect();
+        assert_eq!(all.len(), 5);
+    }
+
+    #[test]
+    fn working_members_stay_and_failed_or_draining_ones_are_replaced() {
+        let mut view = view(&["a", "a", "b", "a", "c"]);
+        assert_eq!(chosen(&view, 0, &[2, 4], &[]), [2, 4]);
+        assert_eq!(chosen(&view, 0, &[2], &[3]), [2, 5]);
+        view.brokers.get_mut(&3).expect("there").draining = true;
+        assert!(chosen(&view, 0, &[3, 5], &[]).contains(&5));
+        assert!(!chosen(&view, 0, &[3, 5], &[]).contains(&3));
+    }
+}

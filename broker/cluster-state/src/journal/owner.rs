@@ -1,0 +1,266 @@
+//! The owner's side of a journal: which of its writes are acknowledged.
+
+use super::{JournalMember, Sequence, choose_members};
+use crate::{Incarnation, ShardId, View};
+
+/// Follows the writes of one shard, the bucket, and the journal members.
+///
+/// Without members, the bucket alone acknowledges.
+#[derive(Debug)]
+pub struct JournalOwner {
+    durable: Sequence,
+    /// Members in the current row, in the next one, or in both.
+    followers: Vec<Follower>,
+    /// Number of the row that names the next members, until it is durable.
+    next_row: Option<Sequence>,
+}
+
+#[derive(Debug)]
+struct Follower {
+    member: JournalMember,
+    /// Number of the row that named it first. It gets all writes after that one.
+    joined: Sequence,
+    /// It has all writes up to this one that the bucket may lack.
+    held: Sequence,
+    /// It gets no more writes. What it has still counts.
+    failed: bool,
+    is_current: bool,
+    is_next: bool,
+}
+
+impl JournalOwner {
+    /// `durable`: the last write in the bucket. There must be no members row.
+    pub fn new(durable: Sequence) -> Self {
+        Self { durable, followers: Vec::new(), next_row: None }
+    }
+
+    /// Whether other members may be named now: only one change happens at a time.
+    pub fn may_change(&self) -> bool {
+        self.next_row.is_none()
+    }
+
+    /// The members to name now, if they should be others. `excluded`: this broker, and those that failed a short time ago.
+    ///
+    /// A failed member can be named again when a durable row no longer contains it: until then, a new owner may need what
+    /// it has.
+    pub fn next_members(&self, view: &View, shard: ShardId, excluded: &[Incarnation]) -> Option<Vec<JournalMember>> {
+        let (failed, working): (Vec<_>, Vec<_>) = self.followers.iter().partition(|follower| follower.failed);
+        let mut excluded = excluded.to_vec();
+        excluded.extend(failed.iter().map(|follower| follower.member.incarnation));
+        let mut working: Vec<_> = working.iter().map(|follower| follower.member.clone()).collect();
+        let next = choose_members(view, shard, &working, &excluded);
+        working.sort();
+        (self.may_change() && (next != working || !failed.is_empty())).then_some(next)
+    }
+
+    /// All members that get the next write, with the number of the row that named them first.
+    pub fn followers(&self) -> impl Iterator<Item = (&JournalMember, Sequence)> {
+        self.followers.iter().filter(|follower| !follower.failed).map(|follower| (&follower.member, follower.joined))
+    }
+
+    /// From now on, only the bucket acknowledges, and the members row can be removed: the shard is handed over.
+    pub fn close(&mut self) {
+        self.followers.clear();
+    }
+
+    /// Whether a member gets writes since it was named by this row.
+    pub fn is_follower(&self, member: Incarnation, joined: Sequence) -> bool {
+        self.followers().any(|(follower, since)| follower.incarnation == member && since == joined)
+    }
+
+    /// The members that lack a write, with the number of the row that named them.
+    pub fn lagging(&self, sequence: Sequence) -> Vec<(Incarnation, Sequence)> {
+        let lagging = self.followers.iter().filter(|follower| !follower.failed && follower.held < sequence);
+        lagging.map(|follower| (follower.member.incarnation, follower.joined)).collect()
+    }
+
+    /// Takes note of a written row, which must not name failed members. Returns the members that have to join.
+    pub fn named(&mut self, row: Sequence, members: &[JournalMember]) -> Vec<JournalMember> {
+        debug_assert!(self.may_change(), "the last change is not durable");
+        let mut joining = Vec::new();
+        self.next_row = Some(row);
+        for member in members {
+            match self.followers.iter_mut().find(|follower| follower.member.incarnation == member.incarnation) {
+                Some(follower) => follower.is_next = true,
+                None => {
+                    joining.push(member.clone());
+                    self.followers.push(Follower {
+                        member: member.clone(),
+                        joined: row,
+                        held: row,
+                        failed: false,
+                        is_current: false,
+                        is_next: true,
+                    });
+                }
+            }
+        }
+        joining
+    }
+
+    /// A member has all writes from its first row up to this one.
+    pub fn held(&mut self, member: Incarnation, joined: Sequence, held: Sequence) {
+        if let Some(follower) = self.follower(member, joined) {
+            follower.held = follower.held.max(held);
+        }
+    }
+
+    /// A member refuses writes, or does not answer.
+    pub fn failed(&mut self, member: Incarnation, joined: Sequence) {
+        if let Some(follower) = self.follower(member, joined) {
+            follower.failed = true;
+        }
+    }
+
+    fn follower(&mut self, member: Incarnation, joined: Sequence) -> Option<&mut Follower> {
+        self.followers
+            .iter_mut()
+            .find(|follower| follower.member.incarnation == member && follower.joined == joined && !follower.failed)
+    }
+
+    /// The bucket has all writes up to this one.
+    pub fn durable(&mut self, durable: Sequence) {
+        self.durable = self.durable.max(durable);
+        if self.next_row.is_some_and(|row| row <= self.durable) {
+            self.next_row = None;
+            self.followers.retain(|follower| follower.is_next);
+            for follower in &mut self.followers {
+                (follower.is_current, follower.is_next) = (true, false);
+            }
+        }
+    }
+
+    /// The bucket has all writes up to this one, as far as the owner knows. Members may forget them.
+    pub fn durable_sequence(&self) -> Sequence {
+        self.durable
+    }
+
+    /// All writes up to this one are acknowledged. Goes back only after [`close`](Self::close).
+    pub fn acknowledged(&self) -> Sequence {
+        if !self.followers.iter().any(|follower| follower.is_current) {
+            return self.durable;
+        }
+        let held = self.followers.iter().map(|follower| follower.held).min().unwrap_or(0);
+        // Without next members, only the bucket can acknowledge what follows their row.
+        let without_next = self.next_row.filter(|_| !self.followers.iter().any(|follower| follower.is_next));
+        held.min(without_next.unwrap_or(held)).max(self.durable)
+    }
+
+    /// Whether the members acknowledge the next writes, so that the bucket can have them later.
+    pub fn acknowledges(&self) -> bool {
+        self.may_change()
+            && !self.followers.is_empty()
+            && self.followers.iter().all(|follower| follower.is_current && !follower.failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::BrokerView;
+
+    fn member(number: u128) -> JournalMember {
+        JournalMember { incarnation: Incarnation(Uuid::from_u128(number)), address: format!("b{number}:9").into() }
+    }
+
+    fn id(number: u128) -> Incarnation {
+        member(number).incarnation
+    }
+
+    /// An owner whose members 1 and 2 were named by write 10.
+    fn owner() -> JournalOwner {
+        let mut owner = JournalOwner::new(9);
+        assert_eq!(owner.named(10, &[member(1), member(2)]), [member(1), member(2)]);
+        owner.durable(10);
+        owner
+    }
+
+    #[test]
+    fn members_count_when_their_row_is_durable() {
+        let mut owner = JournalOwner::new(9);
+        owner.named(10, &[member(1)]);
+        owner.held(id(1), 10, 12);
+        assert_eq!((owner.acknowledged(), owner.acknowledges(), owner.may_change()), (9, false, false));
+        owner.durable(10);
+        assert_eq!((owner.acknowledged(), owner.acknowledges(), owner.may_change()), (12, true, true));
+    }
+
+    #[test]
+    fn write_needs_all_members_or_the_bucket() {
+        let mut owner = owner();
+        owner.held(id(1), 10, 15);
+        assert_eq!(owner.acknowledged(), 10);
+        owner.held(id(2), 10, 13);
+        assert_eq!(owner.acknowledged(), 13);
+        owner.durable(14);
+        assert_eq!(owner.acknowledged(), 14);
+    }
+
+    #[test]
+    fn change_needs_old_and_new_members() {
+        let mut owner = owner();
+        [1, 2].iter().for_each(|number| owner.held(id(*number), 10, 20));
+        owner.failed(id(2), 10);
+        assert_eq!(owner.named(21, &[member(1), member(3)]), [member(3)]);
+        owner.held(id(1), 10, 25);
+        owner.held(id(3), 21, 25);
+        assert_eq!(owner.acknowledged(), 20, "member 2 has nothing newer");
+        owner.durable(21);
+        assert_eq!((owner.acknowledged(), owner.acknowledges()), (25, true));
+    }
+
+    #[test]
+    fn answers_of_a_failed_or_earlier_membership_do_not_count() {
+        let mut owner = owner();
+        owner.failed(id(2), 10);
+        owner.held(id(2), 10, 30);
+        owner.held(id(1), 10, 30);
+        assert_eq!(owner.acknowledged(), 10);
+        owner.named(31, &[member(1)]);
+        owner.durable(31);
+        assert_eq!(owner.named(32, &[member(1), member(2)]), [member(2)]);
+        owner.durable(32);
+        owner.held(id(2), 10, 40);
+        owner.held(id(1), 10, 40);
+        assert_eq!(owner.acknowledged(), 32);
+    }
+
+    #[test]
+    fn members_change_when_one_fails_or_leaves() {
+        let broker = |number: u128| BrokerView {
+            incarnation: id(number),
+            address: member(number).address,
+            listeners: [].into(),
+            zone: "".into(),
+            metrics: None,
+            draining: false,
+        };
+        let view = |numbers: &[u128]| {
+            let brokers = numbers.iter().map(|number| (*number as i32, broker(*number))).collect();
+            View { brokers, ..View::default() }
+        };
+        let mut owner = owner();
+        let next = |owner: &JournalOwner, brokers: &[u128]| owner.next_members(&view(brokers), 0, &[id(9)]);
+        assert_eq!(next(&owner, &[1, 2, 3, 9]), None);
+        assert_eq!(next(&owner, &[2, 3, 9]), Some(vec![member(2), member(3)]));
+        owner.failed(id(2), 10);
+        assert_eq!(next(&owner, &[1, 2, 9]), Some(vec![member(1)]), "2 has failed");
+        owner.named(11, &[member(1)]);
+        assert_eq!(next(&owner, &[1, 2, 9]), None, "one change at a time");
+        owner.durable(11);
+        assert_eq!(next(&owner, &[1, 2, 9]), Some(vec![member(1), member(2)]));
+    }
+
+    #[test]
+    fn removed_members_leave_the_bucket_alone() {
+        let mut owner = owner();
+        [1, 2].iter().for_each(|number| owner.held(id(*number), 10, 11));
+        assert_eq!(owner.named(12, &[]), []);
+        [1, 2].iter().for_each(|number| owner.held(id(*number), 10, 20));
+        assert_eq!((owner.acknowledged(), owner.acknowledges()), (12, false), "the bucket may lack later writes");
+        owner.durable(13);
+        assert_eq!((owner.acknowledged(), owner.followers().count(), owner.acknowledges()), (13, 0, false));
+    }
+}

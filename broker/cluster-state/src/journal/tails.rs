@@ -1,0 +1,255 @@
+//! The member's side of journals: the newest writes of shards that other brokers own.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use thiserror::Error;
+
+use super::Sequence;
+use crate::{Epoch, ShardId};
+
+/// A write as a member keeps it.
+pub trait JournalWrite: Clone {
+    /// Its memory (bytes).
+    fn size(&self) -> usize;
+}
+
+impl JournalWrite for Bytes {
+    fn size(&self) -> usize {
+        self.len() + std::mem::size_of::<Self>()
+    }
+}
+
+/// Why a broker does not keep a write, or does not have the requested ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum JournalRefusal {
+    #[error("the shard has a newer owner, with epoch {0}")]
+    NewerOwner(Epoch),
+    #[error("this broker does not keep writes for this owner")]
+    NotJoined,
+    #[error("writes before this one are missing")]
+    Gap,
+    #[error("this broker has no memory left for writes of other brokers")]
+    Full,
+}
+
+/// The writes that a broker keeps for the owners of other shards, within a limit.
+#[derive(Debug)]
+pub struct JournalTails<W> {
+    shards: BTreeMap<ShardId, ShardTail<W>>,
+    bytes: usize,
+    max_bytes: usize,
+}
+
+#[derive(Debug)]
+struct ShardTail<W> {
+    /// The newest owner that this broker has heard of. Older ones are refused.
+    newest: Epoch,
+    /// The owner whose writes are kept.
+    epoch: Epoch,
+    /// Number of the row that named this broker.
+    joined: Sequence,
+    /// The bucket has all writes up to this one. The kept ones follow it without a gap.
+    durable: Sequence,
+    writes: VecDeque<W>,
+}
+
+impl<W: JournalWrite> ShardTail<W> {
+    fn end(&self) -> Sequence {
+        self.durable + self.writes.len() as Sequence
+    }
+
+    /// Removes the writes that the bucket has, and returns their size.
+    fn trim(&mut self, durable: Sequence) -> usize {
+        let count = durable.saturating_sub(self.durable).min(self.writes.len() as Sequence);
+        self.durable = self.durable.max(durable);
+        self.writes.drain(..count as usize).map(|write| write.size()).sum()
+    }
+}
+
+impl<W: JournalWrite> JournalTails<W> {
+    /// `max_bytes`: limit for all writes together.
+    pub fn new(max_bytes: usize) -> Self {
+        Self { shards: BTreeMap::new(), bytes: 0, max_bytes }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Starts to keep the writes of an owner after its row `joined`, instead of any earlier ones of the shard.
+    pub fn join(&mut self, shard: ShardId, epoch: Epoch, joined: Sequence) -> Result<(), JournalRefusal> {
+        let tail = self.known(shard, epoch)?;
+        if tail.epoch == epoch && tail.joined >= joined {
+            return if tail.joined == joined { Ok(()) } else { Err(JournalRefusal::NotJoined) };
+        }
+        (tail.epoch, tail.joined, tail.durable) = (epoch, joined, joined);
+        let freed: usize = tail.writes.drain(..).map(|write| write.size()).sum();
+        self.bytes -= freed;
+        Ok(())
+    }
+
+    /// Keeps a write. `durable`: the bucket has all writes up to this one. Returns the number of the last kept write.
+    pub fn append(
+        &mut self,
+        shard: ShardId,
+        epoch: Epoch,
+        joined: Sequence,
+        durable: Sequence,
+        (sequence, write): (Sequence, W),
+    ) -> Result<Sequence, JournalRefusal> {
+        self.trim(shard, epoch, joined, durable)?;
+        let (size, full) = (write.size(), self.bytes + write.size() > self.max_bytes);
+        let tail = self.known(shard, epoch)?;
+        match sequence.checked_sub(tail.end()) {
+            None | Some(0) => return Ok(tail.end()),
+            Some(1) if full => return Err(JournalRefusal::Full),
+            Some(1) => tail.writes.push_back(write),
+            Some(_) => return Err(JournalRefusal::Gap),
+        }
+        let end = tail.end();
+        self.bytes += size;
+        Ok(end)
+    }
+
+    /// Forgets the writes that the bucket has. Returns the number of the last kept write.
+    pub fn trim(
+        &mut self,
+        shard: ShardId,
+        epoch: Epoch,
+        joined: Sequence,
+        durable: Sequence,
+    ) -> Result<Sequence, JournalRefusal> {
+        let tail = self.known(shard, epoch)?;
+        if (tail.epoch, tail.joined) != (epoch, joined) {
+            return Err(JournalRefusal::NotJoined);
+        }
+        let freed = tail.trim(durable);
+        let end = tail.end();
+        self.bytes -= freed;
+        Ok(end)
+    }
+
+    /// Refuses all owners before `epoch` from now on.
+    pub fn seal(&mut self, shard: ShardId, epoch: Epoch) -> Result<(), JournalRefusal> {
+        self.known(shard, epoch).map(drop)
+    }
+
+    /// The kept writes of the owner `epoch` after the write `after`, which is the last one in the bucket.
+    pub fn read(&self, shard: ShardId, epoch: Epoch, after: Sequence) -> Result<Vec<(Sequence, W)>, JournalRefusal> {
+        // An owner that this broker has not joined could not acknowledge anything without the bucket.
+        let Some(tail) = self.shards.get(&shard).filter(|tail| tail.epoch == epoch) else { return Ok(Vec::new()) };
+        if after < tail.durable {
+            return Err(JournalRefusal::Gap);
+        }
+        let numbered = (tail.durable + 1..).zip(&tail.writes).filter(|(sequence, _)| *sequence > after);
+        Ok(numbered.map(|(sequence, write)| (sequence, write.clone())).collect())
+    }
+
+    /// The owner `epoch` serves the shard, so the writes of earlier ones are not needed any more.
+    pub fn forget_before(&mut self, shard: ShardId, epoch: Epoch) {
+        let Some(tail) = self.shards.get_mut(&shard).filter(|tail| tail.epoch < epoch) else { return };
+        tail.newest = tail.newest.max(epoch);
+        let freed: usize = tail.writes.drain(..).map(|write| write.size()).sum();
+        self.bytes -= freed;
+    }
+
+    /// The tail of a shard for an owner that is not older than any other known one.
+    fn known(&mut self, shard: ShardId, epoch: Epoch) -> Result<&mut ShardTail<W>, JournalRefusal> {
+        let tail = self.shards.entry(shard).or_insert_with(|| ShardTail {
+            newest: epoch,
+            epoch: 0,
+            joined: 0,
+            durable: 0,
+            writes: VecDeque::new(),
+        });
+        if epoch < tail.newest {
+            return Err(JournalRefusal::NewerOwner(tail.newest));
+        }
+        tail.newest = epoch;
+        Ok(tail)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl JournalWrite for &'static str {
+        fn size(&self) -> usize {
+            self.len()
+        }
+    }
+
+    /// Has joined owner 5 of shard 1 at row 10, and keeps the writes 11 to 13.
+    fn tails() -> JournalTails<&'static str> {
+        let mut tails = JournalTails::new(10);
+        tails.join(1, 5, 10).expect("joined");
+        for (sequence, write) in [(11, "a"), (12, "bb"), (13, "ccc")] {
+            assert_eq!(tails.append(1, 5, 10, 10, (sequence, write)), Ok(sequence));
+        }
+        tails
+    }
+
+    #[test]
+    fn writes_are_kept_until_the_bucket_has_them() {
+        let mut tails = tails();
+        assert_eq!(tails.read(1, 5, 11), Ok(vec![(12, "bb"), (13, "ccc")]));
+        assert_eq!(tails.append(1, 5, 10, 12, (14, "d")), Ok(14));
+        assert_eq!((tails.read(1, 5, 12), tails.bytes()), (Ok(vec![(13, "ccc"), (14, "d")]), 4));
+        assert_eq!(tails.read(1, 5, 11), Err(JournalRefusal::Gap));
+        tails.trim(1, 5, 10, 20).expect("known");
+        assert_eq!((tails.read(1, 5, 20), tails.bytes()), (Ok(vec![]), 0));
+        assert_eq!(tails.append(1, 5, 10, 20, (21, "e")), Ok(21), "a gap that the bucket fills");
+    }
+
+    #[test]
+    fn repeated_writes_are_ignored_and_gaps_refused() {
+        let mut tails = tails();
+        assert_eq!(tails.append(1, 5, 10, 10, (12, "x")), Ok(13));
+        assert_eq!(tails.append(1, 5, 10, 10, (15, "x")), Err(JournalRefusal::Gap));
+        assert_eq!(tails.read(1, 5, 10).map(|kept| kept.len()), Ok(3));
+    }
+
+    #[test]
+    fn full_memory_refuses_writes() {
+        let mut tails = tails();
+        assert_eq!(tails.append(1, 5, 10, 10, (14, "ddddd")), Err(JournalRefusal::Full));
+        assert_eq!(tails.append(1, 5, 10, 11, (14, "ddddd")), Ok(14));
+    }
+
+    #[test]
+    fn older_owners_are_refused_after_a_seal() {
+        let mut tails = tails();
+        tails.seal(1, 7).expect("newer");
+        assert_eq!(tails.append(1, 5, 10, 10, (14, "d")), Err(JournalRefusal::NewerOwner(7)));
+        assert_eq!(tails.join(1, 6, 20), Err(JournalRefusal::NewerOwner(7)));
+        assert_eq!(tails.seal(1, 6), Err(JournalRefusal::NewerOwner(7)));
+        assert_eq!(tails.read(1, 5, 10).map(|kept| kept.len()), Ok(3));
+        assert_eq!(tails.read(1, 6, 10), Ok(vec![]));
+        tails.join(1, 7, 30).expect("the new owner");
+        assert_eq!((tails.read(1, 7, 30), tails.bytes()), (Ok(vec![]), 0));
+    }
+
+    #[test]
+    fn later_row_starts_a_new_tail() {
+        let mut tails = tails();
+        tails.join(1, 5, 10).expect("repeated");
+        assert_eq!(tails.bytes(), 6);
+        tails.join(1, 5, 20).expect("named again");
+        assert_eq!(tails.bytes(), 0);
+        assert_eq!(tails.join(1, 5, 10), Err(JournalRefusal::NotJoined));
+        assert_eq!(tails.append(1, 5, 10, 10, (21, "x")), Err(JournalRefusal::NotJoined));
+        assert_eq!(tails.append(1, 5, 20, 10, (21, "x")), Ok(21));
+    }
+
+    #[test]
+    fn tail_of_a_replaced_owner_is_forgotten() {
+        let mut tails = tails();
+        tails.forget_before(1, 5);
+        assert_eq!(tails.bytes(), 6);
+        tails.forget_before(1, 6);
+        assert_eq!(tails.bytes(), 0);
+        assert_eq!(tails.join(1, 5, 30), Err(JournalRefusal::NewerOwner(6)));
+    }
+}

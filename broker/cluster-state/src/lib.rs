@@ -1,0 +1,52 @@
+//! Registration of brokers, election of the controller and ownership of shards, in a cluster of brokers that share one
+//! bucket.
+//!
+//! These are pure state machines: no I/O, no clocks. A [`ClusterNode`] takes [`Event`]s with the time at which they
+//! happened and returns [`Effect`]s, which the driver in `lockgate_cluster` carries out. The tests run the same code
+//! in a simulation.
+//!
+//! Invariants, even if machines, networks and clocks fail:
+//!
+//! * The bucket decides who writes: opening a shard raises its writer epoch, which fences all earlier owners.
+//! * A broker serves a shard only after a controller has confirmed it with an ownership proof that is younger than the
+//!   opening, and after every lease of earlier owners has expired.
+//! * A broker answers reads only under a [`Lease`]. Leases count from a proof that no other broker had opened the shard.
+//! * Of a machine's two clocks, giving something up follows the one that shows more elapsed time, and taking something
+//!   over the one that shows less.
+
+mod assignment;
+mod balance;
+mod catalog_replication;
+mod clock_monitor;
+mod controller;
+mod election;
+mod event;
+pub mod journal;
+mod lease;
+mod message;
+mod node;
+mod ownership;
+mod placement;
+mod receive;
+mod registry;
+mod status;
+mod tick;
+mod time;
+mod timing;
+mod versions;
+pub mod view;
+
+#[cfg(test)]
+mod simulation;
+
+pub use event::{Effect, Event};
+pub use lease::Lease;
+pub use message::{
+    Action, Address, Answer, BrokerId, BrokerView, CATALOG_SHARD, Claim, ControllerRef, Epoch, Heartbeat, Identity,
+    Incarnation, ListenerAddress, Message, Order, OrderId, ShardId, ShardView, Standing, View,
+};
+pub use node::ClusterNode;
+pub use status::ClusterDescription;
+pub use time::{ActiveTime, ClockReading, MonotonicTime};
+pub use timing::{ClusterTiming, UnsafeTiming};
+pub use versions::{ActiveVersions, VersionRange, Versions};

@@ -1,0 +1,102 @@
+//! Status of brokers and shards for operators.
+
+use std::collections::BTreeMap;
+
+use lockgate_common::extensions::{BrokerStatus, ShardStatus};
+
+use super::balance;
+use super::controller::ControllerState;
+use super::message::{BrokerId, CATALOG_SHARD, ShardId};
+use super::node::ClusterNode;
+use super::registry::BrokerRegistration;
+use super::time::{ClockReading, Moment};
+
+/// A broker that missed this number of heartbeats may have failed.
+const LATE_HEARTBEATS: u64 = 4;
+
+/// Brokers and shards as known by the controller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterDescription {
+    /// All brokers send heartbeats, all shards have owners, and none is about to move.
+    pub balanced: bool,
+    pub brokers: Vec<BrokerStatus>,
+    pub shards: Vec<ShardStatus>,
+}
+
+impl ClusterNode {
+    /// `partitions`: number of partitions by shard. Returns `None` unless this broker is the controller.
+    pub fn describe(&mut self, now: ClockReading, partitions: &BTreeMap<ShardId, i64>) -> Option<ClusterDescription> {
+        let at = self.moment(now);
+        let state = self.controller_state.as_ref()?;
+        let own = state.registry.get(self.identity.incarnation).and_then(BrokerRegistration::id);
+        let catalog = ShardStatus {
+            shard: CATALOG_SHARD,
+            owner: own,
+            epoch: Some(state.controller.epoch),
+            partitions: 1,
+            oldest_write_ms: self.ownership.undurable_ms(&at, CATALOG_SHARD),
+        };
+        let mut brokers: Vec<_> =
+            state.registry.registered().map(|(id, registration)| describe_broker(id, registration)).collect();
+        brokers.sort_by_key(|broker| broker.id);
+        let data = state.assignments.keys().map(|shard| state.describe_shard(*shard, partitions));
+        Some(ClusterDescription {
+            balanced: state.is_balanced(&at),
+            brokers,
+            shards: std::iter::once(catalog).chain(data).collect(),
+        })
+    }
+}
+
+impl ControllerState {
+    fn describe_shard(&self, shard: ShardId, partitions: &BTreeMap<ShardId, i64>) -> ShardStatus {
+        let served = self.view().shards.get(&shard);
+        let claim = served.and_then(|served| {
+            self.registry.get(served.incarnation)?.claims().iter().find(|claim| claim.shard == shard)
+        });
+        ShardStatus {
+            shard,
+            owner: served.map(|served| served.owner),
+            epoch: served.map(|served| served.epoch),
+            partitions: partitions.get(&shard).map_or(0, |count| count.unsigned_abs()),
+            oldest_write_ms: claim.map_or(0, |claim| claim.undurable_ms),
+        }
+    }
+
+    fn is_balanced(&self, at: &Moment) -> bool {
+        let late_ms = LATE_HEARTBEATS * self.timing.heartbeat_ms;
+        let heard = self
+            .registry
+            .iter()
+            .all(|(_, registration)| at.active_time.since(registration.received.active_time) < late_ms);
+        let served = self.assignments.keys().all(|shard| self.view().shards.contains_key(shard));
+        if !heard || !served || !self.is_settled(at) || !self.is_complete() {
+            return false;
+        }
+        let mut candidates = self.candidates(at);
+        // A pause between moves only delays them.
+        candidates.iter_mut().for_each(|candidate| candidate.settled = true);
+        let leads = |candidate: &balance::PlacementCandidate| candidate.incarnation == self.controller.incarnation;
+        let catalog_stays = candidates.is_empty() || candidates.iter().any(leads);
+        catalog_stays
+            && self.next_shard_to_drain(&candidates).is_none()
+            && balance::choose_move(&candidates, |shard| shard != CATALOG_SHARD).is_none()
+    }
+}
+
+fn describe_broker(id: BrokerId, registration: &BrokerRegistration) -> BrokerStatus {
+    let heartbeat = &registration.heartbeat;
+    let broker = &heartbeat.broker;
+    let up_ms = heartbeat.wall_ms.saturating_sub(broker.started_ms);
+    BrokerStatus {
+        id,
+        zone: broker.zone.to_string(),
+        release: broker.release.to_string(),
+        address: Some(broker.address.to_string()),
+        incarnation: Some(broker.incarnation.0.to_string()),
+        up_seconds: u64::try_from(up_ms).unwrap_or(0) / 1_000,
+        draining: heartbeat.draining,
+        catalog_version: heartbeat.catalog_version,
+        clock_ahead_ms: heartbeat.wall_ms.saturating_sub(registration.received.now.wall_ms),
+    }
+}

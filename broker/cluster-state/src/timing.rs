@@ -1,0 +1,125 @@
+//! Durations of the cluster protocol, and the relations between them that its safety depends on.
+
+use thiserror::Error;
+
+/// Durations in milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterTiming {
+    /// Interval between heartbeats.
+    pub heartbeat_ms: u64,
+    /// A broker or controller that was silent for this time counts as failed.
+    pub failover_ms: u64,
+    /// Length of leases from the controller. They count from the controller's proof, or from the heartbeat if that is
+    /// older.
+    pub granted_lease_ms: u64,
+    /// Length of leases from an owner's own proof. They count from the start of the request to the bucket.
+    pub proven_lease_ms: u64,
+    /// Time between the opening of a shard and the first acknowledgement, unless the previous owner has stopped. The
+    /// previous owner may have a lease from a proof just before.
+    pub settle_ms: u64,
+    /// Interval between proofs, where they are needed.
+    pub proof_interval_ms: u64,
+    /// Time for peers to answer whether they hear the controller.
+    pub ask_ms: u64,
+    /// After a longer gap between two events, the process counts as paused.
+    pub longest_gap_ms: u64,
+    /// Interval between lists of the controller objects, while the controller does not answer.
+    pub list_interval_ms: u64,
+    /// Time after which a catalog change is acknowledged, even if a broker has not applied it.
+    pub catalog_bound_ms: u64,
+    /// A shard is moved when a write waits longer than this to become durable.
+    pub undurable_limit_ms: u64,
+    /// An order to open a shard goes to another broker after this time.
+    pub order_timeout_ms: u64,
+    /// Time between the registration of a broker and the first move to it.
+    pub join_delay_ms: u64,
+    /// Minimum time between two moves of a shard for balance or because of a stalled store.
+    pub move_pause_ms: u64,
+    /// Allowed difference between clocks, and allowed jump of a clock.
+    pub max_skew_ms: u64,
+}
+
+impl Default for ClusterTiming {
+    fn default() -> Self {
+        Self {
+            heartbeat_ms: 500,
+            failover_ms: 6_000,
+            granted_lease_ms: 4_500,
+            proven_lease_ms: 1_400,
+            settle_ms: 1_500,
+            proof_interval_ms: 400,
+            ask_ms: 600,
+            longest_gap_ms: 500,
+            list_interval_ms: 1_000,
+            catalog_bound_ms: 5_000,
+            undurable_limit_ms: 10_000,
+            order_timeout_ms: 20_000,
+            join_delay_ms: 3_000,
+            move_pause_ms: 30_000,
+            max_skew_ms: 60_000,
+        }
+    }
+}
+
+/// Durations with which a broker could serve shards that it no longer owns.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+pub enum UnsafeTiming {
+    #[error("a granted lease must be over before the failover time and before a catalog change is answered unseen")]
+    GrantedLease,
+    #[error("a proven lease must be over before a new owner has settled")]
+    ProvenLease,
+    #[error("gaps that count in full must be shorter than the failover time by far (a quarter)")]
+    Gap,
+}
+
+impl ClusterTiming {
+    /// Multiplies the durations that do not depend on how fast the bucket and the scheduler respond.
+    pub fn scaled(mut self, factor: f64) -> Result<Self, UnsafeTiming> {
+        for duration in [
+            &mut self.heartbeat_ms,
+            &mut self.failover_ms,
+            &mut self.granted_lease_ms,
+            &mut self.catalog_bound_ms,
+            &mut self.list_interval_ms,
+            &mut self.join_delay_ms,
+            &mut self.move_pause_ms,
+        ] {
+            *duration = (*duration as f64 * factor) as u64;
+        }
+        self.check().map(|()| self)
+    }
+
+    pub fn check(&self) -> Result<(), UnsafeTiming> {
+        if self.granted_lease_ms >= self.failover_ms || self.granted_lease_ms >= self.catalog_bound_ms {
+            return Err(UnsafeTiming::GrantedLease);
+        }
+        if self.proven_lease_ms >= self.settle_ms {
+            return Err(UnsafeTiming::ProvenLease);
+        }
+        match self.longest_gap_ms.saturating_mul(4) < self.failover_ms {
+            true => Ok(()),
+            false => Err(UnsafeTiming::Gap),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scaled_refuses_unsafe_factors() {
+        assert_eq!(ClusterTiming::default().scaled(0.5).map(|timing| timing.failover_ms), Ok(3_000));
+        assert_eq!(ClusterTiming::default().scaled(0.1), Err(UnsafeTiming::Gap));
+    }
+
+    #[test]
+    fn check_refuses_unsafe_timing() {
+        let good = ClusterTiming::default();
+        assert_eq!(good.check(), Ok(()));
+        let long = ClusterTiming { granted_lease_ms: 6_000, ..good.clone() };
+        assert_eq!(long.check(), Err(UnsafeTiming::GrantedLease));
+        assert_eq!(ClusterTiming { settle_ms: 1_400, ..good.clone() }.check(), Err(UnsafeTiming::ProvenLease));
+        assert_eq!(ClusterTiming { longest_gap_ms: u64::MAX, ..good }.check(), Err(UnsafeTiming::Gap));
+    }
+}

@@ -1,0 +1,196 @@
+//! The brokers and shard owners that this broker knows. Request handlers use it for single brokers and for clusters
+//! alike.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
+
+use arc_swap::ArcSwap;
+use kafka_protocol::protocol::StrBytes;
+
+use crate::{Address, BrokerId, BrokerView, CATALOG_SHARD, ShardId, View};
+
+/// A broker's address on one listener, as in Kafka's `Node`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Node {
+    pub id: BrokerId,
+    pub host: StrBytes,
+    pub port: i32,
+    /// The broker's availability zone.
+    pub rack: Option<StrBytes>,
+}
+
+/// The leader of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Leader {
+    pub id: BrokerId,
+    pub epoch: i32,
+}
+
+/// Whether reads of a shard may be answered now, under this broker's lease. For shard 0: whether the local catalog is
+/// complete enough to rely on.
+pub type LeaseCheck = Arc<dyn Fn(ShardId) -> bool + Send + Sync>;
+
+/// The brokers of the cluster.
+pub struct Membership {
+    id: AtomicI32,
+    /// `None` for a single broker, which leads all partitions.
+    cluster: Option<ClusterView>,
+}
+
+struct ClusterView {
+    view: ArcSwap<View>,
+    may_read: LeaseCheck,
+}
+
+impl Membership {
+    pub fn single_broker(id: BrokerId) -> Arc<Self> {
+        Arc::new(Self { id: AtomicI32::new(id), cluster: None })
+    }
+
+    /// A broker in a cluster, without a view yet.
+    pub fn in_cluster(may_read: LeaseCheck) -> Arc<Self> {
+        let cluster = ClusterView { view: ArcSwap::default(), may_read };
+        Arc::new(Self { id: AtomicI32::new(-1), cluster: Some(cluster) })
+    }
+
+    /// Takes a new view of the cluster, and returns the number of brokers that disappeared before they had handed
+    /// over their shards. Has no effect on a single broker.
+    pub fn update(&self, id: Option<BrokerId>, view: Arc<View>) -> u64 {
+        let Some(cluster) = &self.cluster else { return 0 };
+        let before = cluster.view.swap(view.clone());
+        self.id.store(id.unwrap_or(-1), Ordering::Release);
+        let is_in =
+            |view: &View, broker: &BrokerView| view.brokers.values().any(|other| other.address == broker.address);
+        for (id, broker) in view.brokers.iter().filter(|(_, broker)| !is_in(&before, broker)) {
+            tracing::info!(id, address = &*broker.address, "broker joined");
+        }
+        let mut lost = 0;
+        for (id, broker) in before.brokers.iter().filter(|(_, broker)| !is_in(&view, broker)) {
+            match broker.draining {
+                true => tracing::info!(id, address = &*broker.address, "broker left"),
+                false => {
+                    tracing::warn!(id, address = &*broker.address, "broker lost before it handed over its shards");
+                    lost += 1;
+                }
+            }
+        }
+        lost
+    }
+
+    /// This broker's id; -1 until it is registered.
+    pub fn id(&self) -> BrokerId {
+        self.id.load(Ordering::Acquire)
+    }
+
+    pub fn is_single_broker(&self) -> bool {
+        self.cluster.is_none()
+    }
+
+    /// Whether this broker hands its shards over, or has done so.
+    pub fn is_draining(&self) -> bool {
+        self.view().and_then(|view| Some(view.brokers.get(&self.id())?.draining)).unwrap_or(false)
+    }
+
+    /// `None` for a single broker.
+    pub fn view(&self) -> Option<Arc<View>> {
+        self.cluster.as_ref().map(|cluster| cluster.view.load_full())
+    }
+
+    /// `None` for a single broker, which needs no leases.
+    pub fn lease_check(&self) -> Option<LeaseCheck> {
+        self.cluster.as_ref().map(|cluster| cluster.may_read.clone())
+    }
+
+    /// Whether the response to a read may be sent: no other broker can have written to the shard. To be checked after
+    /// reading, since the process may have been paused at any point.
+    pub fn may_read(&self, shard: ShardId) -> bool {
+        self.cluster.as_ref().is_none_or(|cluster| (cluster.may_read)(shard))
+    }
+
+    /// Whether the local catalog contains all acknowledged changes.
+    pub fn has_current_catalog(&self) -> bool {
+        self.may_read(CATALOG_SHARD)
+    }
+
+    /// The controller's id, as shown to clients. If clients of `listener` cannot reach the controller, or there is
+    /// none, this broker's id: all brokers answer administrators.
+    pub fn controller(&self, listener: &str) -> BrokerId {
+        let controller = self.view().and_then(|view| {
+            let id = view.controller_id?;
+            node_of(&view, id, listener).map(|node| node.id)
+        });
+        controller.unwrap_or_else(|| self.id())
+    }
+
+    /// All brokers in the order of their ids, with their addresses on `listener`. `own`: host and port that this
+    /// broker advertises there.
+    pub fn nodes(&self, listener: &str, own: &(StrBytes, i32)) -> Vec<Node> {
+        let itself = || Node { id: self.id(), host: own.0.clone(), port: own.1, rack: None };
+        let Some(view) = self.view() else { return vec![itself()] };
+        let mut nodes: Vec<_> = view.brokers.keys().filter_map(|id| node_of(&view, *id, listener)).collect();
+        // The view may not show this broker yet, and clients need at least one broker.
+        if nodes.is_empty() && self.id() >= 0 {
+            nodes.push(itself());
+        }
+        nodes
+    }
+
+    /// One broker with its address on `listener`.
+    pub fn node(&self, id: BrokerId, listener: &str, own: &(StrBytes, i32)) -> Option<Node> {
+        match self.view() {
+            Some(view) if view.brokers.contains_key(&id) => node_of(&view, id, listener),
+            _ => (id == self.id() && id >= 0).then(|| Node { id, host: own.0.clone(), port: own.1, rack: None }),
+        }
+    }
+
+    /// The ids of all brokers, in order.
+    pub fn ids(&self) -> Vec<BrokerId> {
+        let view = self.view().filter(|view| !view.brokers.is_empty());
+        view.map_or_else(|| vec![self.id()], |view| view.brokers.keys().copied().collect())
+    }
+
+    /// The owner of a shard; `None` if there is none, and always on a single broker.
+    pub fn leader(&self, shard: ShardId) -> Option<Leader> {
+        let view = self.view()?;
+        let owner = view.shards.get(&shard)?;
+        Some(Leader { id: owner.owner, epoch: i32::try_from(owner.epoch).ok()? })
+    }
+
+    /// The leader of a partition. `shard`: the shard of the partition, in a cluster. `open`: the epoch in which this
+    /// broker has the partition open.
+    pub fn leader_of(&self, shard: Option<ShardId>, open: Option<i32>) -> Option<Leader> {
+        let own = open.map(|epoch| Leader { id: self.id(), epoch });
+        match (shard.and_then(|shard| self.leader(shard)), own) {
+            // This broker owns the shard, but may still be opening the partition.
+            (Some(seen), own) if seen.id == self.id() => own,
+            // The highest epoch belongs to the current owner, even if the view is older.
+            (Some(seen), Some(own)) => Some(if own.epoch > seen.epoch { own } else { seen }),
+            (seen, own) => seen.or(own),
+        }
+    }
+
+    /// Address of a broker's internal listener.
+    pub fn address(&self, id: BrokerId) -> Option<Address> {
+        Some(self.view()?.brokers.get(&id)?.address.clone())
+    }
+
+    /// The broker that clients see as the replica of a partition without a leader. It depends only on the set of
+    /// brokers.
+    pub fn replica_without_leader(&self, index: i32) -> Option<BrokerId> {
+        let ids = self.ids();
+        let at = usize::try_from(index).ok()? % ids.len().max(1);
+        ids.get(at).copied().filter(|id| *id >= 0)
+    }
+}
+
+fn node_of(view: &View, id: BrokerId, listener: &str) -> Option<Node> {
+    let broker = view.brokers.get(&id)?;
+    let at = broker.listeners.iter().find(|at| &*at.name == listener)?;
+    let rack = (!broker.zone.is_empty()).then(|| StrBytes::from_string(broker.zone.to_string()));
+    Some(Node { id, host: StrBytes::from_string(at.host.to_string()), port: i32::from(at.port), rack })
+}
+
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,11 @@
+//! Generates the messages and the service of the protocol between brokers, without needing `protoc` on the machine.
+
+use std::error::Error;
+
+fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo:rerun-if-changed=proto");
+    let descriptors = protox::compile(["proto/cluster.proto"], ["."])?;
+    // Without tonic's own transport: `rpc` brings its own. Bytes are slices of what was received.
+    tonic_prost_build::configure().build_transport(false).bytes(".").compile_fds(descriptors)?;
+    Ok(())
+}

@@ -1,0 +1,99 @@
+//! Requests to other brokers for administration, quotas, schemas and metrics.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use lockgate_auth::quota::{QuotaShare, QuotaUsage};
+use lockgate_cluster_state::{Address, Incarnation};
+use lockgate_service::RelayedRequest;
+use lockgate_service::schemas::{SchemaLogRequest, SchemaLogResponse};
+use lockgate_storage::store::{Offset, PartitionId};
+
+use super::PeerError;
+use super::connection::PeerConnection;
+use super::mesh::PeerMesh;
+use super::wire::proto::cluster_client::ClusterClient;
+use super::wire::{self, JOURNAL_PROTOCOL, PROTOCOL, WireFormat, proto};
+
+impl PeerMesh {
+    /// The cluster's status (JSON); `None` if the broker is not the controller.
+    pub async fn describe_status(&self, to: &Address) -> Result<Option<Bytes>, PeerError> {
+        let request = proto::DescribeStatusRequest { version: PROTOCOL.min };
+        let ask = |mut client: ClusterClient<PeerConnection>| async move { client.describe_status(request).await };
+        Ok(self.ask(to, ask).await?.status)
+    }
+
+    /// Drains another broker, or lets it accept shards again. The inner error is the reason for a refusal.
+    pub async fn drain(&self, to: &Address, drain: bool) -> Result<Result<(), String>, PeerError> {
+        let request = proto::DrainRequest { version: PROTOCOL.min, drain };
+        let ask = |mut client: ClusterClient<PeerConnection>| async move { client.drain(request).await };
+        let refusal = self.ask(to, ask).await?.refusal;
+        Ok(if refusal.is_empty() { Ok(()) } else { Err(refusal) })
+    }
+
+    /// Tells another broker that the one at `lost` is lost.
+    pub async fn forget_broker(&self, to: &Address, lost: &Address) -> Result<(), PeerError> {
+        let request = proto::ForgetBrokerRequest { version: JOURNAL_PROTOCOL, address: lost.to_string() };
+        let ask = |mut client: ClusterClient<PeerConnection>| {
+            let request = request.clone();
+            async move { client.forget_broker(request).await }
+        };
+        self.ask(to, ask).await.map(drop)
+    }
+
+    /// Reports this broker's usage of quotas to the controller, and returns its parts.
+    pub async fn share_quotas(
+        &self,
+        to: &Address,
+        itself: Incarnation,
+        usages: &[QuotaUsage],
+    ) -> Result<Vec<QuotaShare>, PeerError> {
+        let request = wire::usages_request(itself, usages);
+        let ask = |mut client: ClusterClient<PeerConnection>| {
+            let request = request.clone();
+            async move { client.share_quotas(request).await }
+        };
+        Ok(wire::quota_parts(self.ask(to, ask).await?))
+    }
+
+    /// Forwards a client's request. Returns the body of the response, or the reason for a refusal.
+    pub async fn answer_client(
+        &self,
+        to: &Address,
+        relayed: &RelayedRequest,
+    ) -> Result<Result<Bytes, String>, PeerError> {
+        let request = relayed.encode();
+        let ask = |mut client: ClusterClient<PeerConnection>| {
+            let request = request.clone();
+            async move { client.answer_client(request).await }
+        };
+        let response = self.ask(to, ask).await?;
+        Ok(if response.refusal.is_empty() { Ok(response.body) } else { Err(response.refusal) })
+    }
+
+    /// Sends a request to the leader of the schema registry's topic.
+    pub async fn exchange_schemas(
+        &self,
+        to: &Address,
+        request: &SchemaLogRequest,
+    ) -> Result<SchemaLogResponse, String> {
+        let ask =
+            |mut client: ClusterClient<PeerConnection>| async move { client.exchange_schemas(request.encode()).await };
+        self.ask(to, ask).await.map_err(|error| error.to_string())?.into()
+    }
+
+    /// Log start and high watermark of those partitions that the other broker leads.
+    pub async fn high_watermarks(
+        &self,
+        to: &Address,
+        mut partitions: Vec<PartitionId>,
+    ) -> Result<Vec<(PartitionId, Range<Offset>)>, PeerError> {
+        partitions.sort_unstable();
+        let request = wire::watermarks_request(&partitions);
+        let ask = |mut client: ClusterClient<PeerConnection>| {
+            let request = request.clone();
+            async move { client.high_watermarks(request).await }
+        };
+        Ok(wire::watermarks(&partitions, self.ask(to, ask).await?))
+    }
+}

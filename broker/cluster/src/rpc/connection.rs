@@ -1,0 +1,172 @@
+//! Connections to other brokers, and their reuse.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use hyper::body::Incoming;
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper::{Request, Response, Uri};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use lockgate_cluster_state::Address;
+use lockgate_common::limits;
+use rustls::pki_types::ServerName;
+use thiserror::Error;
+use tokio::net::TcpStream;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::Service;
+
+use super::tls::{ConnectionTls, PeerTls};
+use super::wire::proto::cluster_client::ClusterClient;
+use super::{PING_INTERVAL, PING_TIMEOUT, PeerError};
+
+/// HTTP/2 and TLS require a name, but neither side checks it.
+const NAME: &str = "lockgate";
+const ORIGIN: &str = "https://lockgate";
+
+/// Opens connections, which end with `stop`.
+pub(super) struct PeerConnector {
+    pub(super) tls: Arc<PeerTls>,
+    pub(super) stop: CancellationToken,
+    pub(super) tasks: TaskTracker,
+    /// Limit for TCP connection and handshakes.
+    pub(super) timeout: Duration,
+}
+
+impl PeerConnector {
+    pub(super) async fn connect(&self, address: &Address) -> Result<PeerConnection, PeerError> {
+        let unreachable = |reason: String| PeerError::Unreachable { address: address.clone(), reason };
+        match timeout(self.timeout, self.dial(address)).await {
+            Ok(connected) => connected.map_err(|error| unreachable(error.to_string())),
+            Err(_) => Err(unreachable(format!("nothing came within {} ms", self.timeout.as_millis()))),
+        }
+    }
+
+    async fn dial(&self, address: &Address) -> Result<PeerConnection, DialError> {
+        let stream = TcpStream::connect(&**address).await.map_err(DialError::Tcp)?;
+        stream.set_nodelay(true).map_err(DialError::Tcp)?;
+        let name = ServerName::try_from(NAME).expect("a valid name");
+        let ConnectionTls { config, trusted } = self.tls.client();
+        let stream = TlsConnector::from(config).connect(name, stream).await.map_err(DialError::TlsConfigSource)?;
+        let (sender, connection) = http2::Builder::new(TokioExecutor::new())
+            .timer(TokioTimer::new())
+            .keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_TIMEOUT)
+            .keep_alive_while_idle(true)
+            .initial_stream_window_size(limits::PEER_STREAM_WINDOW)
+            .initial_connection_window_size(limits::PEER_CONNECTION_WINDOW)
+            .max_frame_size(limits::PEER_FRAME_BYTES)
+            .handshake(TokioIo::new(stream))
+            .await?;
+        let (stop, address) = (self.stop.clone(), address.clone());
+        self.tasks.spawn(async move {
+            if let Some(Some(Err(error))) = stop.run_until_cancelled(trusted.run_until_cancelled(connection)).await {
+                tracing::debug!(%address, %error, "peer connection closed");
+            }
+        });
+        Ok(PeerConnection { sender, identity: Arc::new(()) })
+    }
+}
+
+#[derive(Debug, Error)]
+enum DialError {
+    #[error("{0}")]
+    Tcp(std::io::Error),
+    #[error("TLS: {0}")]
+    TlsConfigSource(std::io::Error),
+    #[error("HTTP/2: {0}")]
+    HttpSettings(#[from] hyper::Error),
+}
+
+/// An HTTP/2 connection. It closes when the last clone is dropped and all responses have arrived.
+#[derive(Clone)]
+pub(super) struct PeerConnection {
+    sender: SendRequest<Body>,
+    /// Distinguishes connections; clones share it.
+    identity: Arc<()>,
+}
+
+impl PeerConnection {
+    /// A gRPC client with this side's size limits.
+    pub(super) fn client(&self) -> ClusterClient<Self> {
+        ClusterClient::with_origin(self.clone(), Uri::from_static(ORIGIN))
+            .max_encoding_message_size(limits::PEER_REQUEST_BYTES)
+            .max_decoding_message_size(limits::PEER_PART_BYTES_CEILING)
+    }
+}
+
+/// Why a request has no response.
+#[derive(Debug, Error)]
+pub(super) enum SendError {
+    #[error("the connection was closed before the request was sent: {0}")]
+    NotSent(hyper::Error),
+    #[error("the connection broke: {0}")]
+    Broken(hyper::Error),
+}
+
+/// Whether the request was certainly not sent, so that it can be repeated.
+pub(super) fn was_not_sent(status: &Status) -> bool {
+    let cause = std::error::Error::source(status).and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(SendError::NotSent(_)))
+}
+
+impl Service<Request<Body>> for PeerConnection {
+    type Response = Response<Incoming>;
+    type Error = SendError;
+    type Future = BoxFuture<'static, Result<Response<Incoming>, SendError>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), SendError>> {
+        // A closed connection returns the request, which shows that it was not sent. An error here would not.
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let sent = self.sender.try_send_request(request);
+        async move {
+            sent.await.map_err(|error| match error.message() {
+                Some(_) => SendError::NotSent(error.into_error()),
+                None => SendError::Broken(error.into_error()),
+            })
+        }
+        .boxed()
+    }
+}
+
+/// The reused connection to one broker, which is opened when it is needed.
+pub(super) struct PeerLink {
+    pub(super) address: Address,
+    connector: Arc<PeerConnector>,
+    current: Mutex<Option<PeerConnection>>,
+}
+
+impl PeerLink {
+    pub(super) fn new(address: Address, connector: Arc<PeerConnector>) -> Self {
+        Self { address, connector, current: Mutex::default() }
+    }
+
+    pub(super) async fn connection(&self) -> Result<PeerConnection, PeerError> {
+        let mut current = self.current.lock().await;
+        if let Some(connection) = current.as_ref().filter(|connection| !connection.sender.is_closed()) {
+            return Ok(connection.clone());
+        }
+        *current = None;
+        let connection = self.connector.connect(&self.address).await?;
+        Ok(current.insert(connection).clone())
+    }
+
+    /// Removes a broken connection. Requests that still wait for its responses continue to wait.
+    pub(super) async fn forget(&self, connection: &PeerConnection) {
+        let mut current = self.current.lock().await;
+        if current.as_ref().is_some_and(|current| Arc::ptr_eq(&current.identity, &connection.identity)) {
+            *current = None;
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Journals between brokers: owners stream their writes to members, and a new owner reads them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt, TryStreamExt};
+use lockgate_cluster_state::journal::{JournalMember, JournalRefusal, JournalTails, Sequence};
+use lockgate_cluster_state::{Epoch, Incarnation, ShardId, View};
+use lockgate_common::limits;
+use parking_lot::Mutex;
+use thiserror::Error;
+use tokio::time::timeout;
+use tonic::{Code, Status, Streaming};
+
+use super::PeerError;
+use super::mesh::{PeerMesh, failed, late};
+use super::wire::{self, JOURNAL_PROTOCOL, JournalMembership, WireFormat, proto};
+
+/// The writes that this broker keeps as a journal member, for the owners of other shards.
+pub struct JournalKeeper {
+    own: Incarnation,
+    tails: Mutex<JournalTails<Bytes>>,
+}
+
+/// Writes of an owner, and the last write that the bucket has.
+#[derive(Clone, Debug)]
+pub struct JournalPart {
+    pub durable: Sequence,
+    pub writes: Vec<(Sequence, Bytes)>,
+}
+
+/// Which writes a new owner wants to read.
+#[derive(Clone, Copy, Debug)]
+pub struct TailRequest {
+    pub shard: ShardId,
+    /// Epoch of the new owner.
+    pub epoch: Epoch,
+    /// Epoch of the owner that named the members.
+    pub owner: Epoch,
+    /// The last write in the bucket.
+    pub after: Sequence,
+}
+
+/// Why a member does not return writes.
+#[derive(Debug, Error)]
+pub enum TailError {
+    #[error("another broker has opened the shard since")]
+    NewerOwner,
+    #[error("the process that had the writes has ended")]
+    Lost,
+    #[error(transparent)]
+    Unreachable(PeerError),
+}
+
+impl JournalKeeper {
+    /// `own`: this process.
+    pub fn new(own: Incarnation) -> Arc<Self> {
+        Arc::new(Self { own, tails: Mutex::new(JournalTails::new(limits::JOURNAL_BYTES)) })
+    }
+
+    /// Memory of the kept writes (bytes).
+    pub fn bytes(&self) -> usize {
+        self.tails.lock().bytes()
+    }
+
+    /// Forgets the writes of owners that others have replaced.
+    pub fn forget_replaced_owners(&self, view: &View) {
+        let mut tails = self.tails.lock();
+        view.shards.iter().for_each(|(shard, owned)| tails.forget_before(*shard, owned.epoch));
+    }
+
+    /// Refuses earlier owners from now on, and returns the kept writes.
+    pub fn read(&self, request: TailRequest) -> Result<Vec<(Sequence, Bytes)>, TailError> {
+        let TailRequest { shard, epoch, owner, after } = request;
+        let mut tails = self.tails.lock();
+        tails.seal(shard, epoch).map_err(|_| TailError::NewerOwner)?;
+        tails.read(shard, owner, after).map_err(|refusal| {
+            tracing::error!(shard, epoch, %refusal, "journal member lacks writes");
+            TailError::Lost
+        })
+    }
+
+    fn join(&self, membership: &JournalMembership) -> Result<(), Status> {
+        if membership.member != self.own {
+            return Err(Status::not_found("the broker was restarted"));
+        }
+        self.tails.lock().join(membership.shard, membership.epoch, membership.joined).map_err(refusal)
+    }
+
+    /// Keeps writes, and returns the last one that is kept.
+    fn keep(&self, membership: &JournalMembership, request: proto::KeepWritesRequest) -> Result<Sequence, Status> {
+        let JournalMembership { shard, epoch, joined, .. } = *membership;
+        let mut tails = self.tails.lock();
+        let mut held = tails.trim(shard, epoch, joined, request.durable).map_err(refusal)?;
+        for proto::JournalWrite { sequence, write } in request.writes {
+            held = tails.append(shard, epoch, joined, request.durable, (sequence, write)).map_err(refusal)?;
+        }
+        Ok(held)
+    }
+
+    /// Answers the owner of a shard, for as long as it sends writes.
+    pub(super) async fn keep_writes(
+        self: Arc<Self>,
+        mut requests: Streaming<proto::KeepWritesRequest>,
+    ) -> Result<BoxStream<'static, Result<proto::KeepWritesResponse, Status>>, Status> {
+        let first = requests.message().await?.and_then(|request| request.membership);
+        let first = first.ok_or_else(|| Status::invalid_argument("the first request names no membership"))?;
+        wire::check_version(first.version)?;
+        let membership = JournalMembership::decode(first).map_err(wire::refusal)?;
+        self.join(&membership)?;
+        let answers = stream::try_unfold((self, requests), move |(keeper, mut requests)| async move {
+            let Some(request) = requests.message().await? else { return Ok(None) };
+            let held = keeper.keep(&membership, request)?;
+            Ok(Some((proto::KeepWritesResponse { held }, (keeper, requests))))
+        });
+        Ok(answers.boxed())
+    }
+
+    pub(super) fn read_writes(
+        &self,
+        request: proto::ReadWritesRequest,
+    ) -> Result<BoxStream<'static, Result<proto::ReadWritesResponse, Status>>, Status> {
+        wire::check_version(request.version)?;
+        if request.incarnation != self.own.0.as_bytes()[..] {
+            return Err(Status::not_found("the broker was restarted"));
+        }
+        let proto::ReadWritesRequest { shard, epoch, owner, after, .. } = request;
+        let writes = self.read(TailRequest { shard, epoch, owner, after }).map_err(|error| match error {
+            TailError::NewerOwner => Status::aborted(error.to_string()),
+            _ => Status::not_found(error.to_string()),
+        })?;
+        let responses = writes.into_iter().map(|(sequence, write)| {
+            Ok(proto::ReadWritesResponse { write: Some(proto::JournalWrite { sequence, write }) })
+        });
+        Ok(stream::iter(responses).boxed())
+    }
+}
+
+fn refusal(refusal: JournalRefusal) -> Status {
+    Status::failed_precondition(refusal.to_string())
+}
+
+impl PeerMesh {
+    /// Has a member keep writes. Returns the numbers of the writes up to which it has all, until one side fails.
+    pub async fn keep_writes(
+        &self,
+        to: &JournalMember,
+        membership: JournalMembership,
+        parts: impl Stream<Item = JournalPart> + Send + 'static,
+    ) -> Result<BoxStream<'static, Result<Sequence, PeerError>>, PeerError> {
+        let address = to.address.clone();
+        let too_many =
+            || PeerError::Broken { address: address.clone(), reason: "there are too many brokers".to_owned() };
+        let peer = self.peer(&address).ok_or_else(too_many)?;
+        let connection = peer.journals.connection().await?;
+        let first = proto::KeepWritesRequest { membership: Some(membership.encode()), ..Default::default() };
+        let rest = parts.map(|JournalPart { durable, writes }| {
+            let writes = writes.into_iter().map(|(sequence, write)| proto::JournalWrite { sequence, write });
+            proto::KeepWritesRequest { membership: None, durable, writes: writes.collect() }
+        });
+        let requests = stream::once(async { first }).chain(rest);
+        let answered = match timeout(self.timeouts().tell, connection.client().keep_writes(requests)).await {
+            Ok(answered) => answered.map_err(|status| failed(&address, &status)),
+            Err(_) => Err(PeerError::Broken { reason: late(&address), address: address.clone() }),
+        };
+        if answered.is_err() {
+            peer.journals.forget(&connection).await;
+        }
+        let held = answered?.into_inner().map_ok(|response| response.held);
+        Ok(held.map_err(move |status| failed(&address, &status)).boxed())
+    }
+
+    /// Has a member refuse earlier owners of a shard, and returns the writes that it keeps.
+    pub async fn read_writes(
+        &self,
+        from: &JournalMember,
+        request: TailRequest,
+    ) -> Result<Vec<(Sequence, Bytes)>, TailError> {
+        let TailRequest { shard, epoch, owner, after } = request;
+        let incarnation = Bytes::copy_from_slice(from.incarnation.0.as_bytes());
+        let request = proto::ReadWritesRequest { version: JOURNAL_PROTOCOL, incarnation, shard, epoch, owner, after };
+        let unreachable = |status: &Status| match status.code() {
+            Code::Aborted => TailError::NewerOwner,
+            Code::NotFound => TailError::Lost,
+            _ => TailError::Unreachable(failed(&from.address, status)),
+        };
+        let ask = |mut client: wire::proto::cluster_client::ClusterClient<_>| {
+            let request = request.clone();
+            async move { client.read_writes(request).await }
+        };
+        let read = async {
+            let connection = self.connect(&from.address).await.map_err(TailError::Unreachable)?;
+            let response = ask(connection.client()).await.map_err(|status| unreachable(&status))?;
+            let writes = response.into_inner().map_ok(|part| part.write.unwrap_or_default());
+            let writes = writes.map_ok(|write| (write.sequence, write.write));
+            writes.try_collect().await.map_err(|status| unreachable(&status))
+        };
+        match timeout(self.timeouts().ask, read).await {
+            Ok(read) => read,
+            Err(_) => Err(TailError::Unreachable(PeerError::Broken {
+                reason: late(&from.address),
+                address: from.address.clone(),
+            })),
+        }
+    }
+}

@@ -1,0 +1,390 @@
+//! Messages and requests to the other brokers of the cluster.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt, TryStreamExt};
+use lockgate_catalog::CatalogError;
+use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
+use lockgate_cluster_state::{Address, Message};
+use lockgate_common::limits;
+use parking_lot::Mutex;
+use prost::Message as _;
+use rand::Rng;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::{Code, Status};
+
+use super::connection::{PeerConnection, PeerConnector, PeerLink, was_not_sent};
+use super::queue::MessageQueue;
+use super::tls::PeerTls;
+use super::wire::{self, PROTOCOL, UpdateAssembler, proto};
+use super::{ASK_TIMEOUT, MARKER_TIMEOUT, PeerError};
+
+/// First and longest pause between attempts to reach a broker. Well below the failover time of 6 s, so that a broker
+/// that returns is reached in time.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
+
+/// Time limits for messages and requests.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PeerTimeouts {
+    /// TCP connection and handshakes.
+    pub(super) connect: Duration,
+    /// Delivery of a message. Afterwards the connection counts as broken: TCP may take long to recover after a
+    /// network failure, and a new connection does not.
+    pub(super) tell: Duration,
+    /// A catalog change. The controller waits for slow brokers for at most half of this time.
+    pub(super) propose: Duration,
+    /// Requests without a limit of their own.
+    pub(super) ask: Duration,
+    /// A transaction marker, which has to become durable in the bucket.
+    pub(super) mark: Duration,
+    /// Connections to a broker are removed when they were unused for this time.
+    pub(super) unused: Duration,
+}
+
+impl Default for PeerTimeouts {
+    fn default() -> Self {
+        Self {
+            connect: Duration::from_secs(2),
+            tell: Duration::from_secs(1),
+            propose: Duration::from_secs(10),
+            ask: ASK_TIMEOUT,
+            mark: MARKER_TIMEOUT,
+            unused: Duration::from_secs(600),
+        }
+    }
+}
+
+/// Sends messages and requests to other brokers. Clones share their connections.
+#[derive(Clone)]
+pub struct PeerMesh {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    own_address: Address,
+    connector: Arc<PeerConnector>,
+    timeouts: PeerTimeouts,
+    runtime: Handle,
+    peers: Mutex<HashMap<Address, Arc<RemoteBroker>>>,
+}
+
+/// The connections to one broker. Messages, proposals, journals and other requests use separate ones, so that none delays
+/// the heartbeats.
+pub(super) struct RemoteBroker {
+    queue: MessageQueue,
+    /// A message was taken from the queue and is not delivered yet.
+    is_sending: AtomicBool,
+    messages: PeerLink,
+    proposals: PeerLink,
+    pub(super) requests: PeerLink,
+    pub(super) journals: PeerLink,
+    used: Mutex<Instant>,
+}
+
+impl PeerMesh {
+    /// `own_address`: this broker's address for the others. Has to be called in a Tokio runtime, which runs the
+    /// connections until `stop`.
+    pub fn new(own_address: Address, tls: Arc<PeerTls>, stop: CancellationToken) -> Self {
+        Self::with_timeouts(own_address, tls, stop, PeerTimeouts::default())
+    }
+
+    pub(super) fn with_timeouts(
+        own_address: Address,
+        tls: Arc<PeerTls>,
+        stop: CancellationToken,
+        timeouts: PeerTimeouts,
+    ) -> Self {
+        let connector = PeerConnector { tls, stop, tasks: TaskTracker::new(), timeout: timeouts.connect };
+        let shared = Shared {
+            own_address,
+            connector: Arc::new(connector),
+            timeouts,
+            runtime: Handle::current(),
+            peers: Mutex::default(),
+        };
+        Self { shared: Arc::new(shared) }
+    }
+
+    /// Queues a message, without blocking. If the broker does not accept messages in time, the oldest ones are
+    /// dropped.
+    pub fn send(&self, to: Address, message: Message) {
+        let queued = self.shared.with_peer(&to, |peer| peer.queue.push(message));
+        if queued.is_none() {
+            tracing::warn!(%to, "peer message dropped: too many brokers");
+        }
+    }
+
+    /// Proposes a catalog change to the controller, and returns the new version.
+    pub async fn propose(&self, to: &Address, proposal: CatalogProposal) -> Result<u64, ProposeError> {
+        let deadline = Instant::now() + self.shared.timeouts.propose;
+        let Some(peer) = self.shared.with_peer(to, Arc::clone) else {
+            return Err(ProposeError::NoController("there are too many brokers".to_owned()));
+        };
+        let request = proto::ProposeRequest::from(proposal);
+        let (bytes, most) = (request.encoded_len(), limits::PEER_REQUEST_BYTES);
+        if bytes > most {
+            let reason = format!("the change takes {bytes} bytes, and one may take {most}; divide it");
+            return Err(ProposeError::NoController(reason));
+        }
+        let mut again = true;
+        loop {
+            let connected = timeout_at(deadline, peer.proposals.connection()).await;
+            let connected = connected.map_err(|_| ProposeError::NoController(late(to)))?;
+            let connection = connected.map_err(|error| ProposeError::NoController(error.to_string()))?;
+            let mut client = connection.client();
+            let Ok(answered) = timeout_at(deadline, client.propose(request.clone())).await else {
+                return Err(unknown(late(to)));
+            };
+            match answered {
+                Ok(response) => return wire::outcome(response.into_inner()),
+                // The reused connection may have been closed before the request. A new one is tried once.
+                Err(status) if was_not_sent(&status) => {
+                    peer.proposals.forget(&connection).await;
+                    if !std::mem::take(&mut again) {
+                        let reason = format!("broker {to} closes connections: {}", status.message());
+                        return Err(ProposeError::NoController(reason));
+                    }
+                }
+                Err(status) if refused(&status) => return Err(ProposeError::NoController(status.message().to_owned())),
+                Err(status) => {
+                    peer.proposals.forget(&connection).await;
+                    return Err(unknown(format!("broker {to} did not answer: {}", status.message())));
+                }
+            }
+        }
+    }
+
+    /// Streams the controller's catalog updates after version `from`. Ends after the first error, and when the broker
+    /// is no longer the controller.
+    pub fn watch_catalog(&self, to: &Address, from: u64) -> BoxStream<'static, Result<CatalogUpdate, PeerError>> {
+        let (connector, address) = (self.shared.connector.clone(), to.clone());
+        let stop = connector.stop.clone().cancelled_owned();
+        let opened = async move {
+            let connection = connector.connect(&address).await?;
+            let request = proto::WatchCatalogRequest { version: PROTOCOL.min, catalog_version: from };
+            let mut client = connection.client();
+            let parts = match timeout(connector.timeout, client.watch_catalog(request)).await {
+                Ok(answered) => answered.map_err(|status| failed(&address, &status))?.into_inner(),
+                Err(_) => return Err(PeerError::Broken { reason: late(&address), address }),
+            };
+            Ok(joined(address, connection, parts))
+        };
+        stream::once(opened).try_flatten().take_until(stop).boxed()
+    }
+
+    /// A new connection.
+    pub(super) async fn connect(&self, address: &Address) -> Result<PeerConnection, PeerError> {
+        self.shared.connector.connect(address).await
+    }
+
+    /// `None` if there are too many brokers.
+    pub(super) fn peer(&self, address: &Address) -> Option<Arc<RemoteBroker>> {
+        self.shared.with_peer(address, Arc::clone)
+    }
+
+    pub(super) fn timeouts(&self) -> &PeerTimeouts {
+        &self.shared.timeouts
+    }
+
+    /// Returns when all messages are delivered, or after the time limit.
+    pub async fn flush(&self, time_limit: Duration) {
+        let delivered = async {
+            while !self.shared.is_quiet() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        // The others notice by themselves that this broker has left.
+        let _ = timeout(time_limit, delivered).await;
+    }
+
+    #[cfg(test)]
+    pub(super) fn brokers(&self) -> usize {
+        self.shared.peers.lock().len()
+    }
+
+    /// Waits until all tasks have ended after `stop`.
+    pub async fn stopped(&self) {
+        let PeerConnector { stop, tasks, .. } = &*self.shared.connector;
+        stop.cancelled().await;
+        tasks.close();
+        tasks.wait().await;
+    }
+}
+
+impl Shared {
+    /// Applies a function to a broker's connections, which are created if necessary. `None` if there are too many
+    /// brokers.
+    fn with_peer<T>(self: &Arc<Self>, address: &Address, act: impl FnOnce(&Arc<RemoteBroker>) -> T) -> Option<T> {
+        let mut peers = self.peers.lock();
+        if let Some(peer) = peers.get(address) {
+            *peer.used.lock() = Instant::now();
+            return Some(act(peer));
+        }
+        if peers.len() >= limits::PEER_BROKERS {
+            return None;
+        }
+        let link = || PeerLink::new(address.clone(), self.connector.clone());
+        let peer = Arc::new(RemoteBroker {
+            queue: MessageQueue::default(),
+            is_sending: AtomicBool::new(false),
+            messages: link(),
+            proposals: link(),
+            requests: link(),
+            journals: link(),
+            used: Mutex::new(Instant::now()),
+        });
+        peers.insert(address.clone(), peer.clone());
+        let acted = act(&peer);
+        let (shared, stop) = (self.clone(), self.connector.stop.clone());
+        let work = async move {
+            stop.run_until_cancelled(shared.deliver(&peer)).await;
+        };
+        self.connector.tasks.spawn_on(work, &self.runtime);
+        Some(acted)
+    }
+
+    fn is_quiet(&self) -> bool {
+        // `is_sending` is set before the message leaves the queue, so no message is missed in this order.
+        self.peers.lock().values().all(|peer| peer.queue.is_empty() && !peer.is_sending.load(Ordering::Acquire))
+    }
+
+    /// Removes the connections unless they were used again.
+    fn forget_if_unused(&self, peer: &RemoteBroker) -> bool {
+        let mut peers = self.peers.lock();
+        let unused = peer.queue.is_empty() && peer.used.lock().elapsed() >= self.timeouts.unused;
+        if unused {
+            peers.remove(&peer.messages.address);
+        }
+        unused
+    }
+
+    /// Delivers queued messages in order, until the connections are removed.
+    async fn deliver(&self, peer: &RemoteBroker) {
+        let mut outage = PeerOutage::default();
+        loop {
+            if timeout(self.timeouts.unused, peer.queue.filled()).await.is_err() {
+                if self.forget_if_unused(peer) {
+                    return;
+                }
+                continue;
+            }
+            peer.is_sending.store(true, Ordering::Release);
+            let delivered = self.deliver_next(peer).await;
+            peer.is_sending.store(false, Ordering::Release);
+            match delivered {
+                Ok(()) => outage.ended(&peer.messages.address),
+                Err(reason) => {
+                    tokio::time::sleep(outage.next_pause(&peer.messages.address, &reason)).await;
+                    peer.queue.drop_expired();
+                }
+            }
+        }
+    }
+
+    /// Fails if the broker cannot be reached.
+    async fn deliver_next(&self, peer: &RemoteBroker) -> Result<(), String> {
+        let connection = peer.messages.connection().await.map_err(|error| error.to_string())?;
+        let Some(message) = peer.queue.take() else { return Ok(()) };
+        let to = &peer.messages.address;
+        let Some(request) = wire::encode_tell(&self.own_address, &message) else {
+            tracing::error!(%to, "peer message dropped: too large");
+            return Ok(());
+        };
+        let mut client = connection.client();
+        let reason = match timeout(self.timeouts.tell, client.tell(request)).await {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(status)) if refused(&status) => {
+                tracing::warn!(%to, reason = status.message(), "peer message refused");
+                return Ok(());
+            }
+            Ok(Err(status)) => failed(to, &status).to_string(),
+            Err(_) => late(to),
+        };
+        peer.messages.forget(&connection).await;
+        Err(reason)
+    }
+}
+
+/// Logs an outage of a broker once, and increases the pause between attempts.
+#[derive(Default)]
+struct PeerOutage {
+    pause: Option<Duration>,
+}
+
+impl PeerOutage {
+    fn next_pause(&mut self, to: &Address, reason: &str) -> Duration {
+        let pause = match self.pause {
+            None => {
+                tracing::info!(%to, reason, "broker unreachable, retrying");
+                BACKOFF.0
+            }
+            Some(pause) => (pause * 2).min(BACKOFF.1),
+        };
+        self.pause = Some(pause);
+        rand::rng().random_range(pause / 2..=pause)
+    }
+
+    fn ended(&mut self, to: &Address) {
+        if self.pause.take().is_some() {
+            tracing::info!(%to, "broker reachable again");
+        }
+    }
+}
+
+/// Whether the other broker has refused the request, and so has not carried it out.
+fn refused(status: &Status) -> bool {
+    let is_refusal = std::error::Error::source(status).is_none();
+    let refusals = [
+        Code::InvalidArgument,
+        Code::FailedPrecondition,
+        Code::OutOfRange,
+        Code::ResourceExhausted,
+        Code::Unimplemented,
+    ];
+    is_refusal && refusals.contains(&status.code())
+}
+
+pub(super) fn failed(address: &Address, status: &Status) -> PeerError {
+    let (address, reason) = (address.clone(), status.message().to_owned());
+    if refused(status) { PeerError::Refused { address, reason } } else { PeerError::Broken { address, reason } }
+}
+
+pub(super) fn late(to: &Address) -> String {
+    format!("broker {to} did not answer in time")
+}
+
+fn unknown(reason: String) -> ProposeError {
+    ProposeError::Unknown(CatalogError::Log(reason.into()))
+}
+
+/// Assembles updates from their parts. The stream keeps the connection open.
+fn joined(
+    address: Address,
+    connection: PeerConnection,
+    parts: tonic::Streaming<proto::CatalogPart>,
+) -> impl Stream<Item = Result<CatalogUpdate, PeerError>> {
+    stream::try_unfold((address, connection, parts, UpdateAssembler::default()), |mut state| async move {
+        let (address, _, parts, assembler) = &mut state;
+        loop {
+            match parts.message().await.map_err(|status| failed(address, &status))? {
+                Some(part) => {
+                    if let Some(update) = assembler.add(part).map_err(|status| failed(address, &status))? {
+                        return Ok(Some((update, state)));
+                    }
+                }
+                None if assembler.is_incomplete() => {
+                    let reason = "it ended in the middle of an update".to_owned();
+                    return Err(PeerError::Broken { address: address.clone(), reason });
+                }
+                None => return Ok(None),
+            }
+        }
+    })
+}

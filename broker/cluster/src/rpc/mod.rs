@@ -1,0 +1,53 @@
+//! Communication between the brokers of a cluster: gRPC over mutual TLS, with certificates that the cluster's
+//! authority issues only to brokers.
+//!
+//! [`serve`] passes requests of other brokers to a [`PeerRequestHandler`], and a [`PeerMesh`] sends requests to them.
+//! Messages may be lost, delayed, duplicated or reordered. The result of a request for a change says whether its
+//! outcome is known.
+
+mod admin;
+mod connection;
+mod journal;
+mod mesh;
+mod queue;
+mod server;
+mod tls;
+mod transactions;
+mod verifier;
+mod wire;
+
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use lockgate_cluster_state::Address;
+use thiserror::Error;
+
+pub use journal::{JournalKeeper, JournalPart, TailError, TailRequest};
+pub use mesh::PeerMesh;
+pub use server::{PeerRequestHandler, serve};
+pub use tls::{PeerTls, PeerTlsError};
+pub use wire::{JOURNAL_PROTOCOL, JournalMembership, PROTOCOL};
+
+/// A broker that does not answer a ping within [`PING_TIMEOUT`] counts as disconnected. Well below the failover time
+/// of 6 s, and above the usual pauses of a busy machine.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Limit for requests about transactions. Clients and the next attempt wait longer.
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Limit for a transaction marker to become durable. As long as a producer waits: after a shorter limit, the marker
+/// would be written again and wait again.
+const MARKER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Why a request to another broker failed.
+#[derive(Clone, Debug, Error)]
+pub enum PeerError {
+    #[error("broker {address} cannot be reached: {reason}")]
+    Unreachable { address: Address, reason: String },
+    #[error("broker {address} refuses the request: {reason}")]
+    Refused { address: Address, reason: String },
+    #[error("the connection to broker {address} broke: {reason}")]
+    Broken { address: Address, reason: String },
+}

@@ -1,0 +1,85 @@
+//! The queue of messages for one broker.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use lockgate_cluster_state::Message;
+use lockgate_common::limits;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// Older messages are dropped: the sender has sent newer ones since, or has stopped.
+const MAX_MESSAGE_AGE: Duration = Duration::from_secs(3);
+
+/// Keeps the newest messages for the task that delivers them.
+#[derive(Default)]
+pub(super) struct MessageQueue {
+    waiting: Mutex<VecDeque<(Instant, Message)>>,
+    filled: Notify,
+}
+
+impl MessageQueue {
+    /// Adds a message. A full queue drops the oldest one.
+    pub(super) fn push(&self, message: Message) {
+        let mut waiting = self.waiting.lock();
+        if waiting.len() >= limits::PEER_QUEUE {
+            waiting.pop_front();
+        }
+        waiting.push_back((Instant::now(), message));
+        drop(waiting);
+        self.filled.notify_one();
+    }
+
+    /// Waits until the queue has a message.
+    pub(super) async fn filled(&self) {
+        while self.is_empty() {
+            self.filled.notified().await;
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.lock().is_empty()
+    }
+
+    /// Takes the oldest message that has not expired.
+    pub(super) fn take(&self) -> Option<Message> {
+        let mut waiting = self.waiting.lock();
+        drop_expired(&mut waiting);
+        waiting.pop_front().map(|(_, message)| message)
+    }
+
+    pub(super) fn drop_expired(&self) {
+        drop_expired(&mut self.waiting.lock());
+    }
+}
+
+fn drop_expired(waiting: &mut VecDeque<(Instant, Message)>) {
+    while waiting.front().is_some_and(|(since, _)| since.elapsed() > MAX_MESSAGE_AGE) {
+        waiting.pop_front();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ask(round: u64) -> Message {
+        Message::Ask { round, controller: 1 }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn message_queue_full_or_expired_drops_oldest() {
+        let queue = MessageQueue::default();
+        for round in 0..limits::PEER_QUEUE as u64 + 2 {
+            queue.push(ask(round));
+        }
+        queue.filled().await;
+        assert_eq!(queue.take(), Some(ask(2)));
+        tokio::time::sleep(MAX_MESSAGE_AGE + Duration::from_millis(1)).await;
+        queue.push(ask(1_000));
+        assert_eq!(queue.take(), Some(ask(1_000)));
+        assert_eq!(queue.take(), None);
+        assert!(tokio::time::timeout(Duration::from_secs(1), queue.filled()).await.is_err());
+    }
+}

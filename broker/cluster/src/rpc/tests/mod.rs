@@ -1,0 +1,248 @@
+mod admin;
+mod authentication;
+mod catalog;
+mod journal;
+mod messages;
+mod transactions;
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, ready};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt, StreamExt};
+use kafka_protocol::ResponseError;
+use lockgate_auth::Principal;
+use lockgate_auth::quota::{QuotaShare, QuotaUsage};
+use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
+use lockgate_cluster_state::{Address, Incarnation, Message};
+use lockgate_common::clock::{Clock, SystemClock};
+use lockgate_coordinator::txn::{
+    FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
+};
+use lockgate_service::RelayedRequest;
+use lockgate_service::schemas::{SchemaLogRequest, SchemaLogResponse};
+use lockgate_storage::store::{Offset, PartitionId};
+use lockgate_trust as trust;
+use lockgate_trust::ClusterTrust;
+use parking_lot::Mutex;
+use tempfile::TempDir;
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::mesh::PeerTimeouts;
+use super::*;
+
+/// Long enough for a busy machine.
+const LONG: Duration = Duration::from_secs(20);
+
+/// A cluster's certificate authority.
+struct Cluster {
+    folder: TempDir,
+    trust: Arc<ClusterTrust>,
+}
+
+impl Cluster {
+    async fn new() -> Self {
+        let folder = TempDir::new().expect("a folder");
+        let trust = trust_in(folder.path()).await;
+        Self { folder, trust }
+    }
+
+    /// Another cluster with the same authority.
+    async fn with_same_authority(&self) -> Self {
+        let folder = TempDir::new().expect("a folder");
+        std::fs::create_dir(folder.path().join("private")).expect("made");
+        let authority = Path::new("private/ca.pem");
+        std::fs::copy(self.folder.path().join(authority), folder.path().join(authority)).expect("copied");
+        std::fs::create_dir(folder.path().join("public")).expect("made");
+        let description = r#"{"cluster_id":"AAAAAAAAAAAAAAAAAAAAAA"}"#;
+        std::fs::write(folder.path().join("public/cluster.json"), description).expect("written");
+        let trust = trust_in(folder.path()).await;
+        assert_eq!(trust.authority_certificate(), self.trust.authority_certificate());
+        assert_ne!(trust.cluster_id(), self.trust.cluster_id());
+        Self { folder, trust }
+    }
+
+    async fn tls(&self) -> Arc<PeerTls> {
+        self.tls_by(Arc::new(SystemClock)).await
+    }
+
+    async fn tls_by(&self, clock: Arc<dyn Clock>) -> Arc<PeerTls> {
+        PeerTls::new(self.trust.clone(), Incarnation(Uuid::new_v4()), clock).await.expect("a certificate")
+    }
+
+    async fn broker(&self) -> Broker {
+        self.broker_at("127.0.0.1:0").await
+    }
+
+    async fn broker_at(&self, address: &str) -> Broker {
+        Broker::start(address, self.tls().await).await
+    }
+}
+
+async fn trust_in(folder: &Path) -> Arc<ClusterTrust> {
+    Arc::new(trust::open_in_folder(folder, &[], Arc::new(SystemClock)).await.expect("the folder can be used"))
+}
+
+type Answers<Q, A> = Box<dyn Fn(Q) -> BoxFuture<'static, A> + Send + Sync>;
+type Proposed = Answers<CatalogProposal, Result<u64, ProposeError>>;
+
+/// Records messages, and answers requests as the test defines.
+struct TestHandler {
+    received: mpsc::UnboundedSender<(Address, Message)>,
+    proposed: Mutex<Proposed>,
+    updates: Mutex<Option<mpsc::UnboundedReceiver<CatalogUpdate>>>,
+    watched_from: Mutex<Option<u64>>,
+    marked: Mutex<Answers<MarkerRequest, MarkerOutcome>>,
+    asked: Mutex<Answers<VerifyPartitionsRequest, Result<TransactionPartitions, ResponseError>>>,
+    status: Mutex<Option<Bytes>>,
+    journal: Arc<JournalKeeper>,
+    forgotten: Mutex<Vec<Address>>,
+}
+
+impl PeerRequestHandler for TestHandler {
+    fn receive(&self, from: Address, message: Message) {
+        let _ = self.received.send((from, message));
+    }
+
+    fn propose(&self, proposal: CatalogProposal) -> BoxFuture<'_, Result<u64, ProposeError>> {
+        (self.proposed.lock())(proposal)
+    }
+
+    fn watch_catalog(&self, from: u64) -> BoxStream<'static, CatalogUpdate> {
+        *self.watched_from.lock() = Some(from);
+        match self.updates.lock().take() {
+            Some(updates) => {
+                stream::unfold(updates, |mut updates| async move { Some((updates.recv().await?, updates)) }).boxed()
+            }
+            None => stream::empty().boxed(),
+        }
+    }
+
+    fn write_marker(&self, marker_request: MarkerRequest) -> BoxFuture<'_, MarkerOutcome> {
+        (self.marked.lock())(marker_request)
+    }
+
+    fn add_or_verify(
+        &self,
+        verification: VerifyPartitionsRequest,
+    ) -> BoxFuture<'_, Result<TransactionPartitions, ResponseError>> {
+        (self.asked.lock())(verification)
+    }
+
+    fn describe_status(&self) -> BoxFuture<'_, Option<Bytes>> {
+        ready(self.status.lock().clone()).boxed()
+    }
+
+    fn drain(&self, drain: bool) -> BoxFuture<'_, Result<(), String>> {
+        ready(if drain { Ok(()) } else { Err("it was not drained".to_owned()) }).boxed()
+    }
+
+    fn share_quotas(&self, _: Incarnation, usages: &[QuotaUsage]) -> Vec<QuotaShare> {
+        usages.iter().map(|usage| QuotaShare { quota: usage.quota, fraction: usage.used / 2.0 }).collect()
+    }
+
+    fn find_transactions(&self, _: Vec<i64>) -> BoxFuture<'_, FoundTransactions> {
+        ready(FoundTransactions::default()).boxed()
+    }
+
+    fn answer_client(&self, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
+        let known = relayed.session.principal == Principal::user("admin") && relayed.version == 5;
+        ready(if known { Ok(relayed.body) } else { Err(format!("{relayed:?}")) }).boxed()
+    }
+
+    fn exchange_schemas(&self, request: SchemaLogRequest) -> BoxFuture<'_, Result<SchemaLogResponse, String>> {
+        ready(Err(format!("{request:?}"))).boxed()
+    }
+
+    fn readable(&self, partition: PartitionId) -> Option<Range<Offset>> {
+        let index = Offset::from(partition.index);
+        (index > 0).then_some(index..index * 10)
+    }
+
+    fn journal_keeper(&self) -> Arc<JournalKeeper> {
+        self.journal.clone()
+    }
+
+    fn forget_broker(&self, address: Address) {
+        self.forgotten.lock().push(address);
+    }
+}
+
+/// An internal listener and a mesh.
+struct Broker {
+    address: Address,
+    mesh: PeerMesh,
+    handler: Arc<TestHandler>,
+    received: mpsc::UnboundedReceiver<(Address, Message)>,
+    updates: mpsc::UnboundedSender<CatalogUpdate>,
+    stop: CancellationToken,
+    server: JoinHandle<()>,
+}
+
+impl Broker {
+    async fn start(address: &str, tls: Arc<PeerTls>) -> Self {
+        let listener = TcpListener::bind(address).await.expect("a free port");
+        let address: Address = listener.local_addr().expect("bound").to_string().into();
+        let ((received, receiver), (updates, updated)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let handler = Arc::new(TestHandler {
+            received,
+            proposed: Mutex::new(Box::new(|proposal| async move { Ok(proposal.version + 1) }.boxed())),
+            updates: Mutex::new(Some(updated)),
+            watched_from: Mutex::default(),
+            marked: Mutex::new(Box::new(|_| async { MarkerOutcome::Written }.boxed())),
+            asked: Mutex::new(Box::new(|verification| async { Ok(verification.partitions) }.boxed())),
+            status: Mutex::default(),
+            journal: JournalKeeper::new(Incarnation(Uuid::from_u128(7))),
+            forgotten: Mutex::default(),
+        });
+        let stop = CancellationToken::new();
+        let server = tokio::spawn(serve(listener, tls.clone(), handler.clone(), stop.clone()));
+        let mesh = PeerMesh::new(address.clone(), tls, stop.clone());
+        Self { address, mesh, handler, received: receiver, updates, stop, server }
+    }
+
+    async fn next(&mut self) -> (Address, Message) {
+        timeout(LONG, self.received.recv()).await.expect("a message").expect("the handler is there")
+    }
+
+    fn on_proposal<F: Future<Output = Result<u64, ProposeError>> + Send + 'static>(
+        &self,
+        act: impl Fn(CatalogProposal) -> F + Send + Sync + 'static,
+    ) {
+        *self.handler.proposed.lock() = Box::new(move |proposal| act(proposal).boxed());
+    }
+
+    async fn stop(self) {
+        self.stop.cancel();
+        timeout(LONG, self.server).await.expect("the listener ends").expect("without a panic");
+        timeout(LONG, self.mesh.stopped()).await.expect("the mesh ends");
+    }
+}
+
+fn ask(round: u64) -> Message {
+    Message::Ask { round, controller: 1 }
+}
+
+/// Sends numbered messages until one arrives, and returns it.
+async fn until_one_arrives(from: &Broker, to: &mut Broker) -> Message {
+    let arrives = async {
+        loop {
+            for round in 0.. {
+                from.mesh.send(to.address.clone(), ask(round));
+                if let Ok(received) = timeout(Duration::from_millis(50), to.received.recv()).await {
+                    return received.expect("the handler is there").1;
+                }
+            }
+        }
+    };
+    timeout(LONG, arrives).await.expect("a message arrives")
+}

@@ -1,0 +1,206 @@
+//! TLS between brokers: both sides authenticate with certificates, which are renewed without closing connections.
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use lockgate_cluster_state::Incarnation;
+use lockgate_common::clock::Clock;
+use lockgate_tls::certificate_expiry_ms;
+use lockgate_trust::{ClusterTrust, IssuedCertificate, TrustError};
+use rustls::client::Resumption;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::{NoServerSessionStorage, VerifierBuilderError};
+use rustls::time_provider::TimeProvider;
+use rustls::version::TLS13;
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use thiserror::Error;
+use tokio_util::sync::CancellationToken;
+
+use super::verifier::BrokerVerifier;
+
+/// Interval for reading the authorities, which costs two requests to the bucket.
+const AUTHORITY_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval for comparing the certificate's validity with the clock. Short, because a broker that started while its
+/// clock was ahead is refused by all others until it has a new certificate.
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const HTTP2: &[u8] = b"h2";
+
+#[derive(Debug, Error)]
+pub enum PeerTlsError {
+    #[error(transparent)]
+    ClusterTrust(#[from] TrustError),
+    #[error("the bundle of authorities cannot be used: {0}")]
+    Authorities(#[from] VerifierBuilderError),
+    #[error("TLS between brokers cannot be set up: {0}")]
+    Rustls(#[from] rustls::Error),
+}
+
+/// This process's certificate, and the authorities that it accepts.
+pub struct PeerTls {
+    trust: Arc<ClusterTrust>,
+    incarnation: Incarnation,
+    clock: Arc<dyn Clock>,
+    current: ArcSwap<PeerTlsState>,
+}
+
+struct PeerTlsState {
+    server: Arc<ServerConfig>,
+    client: Arc<ClientConfig>,
+    authorities: Vec<CertificateDer<'static>>,
+    /// The authority that signed the current certificate.
+    signer: CertificateDer<'static>,
+    /// Cancelled when an authority is removed.
+    trusted: CancellationToken,
+    /// When the current certificate is in use (ms since 1970).
+    use_ms: Range<i64>,
+    expires_at_ms: i64,
+}
+
+/// TLS configuration for one connection.
+pub(super) struct ConnectionTls<C> {
+    pub(super) config: Arc<C>,
+    /// Closes the connection when an authority is removed from the bundle. It is unknown which authority the other
+    /// broker's certificate depends on, and reconnecting is fast.
+    pub(super) trusted: CancellationToken,
+}
+
+impl PeerTls {
+    pub async fn new(
+        trust: Arc<ClusterTrust>,
+        incarnation: Incarnation,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Arc<Self>, PeerTlsError> {
+        let current = build(&trust, incarnation, &clock, trust.trusted_authorities().await?)?;
+        Ok(Arc::new(Self { trust, incarnation, clock, current: ArcSwap::from_pointee(current) }))
+    }
+
+    /// For the next connection from another broker.
+    pub(super) fn server(&self) -> ConnectionTls<ServerConfig> {
+        let current = self.current.load();
+        ConnectionTls { config: current.server.clone(), trusted: current.trusted.clone() }
+    }
+
+    /// For the next connection to another broker.
+    pub(super) fn client(&self) -> ConnectionTls<ClientConfig> {
+        let current = self.current.load();
+        ConnectionTls { config: current.client.clone(), trusted: current.trusted.clone() }
+    }
+
+    /// Expiry of the current certificate (ms since 1970).
+    pub fn expires_at_ms(&self) -> i64 {
+        self.current.load().expires_at_ms
+    }
+
+    /// Renews the certificate if the authorities have changed, if two thirds of its validity are over, or if it is
+    /// not valid yet. Returns whether it did. After a failure the current certificate stays in use. Must not run
+    /// concurrently.
+    pub async fn reload_if_stale(&self) -> Result<bool, PeerTlsError> {
+        // The current authority can still sign certificates.
+        if let Err(error) = self.trust.refresh_authority().await {
+            tracing::warn!(%error, "certificate authority refresh_authority failed");
+        }
+        let authorities = self.trust.trusted_authorities().await?;
+        let current = self.current.load();
+        let same = current.authorities == authorities && current.signer == self.trust.authority_certificate();
+        if same && current.use_ms.contains(&self.clock.now_ms()) {
+            return Ok(false);
+        }
+        let mut next = build(&self.trust, self.incarnation, &self.clock, authorities)?;
+        if current.authorities.iter().all(|authority| next.authorities.contains(authority)) {
+            next.trusted = current.trusted.clone();
+            self.current.store(Arc::new(next));
+        } else {
+            self.current.store(Arc::new(next));
+            current.trusted.cancel();
+        }
+        Ok(true)
+    }
+
+    /// Renews the certificate with the current authorities, which also works while the bucket is unavailable.
+    fn renew(&self) -> Result<(), PeerTlsError> {
+        let current = self.current.load();
+        let next = build(&self.trust, self.incarnation, &self.clock, current.authorities.clone())?;
+        self.current.store(Arc::new(PeerTlsState { trusted: current.trusted.clone(), ..next }));
+        Ok(())
+    }
+
+    /// Renews the certificate until cancelled.
+    pub async fn watch(self: Arc<Self>, stop: CancellationToken) {
+        let mut looked = Instant::now();
+        while stop.run_until_cancelled(tokio::time::sleep(RENEWAL_CHECK_INTERVAL)).await.is_some() {
+            let reloaded = if looked.elapsed() >= AUTHORITY_CHECK_INTERVAL {
+                looked = Instant::now();
+                stop.run_until_cancelled(self.reload_if_stale()).await
+            } else if self.current.load().use_ms.contains(&self.clock.now_ms()) {
+                None
+            } else {
+                Some(self.renew().map(|()| true))
+            };
+            match reloaded {
+                Some(Ok(false)) | None => {}
+                Some(Ok(true)) => tracing::info!("peer certificate renewed"),
+                Some(Err(error)) => {
+                    tracing::error!(%error, "peer certificate renewal failed: the current certificate stays in use");
+                }
+            }
+        }
+    }
+}
+
+fn build(
+    trust: &ClusterTrust,
+    incarnation: Incarnation,
+    clock: &Arc<dyn Clock>,
+    authorities: Vec<CertificateDer<'static>>,
+) -> Result<PeerTlsState, PeerTlsError> {
+    // Brokers trust the authority itself, so they need none of its issuers.
+    let IssuedCertificate { certificate, key, use_ms, signer, .. } = trust.issue_broker_certificate(incarnation.0)?;
+    let expires_at_ms = certificate_expiry_ms(&certificate);
+    let mut roots = RootCertStore::empty();
+    for authority in &authorities {
+        roots.add(authority.clone())?;
+    }
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = Arc::new(BrokerVerifier::new(roots, trust.broker_uri_prefix(), &provider)?);
+    let time: Arc<dyn TimeProvider> = Arc::new(CertificateClock(clock.clone()));
+
+    // No session resumption: every connection is checked against the current authorities.
+    let mut server = ServerConfig::builder_with_details(provider.clone(), time.clone())
+        .with_protocol_versions(&[&TLS13])?
+        .with_client_cert_verifier(verifier.clone())
+        .with_single_cert(vec![certificate.clone()], key.clone_key())?;
+    server.alpn_protocols = vec![HTTP2.to_vec()];
+    server.send_tls13_tickets = 0;
+    server.session_storage = Arc::new(NoServerSessionStorage {});
+
+    let mut client = ClientConfig::builder_with_details(provider, time)
+        .with_protocol_versions(&[&TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier)
+        .with_client_auth_cert(vec![certificate], key)?;
+    client.alpn_protocols = vec![HTTP2.to_vec()];
+    client.resumption = Resumption::disabled();
+    client.enable_sni = false;
+
+    let (server, client, trusted) = (Arc::new(server), Arc::new(client), CancellationToken::new());
+    Ok(PeerTlsState { server, client, authorities, signer, trusted, use_ms, expires_at_ms })
+}
+
+/// Checks the validity of certificates with the broker's clock.
+struct CertificateClock(Arc<dyn Clock>);
+
+impl TimeProvider for CertificateClock {
+    fn current_time(&self) -> Option<UnixTime> {
+        let now_ms = u64::try_from(self.0.now_ms()).ok()?;
+        Some(UnixTime::since_unix_epoch(Duration::from_millis(now_ms)))
+    }
+}
+
+impl fmt::Debug for CertificateClock {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("CertificateClock")
+    }
+}

@@ -1,0 +1,151 @@
+//! Encoding of catalog updates, which are sent in parts, and of proposals.
+
+use std::iter::Peekable;
+use std::vec;
+
+use bytes::Bytes;
+use lockgate_catalog::CatalogError;
+use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
+use lockgate_common::limits;
+
+use super::{MalformedMessage, PROTOCOL, proto, refusal};
+use proto::propose_response::Outcome;
+
+/// Size of a record in addition to its content, in memory and in a message (bytes).
+const RECORD_OVERHEAD: usize = size_of::<Bytes>();
+
+impl From<CatalogProposal> for proto::ProposeRequest {
+    fn from(proposal: CatalogProposal) -> Self {
+        Self { version: PROTOCOL.min, catalog_version: proposal.version, records: proposal.records }
+    }
+}
+
+impl From<proto::ProposeRequest> for CatalogProposal {
+    fn from(request: proto::ProposeRequest) -> Self {
+        Self { version: request.catalog_version, records: request.records }
+    }
+}
+
+impl From<Result<u64, ProposeError>> for proto::ProposeResponse {
+    fn from(outcome: Result<u64, ProposeError>) -> Self {
+        let outcome = match outcome {
+            Ok(version) => Outcome::Taken(version),
+            Err(ProposeError::Outdated(version)) => Outcome::Outdated(version),
+            Err(ProposeError::NoController(reason)) => Outcome::NoController(shortened(reason)),
+            Err(ProposeError::Unknown(error)) => Outcome::Unknown(shortened(reason_of(error))),
+        };
+        Self { outcome: Some(outcome) }
+    }
+}
+
+/// The reason without the prefix of log errors, which the receiver adds again.
+fn reason_of(error: CatalogError) -> String {
+    match error {
+        CatalogError::Log(reason) => reason.to_string(),
+        other => other.to_string(),
+    }
+}
+
+fn shortened(mut reason: String) -> String {
+    let end = (0..=limits::PEER_TEXT_BYTES).rev().find(|end| reason.is_char_boundary(*end)).unwrap_or(0);
+    if reason.len() > end {
+        reason.truncate(end);
+    }
+    reason
+}
+
+pub(in crate::rpc) fn outcome(response: proto::ProposeResponse) -> Result<u64, ProposeError> {
+    let unknown = |reason: String| ProposeError::Unknown(CatalogError::Log(shortened(reason).into()));
+    match response.outcome {
+        Some(Outcome::Taken(version)) => Ok(version),
+        Some(Outcome::Outdated(version)) => Err(ProposeError::Outdated(version)),
+        Some(Outcome::NoController(reason)) => Err(ProposeError::NoController(shortened(reason))),
+        Some(Outcome::Unknown(reason)) => Err(unknown(reason)),
+        None => Err(unknown("the controller's answer does not say what became of the change".to_owned())),
+    }
+}
+
+/// Splits an update into parts of at most [`limits::PEER_PART_BYTES`], unless a single record is larger.
+pub(in crate::rpc) fn parts(update: CatalogUpdate) -> UpdateParts {
+    let CatalogUpdate { base, version, records } = update;
+    UpdateParts { base, version, records: records.into_iter().peekable(), ended: false }
+}
+
+pub(in crate::rpc) struct UpdateParts {
+    base: Option<u64>,
+    version: u64,
+    records: Peekable<vec::IntoIter<Bytes>>,
+    ended: bool,
+}
+
+impl Iterator for UpdateParts {
+    type Item = proto::CatalogPart;
+
+    fn next(&mut self) -> Option<proto::CatalogPart> {
+        if self.ended {
+            return None;
+        }
+        let mut records = Vec::new();
+        let mut left = limits::PEER_PART_BYTES;
+        while let Some(record) = self.records.next_if(|record| records.is_empty() || cost(record) <= left) {
+            left = left.saturating_sub(cost(&record));
+            records.push(record);
+        }
+        self.ended = self.records.peek().is_none();
+        Some(proto::CatalogPart {
+            version: PROTOCOL.min,
+            base: self.base,
+            catalog_version: self.version,
+            records,
+            last: self.ended,
+        })
+    }
+}
+
+fn cost(record: &Bytes) -> usize {
+    record.len() + RECORD_OVERHEAD
+}
+
+/// Assembles updates from their parts.
+#[derive(Default)]
+pub(in crate::rpc) struct UpdateAssembler {
+    begun: Option<(CatalogUpdate, usize)>,
+}
+
+impl UpdateAssembler {
+    pub(in crate::rpc) fn is_incomplete(&self) -> bool {
+        self.begun.is_some()
+    }
+
+    /// Returns the update if this is its last part.
+    pub(in crate::rpc) fn add(&mut self, part: proto::CatalogPart) -> Result<Option<CatalogUpdate>, tonic::Status> {
+        super::check_version(part.version)?;
+        self.joined(part).map_err(refusal)
+    }
+
+    fn joined(&mut self, part: proto::CatalogPart) -> Result<Option<CatalogUpdate>, MalformedMessage> {
+        let (base, version) = (part.base, part.catalog_version);
+        let (mut update, mut bytes) =
+            self.begun.take().unwrap_or_else(|| (CatalogUpdate { base, version, records: Vec::new() }, 0));
+        if (update.base, update.version) != (base, version) {
+            return Err(MalformedMessage::new("catalog_version", "is not that of the parts before"));
+        }
+        if base.is_some_and(|base| base >= version) {
+            return Err(MalformedMessage::new("base", "is not older than what it is changed to"));
+        }
+        bytes += part.records.iter().map(cost).sum::<usize>();
+        if bytes > limits::PEER_UPDATE_BYTES {
+            return Err(MalformedMessage::new("records", "are too large together"));
+        }
+        if update.records.is_empty() {
+            update.records = part.records;
+        } else {
+            update.records.extend(part.records);
+        }
+        if part.last {
+            return Ok(Some(update));
+        }
+        self.begun = Some((update, bytes));
+        Ok(None)
+    }
+}

@@ -1,0 +1,316 @@
+//! Encoding of [`Message`](lockgate_cluster_state::Message).
+
+use lockgate_cluster_state::{
+    Action, Address, Answer, Claim, ControllerRef, Heartbeat, Identity, ListenerAddress, Message, Order, OrderId,
+    Standing, VersionRange, Versions, View,
+};
+use lockgate_common::limits;
+
+use super::{
+    MalformedMessage, WireFormat, address, broker_id, broker_id_bits, incarnation, list, name, optional_broker_id,
+    present, proto, text, uuid_bytes,
+};
+use proto::body::Message as RequestKind;
+
+impl WireFormat for Message {
+    type Proto = proto::Body;
+
+    fn encode(&self) -> proto::Body {
+        let kind = match self {
+            Self::Heartbeat(heartbeat) => RequestKind::Heartbeat(heartbeat.encode()),
+            Self::Answer(answer) => RequestKind::Answer(answer.encode()),
+            Self::Newest(controller) => {
+                RequestKind::Newest(proto::Newest { controller: controller.as_ref().map(WireFormat::encode) })
+            }
+            Self::Ask { round, controller } => RequestKind::Ask(proto::Ask { round: *round, controller: *controller }),
+            Self::Heard { round, heard, newest } => {
+                let newest = newest.as_ref().map(WireFormat::encode);
+                RequestKind::Heard(proto::Heard { round: *round, heard: *heard, newest })
+            }
+            Self::Resign { controller } => RequestKind::Resign(proto::Resign { controller: *controller }),
+        };
+        proto::Body { message: Some(kind) }
+    }
+
+    fn decode(body: proto::Body) -> Result<Self, MalformedMessage> {
+        Ok(match present("message", body.message)? {
+            RequestKind::Heartbeat(heartbeat) => Self::Heartbeat(Box::new(Heartbeat::decode(heartbeat)?)),
+            RequestKind::Answer(answer) => Self::Answer(Box::new(Answer::decode(answer)?)),
+            RequestKind::Newest(newest) => Self::Newest(newest.controller.map(ControllerRef::decode).transpose()?),
+            RequestKind::Ask(ask) => Self::Ask { round: ask.round, controller: ask.controller },
+            RequestKind::Heard(heard) => Self::Heard {
+                round: heard.round,
+                heard: heard.heard,
+                newest: heard.newest.map(ControllerRef::decode).transpose()?,
+            },
+            RequestKind::Resign(resign) => Self::Resign { controller: resign.controller },
+        })
+    }
+}
+
+impl WireFormat for ControllerRef {
+    type Proto = proto::ControllerRef;
+
+    fn encode(&self) -> proto::ControllerRef {
+        proto::ControllerRef {
+            epoch: self.epoch,
+            id: self.id.map(broker_id_bits),
+            incarnation: uuid_bytes(self.incarnation.0),
+            address: self.address.to_string(),
+        }
+    }
+
+    fn decode(proto: proto::ControllerRef) -> Result<Self, MalformedMessage> {
+        Ok(Self {
+            epoch: proto.epoch,
+            id: optional_broker_id("controller.id", proto.id)?,
+            incarnation: incarnation("controller.incarnation", &proto.incarnation)?,
+            address: address("controller.address", proto.address)?,
+        })
+    }
+}
+
+impl WireFormat for ListenerAddress {
+    type Proto = proto::ListenerAddress;
+
+    fn encode(&self) -> proto::ListenerAddress {
+        proto::ListenerAddress { name: self.name.to_string(), host: self.host.to_string(), port: self.port.into() }
+    }
+
+    fn decode(proto: proto::ListenerAddress) -> Result<Self, MalformedMessage> {
+        Ok(Self {
+            name: name("listener.name", proto.name)?,
+            host: name("listener.host", proto.host)?,
+            port: u16::try_from(proto.port).map_err(|_| MalformedMessage::new("listener.port", "is no port"))?,
+        })
+    }
+}
+
+impl WireFormat for VersionRange {
+    type Proto = proto::VersionRange;
+
+    fn encode(&self) -> proto::VersionRange {
+        proto::VersionRange { min: self.min, max: self.max }
+    }
+
+    fn decode(proto: proto::VersionRange) -> Result<Self, MalformedMessage> {
+        if proto.min > proto.max {
+            return Err(MalformedMessage::new("versions", "end before they begin"));
+        }
+        Ok(Self { min: proto.min, max: proto.max })
+    }
+}
+
+impl WireFormat for Versions {
+    type Proto = proto::Versions;
+
+    fn encode(&self) -> proto::Versions {
+        proto::Versions {
+            protocol: Some(self.protocol.encode()),
+            catalog: Some(self.catalog.encode()),
+            wanted_protocol: self.wanted_protocol,
+            wanted_catalog: self.wanted_catalog,
+        }
+    }
+
+    fn decode(proto: proto::Versions) -> Result<Self, MalformedMessage> {
+        let protocol = VersionRange::decode(present("versions.protocol", proto.protocol)?)?;
+        let catalog = VersionRange::decode(present("versions.catalog", proto.catalog)?)?;
+        Ok(Self {
+            protocol,
+            catalog,
+            wanted_catalog: if proto.wanted_catalog == 0 { catalog.max } else { proto.wanted_catalog },
+            wanted_protocol: if proto.wanted_protocol == 0 { protocol.max } else { proto.wanted_protocol },
+        })
+    }
+}
+
+impl WireFormat for Identity {
+    type Proto = proto::Identity;
+
+    fn encode(&self) -> proto::Identity {
+        proto::Identity {
+            incarnation: uuid_bytes(self.incarnation.0),
+            address: self.address.to_string(),
+            listeners: self.listeners.iter().map(WireFormat::encode).collect(),
+            zone: self.zone.to_string(),
+            configured_id: self.configured_id.map(broker_id_bits),
+            versions: Some(self.versions.encode()),
+            release: self.release.to_string(),
+            metrics: encode_metrics(&self.metrics),
+            started_ms: self.started_ms,
+        }
+    }
+
+    fn decode(proto: proto::Identity) -> Result<Self, MalformedMessage> {
+        let listeners: Vec<_> =
+            list("broker.listeners", proto.listeners, limits::PEER_LISTENERS, ListenerAddress::decode)?;
+        Ok(Self {
+            incarnation: incarnation("broker.incarnation", &proto.incarnation)?,
+            address: address("broker.address", proto.address)?,
+            listeners: listeners.into(),
+            zone: name("broker.zone", proto.zone)?,
+            configured_id: optional_broker_id("broker.configured_id", proto.configured_id)?,
+            versions: Versions::decode(present("broker.versions", proto.versions)?)?,
+            release: name("broker.release", proto.release)?,
+            metrics: decode_metrics("broker.metrics", proto.metrics)?,
+            started_ms: proto.started_ms,
+        })
+    }
+}
+
+/// An empty text means that other machines cannot read the metrics.
+pub(super) fn encode_metrics(metrics: &Option<Address>) -> String {
+    metrics.as_deref().unwrap_or_default().to_owned()
+}
+
+pub(super) fn decode_metrics(field: &'static str, metrics: String) -> Result<Option<Address>, MalformedMessage> {
+    if metrics.is_empty() { Ok(None) } else { address(field, metrics).map(Some) }
+}
+
+impl WireFormat for OrderId {
+    type Proto = proto::OrderId;
+
+    fn encode(&self) -> proto::OrderId {
+        proto::OrderId { controller: self.controller, number: self.number }
+    }
+
+    fn decode(proto: proto::OrderId) -> Result<Self, MalformedMessage> {
+        Ok(Self { controller: proto.controller, number: proto.number })
+    }
+}
+
+impl WireFormat for Claim {
+    type Proto = proto::Claim;
+
+    fn encode(&self) -> proto::Claim {
+        let Self { shard, epoch, active, undurable_ms } = *self;
+        proto::Claim { shard, epoch, active, undurable_ms }
+    }
+
+    fn decode(proto: proto::Claim) -> Result<Self, MalformedMessage> {
+        let proto::Claim { shard, epoch, active, undurable_ms } = proto;
+        Ok(Self { shard, epoch, active, undurable_ms })
+    }
+}
+
+impl WireFormat for Heartbeat {
+    type Proto = proto::Heartbeat;
+
+    fn encode(&self) -> proto::Heartbeat {
+        let failed = self.failed_orders.iter();
+        proto::Heartbeat {
+            broker: Some(self.broker.encode()),
+            id: self.id.map(broker_id_bits),
+            sequence: self.sequence,
+            heard: self.heard,
+            controller: self.controller,
+            wall_ms: self.wall_ms,
+            clock_trusted: self.clock_trusted,
+            draining: self.draining,
+            leaving: self.leaving,
+            catalog_version: self.catalog_version,
+            shards: self.shards.iter().map(WireFormat::encode).collect(),
+            failed_orders: failed
+                .map(|(shard, order)| proto::FailedOrder { shard: *shard, order: Some(order.encode()) })
+                .collect(),
+        }
+    }
+
+    fn decode(proto: proto::Heartbeat) -> Result<Self, MalformedMessage> {
+        Ok(Self {
+            broker: Identity::decode(present("broker", proto.broker)?)?,
+            id: optional_broker_id("id", proto.id)?,
+            sequence: proto.sequence,
+            heard: proto.heard,
+            controller: proto.controller,
+            wall_ms: proto.wall_ms,
+            clock_trusted: proto.clock_trusted,
+            draining: proto.draining,
+            leaving: proto.leaving,
+            catalog_version: proto.catalog_version,
+            shards: list("shards", proto.shards, limits::PEER_SHARDS, Claim::decode)?,
+            failed_orders: list("failed_orders", proto.failed_orders, limits::PEER_SHARDS, |failed| {
+                Ok((failed.shard, OrderId::decode(present("failed_orders.order", failed.order)?)?))
+            })?,
+        })
+    }
+}
+
+impl WireFormat for Order {
+    type Proto = proto::Order;
+
+    fn encode(&self) -> proto::Order {
+        let action = match self.action {
+            Action::Own { expected, settle_ms } => proto::order::Action::Own(proto::Own { expected, settle_ms }),
+            Action::Release { epoch } => proto::order::Action::Release(proto::Release { epoch }),
+        };
+        proto::Order { id: Some(self.id.encode()), shard: self.shard, action: Some(action) }
+    }
+
+    fn decode(proto: proto::Order) -> Result<Self, MalformedMessage> {
+        let action = match present("orders.action", proto.action)? {
+            proto::order::Action::Own(own) => Action::Own { expected: own.expected, settle_ms: own.settle_ms },
+            proto::order::Action::Release(release) => Action::Release { epoch: release.epoch },
+        };
+        Ok(Self { id: OrderId::decode(present("orders.id", proto.id)?)?, shard: proto.shard, action })
+    }
+}
+
+impl WireFormat for Standing {
+    type Proto = proto::Standing;
+
+    fn encode(&self) -> proto::Standing {
+        use proto::standing::{Standing, Waiting};
+        let standing = match self {
+            Self::Registered(id) => Standing::Registered(broker_id_bits(*id)),
+            Self::Waiting => Standing::Waiting(Waiting {}),
+            Self::Refused(sentence) => Standing::Refused(sentence.to_string()),
+        };
+        proto::Standing { standing: Some(standing) }
+    }
+
+    fn decode(proto: proto::Standing) -> Result<Self, MalformedMessage> {
+        use proto::standing::Standing;
+        Ok(match present("standing", proto.standing)? {
+            Standing::Registered(id) => Self::Registered(broker_id("standing.registered", id)?),
+            Standing::Waiting(_) => Self::Waiting,
+            Standing::Refused(sentence) => Self::Refused(text("standing.refused", sentence, limits::PEER_TEXT_BYTES)?),
+        })
+    }
+}
+
+impl WireFormat for Answer {
+    type Proto = proto::Answer;
+
+    fn encode(&self) -> proto::Answer {
+        let granted = self.granted.iter();
+        proto::Answer {
+            controller: Some(self.controller.encode()),
+            to: uuid_bytes(self.to.0),
+            sequence: self.sequence,
+            proof_offset_ms: self.proof_offset_ms,
+            catalog_offset_ms: self.catalog_offset_ms,
+            standing: Some(self.standing.encode()),
+            granted: granted.map(|&(shard, epoch)| proto::Grant { shard, epoch }).collect(),
+            orders: self.orders.iter().map(WireFormat::encode).collect(),
+            view: Some(self.view.encode()),
+            cluster_ms: self.cluster_ms,
+        }
+    }
+
+    fn decode(proto: proto::Answer) -> Result<Self, MalformedMessage> {
+        Ok(Self {
+            controller: ControllerRef::decode(present("controller", proto.controller)?)?,
+            to: incarnation("to", &proto.to)?,
+            sequence: proto.sequence,
+            proof_offset_ms: proto.proof_offset_ms,
+            catalog_offset_ms: proto.catalog_offset_ms,
+            standing: Standing::decode(present("standing", proto.standing)?)?,
+            granted: list("granted", proto.granted, limits::PEER_SHARDS, |grant| Ok((grant.shard, grant.epoch)))?,
+            orders: list("orders", proto.orders, limits::PEER_SHARDS, Order::decode)?,
+            view: View::decode(present("view", proto.view)?)?.into(),
+            cluster_ms: proto.cluster_ms,
+        })
+    }
+}

@@ -1,0 +1,184 @@
+//! Encoding and decoding of the protocol between brokers, as defined in `proto/cluster.proto`.
+//!
+//! Encoding always succeeds. Decoding checks everything: missing fields, sizes and contradictions lead to
+//! [`MalformedMessage`].
+
+mod catalog;
+mod journal;
+mod message;
+mod quotas;
+mod relayed;
+mod schemas;
+mod transactions;
+mod view;
+mod watermarks;
+
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
+mod transaction_tests;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_cluster_state::{Address, BrokerId, Incarnation, Message, VersionRange};
+use lockgate_common::limits;
+use lockgate_coordinator::txn;
+use prost::Message as _;
+use thiserror::Error;
+use tonic::Status;
+use uuid::Uuid;
+
+pub(super) use catalog::{UpdateAssembler, outcome, parts};
+pub use journal::JournalMembership;
+pub(super) use quotas::{parts as quota_parts, usages, usages_request};
+pub(super) use transactions::missing;
+pub(super) use watermarks::{watermarks, watermarks_request, watermarks_response, watermarks_wanted};
+
+/// Generated from `proto/cluster.proto`.
+pub(super) mod proto {
+    #![allow(missing_docs, unreachable_pub, clippy::all)]
+    tonic::include_proto!("lockgate.cluster.v1");
+}
+
+/// Supported versions of the protocol. Each request names the oldest version that understands it, so that brokers of
+/// two releases can work together: older ones ignore unknown fields. A later version may be used only after the
+/// cluster has activated it ([`ActiveVersions`](lockgate_cluster_state::ActiveVersions)).
+pub const PROTOCOL: VersionRange = VersionRange { min: 1, max: 2 };
+
+/// From this version on, shards can have journal members. Earlier releases cannot open such shards.
+pub const JOURNAL_PROTOCOL: u32 = 2;
+
+/// A field that is missing or invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("{field} {fault}")]
+pub(super) struct MalformedMessage {
+    field: &'static str,
+    fault: &'static str,
+}
+
+impl MalformedMessage {
+    fn new(field: &'static str, fault: &'static str) -> Self {
+        Self { field, fault }
+    }
+}
+
+/// Conversion between a type and its protobuf message.
+pub(super) trait WireFormat: Sized {
+    type Proto;
+    fn encode(&self) -> Self::Proto;
+    fn decode(proto: Self::Proto) -> Result<Self, MalformedMessage>;
+}
+
+/// `None` if the message is larger than the receiver's limit.
+pub(super) fn encode_tell(from: &Address, message: &Message) -> Option<proto::TellRequest> {
+    let body = message.encode().encode_to_vec();
+    let fits = body.len() <= limits::PEER_STATUS_BYTES;
+    fits.then(|| proto::TellRequest { version: PROTOCOL.min, from: from.to_string(), body: body.into() })
+}
+
+pub(super) fn decode_tell(request: proto::TellRequest) -> Result<(Address, Message), Status> {
+    check_version(request.version)?;
+    if request.body.len() > limits::PEER_STATUS_BYTES {
+        return Err(refusal(MalformedMessage::new("body", "is too large")));
+    }
+    let from = address("from", request.from).map_err(refusal)?;
+    let body = proto::Body::decode(request.body).map_err(|error| refuse(format!("body: {error}")))?;
+    Ok((from, Message::decode(body).map_err(refusal)?))
+}
+
+/// Refuses requests of newer protocol versions. Older ones are accepted even if `min` was raised, because both
+/// releases run during a rolling update.
+pub(super) fn check_version(version: u32) -> Result<(), Status> {
+    if (1..=PROTOCOL.max).contains(&version) {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "the request is written in version {version} of the protocol between brokers, and this broker knows {PROTOCOL}; \
+         bring all brokers to releases that go together"
+    )))
+}
+
+pub(super) fn refusal(malformed: MalformedMessage) -> Status {
+    refuse(malformed.to_string())
+}
+
+fn refuse(reason: String) -> Status {
+    Status::invalid_argument(format!("this is no message between brokers: {reason}"))
+}
+
+fn present<T>(field: &'static str, value: Option<T>) -> Result<T, MalformedMessage> {
+    value.ok_or(MalformedMessage::new(field, "is missing"))
+}
+
+fn text(field: &'static str, value: String, limit: usize) -> Result<Arc<str>, MalformedMessage> {
+    if value.len() > limit {
+        return Err(MalformedMessage::new(field, "is too long"));
+    }
+    Ok(value.into())
+}
+
+/// A topic's name or a transactional id.
+fn name_of(field: &'static str, value: String) -> Result<Arc<str>, MalformedMessage> {
+    if value.is_empty() {
+        return Err(MalformedMessage::new(field, "is empty"));
+    }
+    text(field, value, txn::limits::MAX_NAME_BYTES)
+}
+
+fn name(field: &'static str, value: String) -> Result<Arc<str>, MalformedMessage> {
+    text(field, value, limits::PEER_NAME_BYTES)
+}
+
+/// `host:port`.
+pub(super) fn address(field: &'static str, value: String) -> Result<Address, MalformedMessage> {
+    let usable = value.rsplit_once(':').is_some_and(|(host, port)| {
+        !host.is_empty()
+            && host.bytes().all(|octet| octet.is_ascii_graphic())
+            && port.parse().is_ok_and(|port: u16| port > 0)
+    });
+    if !usable {
+        return Err(MalformedMessage::new(field, "is no address (host:port)"));
+    }
+    text(field, value, limits::PEER_ADDRESS_BYTES)
+}
+
+fn uuid(field: &'static str, value: &Bytes) -> Result<Uuid, MalformedMessage> {
+    Uuid::from_slice(value).map_err(|_| MalformedMessage::new(field, "is not 16 bytes"))
+}
+
+fn uuid_bytes(value: Uuid) -> Bytes {
+    Bytes::copy_from_slice(value.as_bytes())
+}
+
+fn incarnation(field: &'static str, value: &Bytes) -> Result<Incarnation, MalformedMessage> {
+    uuid(field, value).map(Incarnation)
+}
+
+fn broker_id(field: &'static str, value: u32) -> Result<BrokerId, MalformedMessage> {
+    BrokerId::try_from(value).map_err(|_| MalformedMessage::new(field, "is no number of a broker"))
+}
+
+fn optional_broker_id(field: &'static str, value: Option<u32>) -> Result<Option<BrokerId>, MalformedMessage> {
+    value.map(|value| broker_id(field, value)).transpose()
+}
+
+/// Ids of brokers are never negative. A negative one would become a number that the receiver refuses.
+fn broker_id_bits(id: BrokerId) -> u32 {
+    id.cast_unsigned()
+}
+
+fn list<T, C>(
+    field: &'static str,
+    values: Vec<T>,
+    limit: usize,
+    decode: impl Fn(T) -> Result<C::Item, MalformedMessage>,
+) -> Result<C, MalformedMessage>
+where
+    C: IntoIterator + FromIterator<C::Item>,
+{
+    if values.len() > limit {
+        return Err(MalformedMessage::new(field, "are too many"));
+    }
+    values.into_iter().map(decode).collect()
+}

@@ -1,0 +1,169 @@
+//! Encoding of transaction markers and of requests to transaction coordinators.
+
+use kafka_protocol::ResponseError;
+use lockgate_coordinator::txn::limits::MAX_PARTITIONS;
+use lockgate_coordinator::txn::{
+    self, FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
+};
+use lockgate_storage::log::EndMarker;
+
+use super::{MalformedMessage, PROTOCOL, WireFormat, name_of, present, proto};
+use proto::add_or_verify_response::{Missing, Outcome as Answered};
+use proto::write_marker_response::Outcome as Written;
+
+impl WireFormat for MarkerRequest {
+    type Proto = proto::WriteMarkerRequest;
+
+    fn encode(&self) -> proto::WriteMarkerRequest {
+        let EndMarker { producer_id, producer_epoch, coordinator_epoch, commit, attempt } = self.marker;
+        proto::WriteMarkerRequest {
+            version: PROTOCOL.min,
+            topic: self.topic.to_string(),
+            partition: self.partition,
+            producer_id,
+            producer_epoch: i32::from(producer_epoch),
+            coordinator_epoch,
+            commit,
+            attempt,
+        }
+    }
+
+    fn decode(request: proto::WriteMarkerRequest) -> Result<Self, MalformedMessage> {
+        let (producer_id, producer_epoch) = producer(request.producer_id, request.producer_epoch)?;
+        Ok(Self {
+            topic: name_of("topic", request.topic)?,
+            partition: index(request.partition)?,
+            marker: EndMarker {
+                producer_id,
+                producer_epoch,
+                coordinator_epoch: request.coordinator_epoch,
+                commit: request.commit,
+                attempt: request.attempt,
+            },
+        })
+    }
+}
+
+impl From<MarkerOutcome> for proto::WriteMarkerResponse {
+    fn from(marked: MarkerOutcome) -> Self {
+        let outcome = match marked {
+            MarkerOutcome::Written => Written::Written,
+            MarkerOutcome::Retry => Written::Again,
+            MarkerOutcome::Fenced => Written::Fenced,
+        };
+        Self { outcome: outcome.into() }
+    }
+}
+
+impl From<proto::WriteMarkerResponse> for MarkerOutcome {
+    fn from(response: proto::WriteMarkerResponse) -> Self {
+        match response.outcome() {
+            Written::Written => Self::Written,
+            Written::Fenced => Self::Fenced,
+            Written::Again | Written::Unknown => Self::Retry,
+        }
+    }
+}
+
+impl WireFormat for VerifyPartitionsRequest {
+    type Proto = proto::AddOrVerifyRequest;
+
+    fn encode(&self) -> proto::AddOrVerifyRequest {
+        let (producer_id, producer_epoch) = self.producer;
+        proto::AddOrVerifyRequest {
+            version: PROTOCOL.min,
+            transactional_id: self.id.to_string(),
+            producer_id,
+            producer_epoch: i32::from(producer_epoch),
+            partitions: self.partitions.encode(),
+            add: self.add,
+        }
+    }
+
+    fn decode(request: proto::AddOrVerifyRequest) -> Result<Self, MalformedMessage> {
+        Ok(Self {
+            id: name_of("transactional_id", request.transactional_id)?,
+            producer: producer(request.producer_id, request.producer_epoch)?,
+            partitions: TransactionPartitions::decode(request.partitions)?,
+            add: request.add,
+        })
+    }
+}
+
+impl WireFormat for FoundTransactions {
+    type Proto = proto::FindTransactionsResponse;
+
+    fn encode(&self) -> proto::FindTransactionsResponse {
+        let transactions = self.transactions.iter().map(txn::encode_transaction).collect();
+        proto::FindTransactionsResponse { searched: self.searched.clone(), transactions }
+    }
+
+    fn decode(response: proto::FindTransactionsResponse) -> Result<Self, MalformedMessage> {
+        let transactions = response.transactions.into_iter().map(txn::decode_transaction).collect::<Result<_, _>>();
+        let transactions = transactions.map_err(|_| MalformedMessage::new("transactions", "cannot be read"))?;
+        Ok(Self { searched: response.searched, transactions })
+    }
+}
+
+impl WireFormat for TransactionPartitions {
+    type Proto = Vec<proto::TopicPartitions>;
+
+    fn encode(&self) -> Vec<proto::TopicPartitions> {
+        let topics = self.iter().map(|(topic, indexes)| proto::TopicPartitions {
+            topic: topic.to_string(),
+            partitions: indexes.iter().copied().collect(),
+        });
+        topics.collect()
+    }
+
+    fn decode(topics: Vec<proto::TopicPartitions>) -> Result<Self, MalformedMessage> {
+        // Topics without partitions count as well.
+        let count: usize = topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
+        if count > MAX_PARTITIONS {
+            return Err(MalformedMessage::new("partitions", "are too many"));
+        }
+        let mut partitions = Self::new();
+        for proto::TopicPartitions { topic, partitions: indexes } in topics {
+            let known = partitions.entry(name_of("partitions.topic", topic)?).or_default();
+            for partition in indexes {
+                known.insert(index(partition)?);
+            }
+        }
+        Ok(partitions)
+    }
+}
+
+impl From<Result<TransactionPartitions, ResponseError>> for proto::AddOrVerifyResponse {
+    fn from(answer: Result<TransactionPartitions, ResponseError>) -> Self {
+        let outcome = match answer {
+            Ok(missing) => Answered::Missing(Missing { partitions: missing.encode() }),
+            Err(error) => Answered::Error(i32::from(error.code())),
+        };
+        Self { outcome: Some(outcome) }
+    }
+}
+
+/// The coordinator's response. An unknown error counts as a temporary one.
+pub(in crate::rpc) fn missing(
+    response: proto::AddOrVerifyResponse,
+) -> Result<Result<TransactionPartitions, ResponseError>, MalformedMessage> {
+    Ok(match present("outcome", response.outcome)? {
+        Answered::Missing(missing) => Ok(TransactionPartitions::decode(missing.partitions)?),
+        Answered::Error(code) => {
+            let error = i16::try_from(code).ok().and_then(ResponseError::try_from_code);
+            let unknown =
+                |error: &ResponseError| matches!(error, ResponseError::Unknown(_) | ResponseError::UnknownServerError);
+            Err(error.filter(|error| !unknown(error)).unwrap_or(ResponseError::CoordinatorNotAvailable))
+        }
+    })
+}
+
+fn producer(id: i64, epoch: i32) -> Result<(i64, i16), MalformedMessage> {
+    let epoch = i16::try_from(epoch).ok().filter(|epoch| *epoch >= 0);
+    let epoch = epoch.ok_or(MalformedMessage::new("producer_epoch", "is no epoch of a producer"))?;
+    if id < 0 { Err(MalformedMessage::new("producer_id", "is negative")) } else { Ok((id, epoch)) }
+}
+
+fn index(partition: i32) -> Result<i32, MalformedMessage> {
+    if partition < 0 { Err(MalformedMessage::new("partition", "is negative")) } else { Ok(partition) }
+}

@@ -1,0 +1,91 @@
+//! Encoding of [`View`](lockgate_cluster_state::View).
+
+use std::collections::BTreeMap;
+
+use lockgate_cluster_state::{ActiveVersions, BrokerId, BrokerView, ListenerAddress, ShardId, ShardView, View};
+use lockgate_common::limits;
+
+use super::message::{decode_metrics, encode_metrics};
+use super::{
+    MalformedMessage, WireFormat, address, broker_id, broker_id_bits, incarnation, list, name, optional_broker_id,
+    present, proto, uuid_bytes,
+};
+
+impl WireFormat for View {
+    type Proto = proto::View;
+
+    fn encode(&self) -> proto::View {
+        proto::View {
+            controller: self.controller,
+            version: self.version,
+            controller_id: self.controller_id.map(broker_id_bits),
+            brokers: self.brokers.iter().map(|(id, broker)| encode_broker(*id, broker)).collect(),
+            shards: self.shards.iter().map(|(shard, view)| encode_shard(*shard, view)).collect(),
+            versions: Some(proto::ActiveVersions { protocol: self.versions.protocol, catalog: self.versions.catalog }),
+        }
+    }
+
+    fn decode(proto: proto::View) -> Result<Self, MalformedMessage> {
+        let versions = present("view.versions", proto.versions)?;
+        let (brokers, shards) = (proto.brokers.len(), proto.shards.len());
+        let view = Self {
+            controller: proto.controller,
+            version: proto.version,
+            controller_id: optional_broker_id("view.controller_id", proto.controller_id)?,
+            brokers: list::<_, BTreeMap<_, _>>("view.brokers", proto.brokers, limits::PEER_BROKERS, decode_broker)?,
+            shards: list::<_, BTreeMap<_, _>>("view.shards", proto.shards, limits::PEER_SHARDS, decode_shard)?,
+            versions: ActiveVersions { protocol: versions.protocol, catalog: versions.catalog },
+        };
+        if view.brokers.len() < brokers {
+            return Err(MalformedMessage::new("view.brokers", "name one twice"));
+        }
+        if view.shards.len() < shards {
+            return Err(MalformedMessage::new("view.shards", "name one twice"));
+        }
+        Ok(view)
+    }
+}
+
+fn encode_broker(id: BrokerId, broker: &BrokerView) -> proto::Broker {
+    proto::Broker {
+        id: broker_id_bits(id),
+        incarnation: uuid_bytes(broker.incarnation.0),
+        address: broker.address.to_string(),
+        listeners: broker.listeners.iter().map(WireFormat::encode).collect(),
+        zone: broker.zone.to_string(),
+        metrics: encode_metrics(&broker.metrics),
+        draining: broker.draining,
+    }
+}
+
+fn decode_broker(proto: proto::Broker) -> Result<(BrokerId, BrokerView), MalformedMessage> {
+    let listeners: Vec<_> =
+        list("view.brokers.listeners", proto.listeners, limits::PEER_LISTENERS, ListenerAddress::decode)?;
+    let broker = BrokerView {
+        incarnation: incarnation("view.brokers.incarnation", &proto.incarnation)?,
+        address: address("view.brokers.address", proto.address)?,
+        listeners: listeners.into(),
+        zone: name("view.brokers.zone", proto.zone)?,
+        metrics: decode_metrics("view.brokers.metrics", proto.metrics)?,
+        draining: proto.draining,
+    };
+    Ok((broker_id("view.brokers.id", proto.id)?, broker))
+}
+
+fn encode_shard(shard: ShardId, view: &ShardView) -> proto::Shard {
+    proto::Shard {
+        shard,
+        owner: broker_id_bits(view.owner),
+        incarnation: uuid_bytes(view.incarnation.0),
+        epoch: view.epoch,
+    }
+}
+
+fn decode_shard(proto: proto::Shard) -> Result<(ShardId, ShardView), MalformedMessage> {
+    let view = ShardView {
+        owner: broker_id("view.shards.owner", proto.owner)?,
+        incarnation: incarnation("view.shards.incarnation", &proto.incarnation)?,
+        epoch: proto.epoch,
+    };
+    Ok((proto.shard, view))
+}

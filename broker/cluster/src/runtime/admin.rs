@@ -1,0 +1,157 @@
+//! Administration of a cluster: status, draining of brokers, and rotation of secrets.
+//!
+//! The controller reports the status; each broker hands over its own shards. Other brokers forward requests to them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use kafka_protocol::ResponseError;
+use lockgate_catalog::Catalog;
+use lockgate_cluster_state::{Address, BrokerId, Event};
+use lockgate_common::extensions::{ActiveVersions, ClusterStatus, Rotation};
+use lockgate_service::{ClusterControl, ControlError, encode_status, rotate_secret};
+use lockgate_trust::ClusterTrust;
+
+use super::journal_reader::PeerJournalReader;
+use crate::rpc::{PeerError, PeerMesh};
+use crate::runtime::driver::{DriverHandle, DriverStatus};
+
+/// Time for the controller to publish that a broker drains.
+const DRAIN_VISIBLE_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) struct ClusterAdmin {
+    pub(super) handle: DriverHandle,
+    pub(super) mesh: Arc<PeerMesh>,
+    pub(super) catalog: Arc<Catalog>,
+    pub(super) trust: Arc<ClusterTrust>,
+    pub(super) journal_reader: Arc<PeerJournalReader>,
+    /// The process is stopping, so it can no longer accept shards.
+    pub(super) stopping: AtomicBool,
+}
+
+impl ClusterAdmin {
+    /// The cluster's status; `None` unless this broker is the controller.
+    pub(super) async fn status_as_controller(&self) -> Option<Result<Bytes, ControlError>> {
+        let image = self.catalog.image();
+        let described = self.handle.describe(image.shard_loads.clone()).await?;
+        let view = self.handle.status().borrow().view.clone();
+        let status = ClusterStatus {
+            cluster_id: self.trust.cluster_id().to_owned(),
+            controller: view.controller_id,
+            balanced: described.balanced,
+            catalog_version: image.version,
+            active_versions: Some(ActiveVersions { protocol: view.versions.protocol, catalog: view.versions.catalog }),
+            brokers: described.brokers,
+            shards: described.shards,
+        };
+        Some(encode_status(&status))
+    }
+
+    async fn ask_controller(&self) -> Result<Bytes, ControlError> {
+        let controller = self.handle.status().borrow().controller.clone();
+        let Some(controller) = controller else { return Err(no_controller("none is known".to_owned())) };
+        match self.mesh.describe_status(&controller.address).await {
+            Ok(Some(status)) => Ok(status),
+            Ok(None) => Err(no_controller(format!("the broker at {} is it no more", controller.address))),
+            Err(error) => Err(no_controller(error.to_string())),
+        }
+    }
+
+    /// Hands this broker's shards over, or lets it accept shards again. Returns when the cluster's view shows the
+    /// change, or an error with the reason for the refusal.
+    pub(super) async fn set_draining(&self, drain: bool) -> Result<(), String> {
+        if self.stopping.load(Ordering::Acquire) {
+            return Err("the broker is stopping".to_owned());
+        }
+        let mut status = self.handle.status();
+        if drain && !has_other_taker(&status.borrow()) {
+            return Err("no other broker accepts shards, so this one has to keep them".to_owned());
+        }
+        tracing::info!(drain, "drain state changed by an administrator");
+        self.handle.send_event(if drain { Event::Drain } else { Event::Resume });
+        let heard = |status: &DriverStatus| {
+            let itself = status.id.and_then(|id| status.view.brokers.get(&id));
+            itself.is_some_and(|broker| broker.draining == drain)
+        };
+        // Without a controller the change takes effect later, so a timeout is no error.
+        let _ = tokio::time::timeout(DRAIN_VISIBLE_TIMEOUT, status.wait_for(heard)).await;
+        Ok(())
+    }
+
+    /// Tells all registered brokers, because any of them may open a shard that waits for the lost one.
+    async fn declare_lost(&self, address: Address) -> Result<(), ControlError> {
+        let view = self.handle.status().borrow().view.clone();
+        let refused = |reason| ControlError { code: ResponseError::PolicyViolation, reason };
+        if view.brokers.values().any(|broker| broker.address == address) {
+            return Err(refused(format!("the broker at {address} is registered, so it is not lost")));
+        }
+        let own = self.handle.status().borrow().id;
+        for (id, broker) in &view.brokers {
+            if Some(*id) == own {
+                self.journal_reader.forget_broker(address.clone());
+            } else if let Err(error) = self.mesh.forget_broker(&broker.address, &address).await {
+                let reason = format!("not all brokers know it yet, repeat the command: {error}");
+                return Err(ControlError { code: ResponseError::RequestTimedOut, reason });
+            }
+        }
+        Ok(())
+    }
+
+    async fn drain_broker(&self, broker: BrokerId, drain: bool) -> Result<(), ControlError> {
+        let (own, address) = {
+            let status = self.handle.status();
+            let status = status.borrow();
+            (status.id, status.view.brokers.get(&broker).map(|broker| broker.address.clone()))
+        };
+        let refused = |reason| ControlError { code: ResponseError::PolicyViolation, reason };
+        if own == Some(broker) {
+            return self.set_draining(drain).await.map_err(refused);
+        }
+        let Some(address) = address else {
+            let reason = format!("no broker {broker} is registered; `lockgate cluster status` shows those that are");
+            return Err(ControlError { code: ResponseError::BrokerIdNotRegistered, reason });
+        };
+        match self.mesh.drain(&address, drain).await {
+            Ok(done) => done.map_err(refused),
+            Err(error @ PeerError::Refused { .. }) => Err(refused(error.to_string())),
+            Err(error) => Err(ControlError { code: ResponseError::RequestTimedOut, reason: error.to_string() }),
+        }
+    }
+}
+
+fn has_other_taker(status: &DriverStatus) -> bool {
+    status.view.brokers.iter().any(|(id, broker)| Some(*id) != status.id && !broker.draining)
+}
+
+fn no_controller(reason: String) -> ControlError {
+    let reason = format!("the controller cannot be asked ({reason}); another takes over within seconds, try again");
+    ControlError { code: ResponseError::LeaderNotAvailable, reason }
+}
+
+impl ClusterControl for ClusterAdmin {
+    fn status(&self) -> BoxFuture<'_, Result<Bytes, ControlError>> {
+        async move {
+            match self.status_as_controller().await {
+                Some(status) => status,
+                None => self.ask_controller().await,
+            }
+        }
+        .boxed()
+    }
+
+    fn drain(&self, broker: BrokerId, drain: bool) -> BoxFuture<'_, Result<(), ControlError>> {
+        self.drain_broker(broker, drain).boxed()
+    }
+
+    fn forget_broker(&self, address: &str) -> BoxFuture<'_, Result<(), ControlError>> {
+        self.declare_lost(address.into()).boxed()
+    }
+
+    fn rotate(&self, rotation: Rotation) -> BoxFuture<'_, Result<Bytes, ControlError>> {
+        rotate_secret(&self.trust, &self.catalog, rotation).boxed()
+    }
+}

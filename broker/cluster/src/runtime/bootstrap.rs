@@ -1,0 +1,241 @@
+//! The start of a broker in a cluster: opens the bucket and the internal listener, then starts the driver.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use lockgate_bucket::Bucket;
+use lockgate_catalog::acl::SUBJECT_ACLS_VERSION;
+use lockgate_catalog::{CATALOG_PARTITION, Catalog};
+use lockgate_cluster_state::view::Membership;
+use lockgate_cluster_state::{
+    Address, CATALOG_SHARD, ClusterTiming, Identity, Incarnation, ListenerAddress, VersionRange, Versions,
+};
+use lockgate_common::clock::Clock;
+use lockgate_config::{Acknowledgement, Config};
+use lockgate_storage::log::LogManager;
+use lockgate_storage::store::PartitionId;
+use lockgate_storage::store::bucket::clock::ClusterClock;
+use lockgate_storage::store::bucket::probe::probe;
+use lockgate_storage::store::bucket::requests::{RequestStats, count_requests};
+use lockgate_storage::store::bucket::{BucketSettings, BucketStore, ShardEnvironment, block_cache};
+use lockgate_trust as trust;
+use lockgate_trust::ClusterTrust;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::admin::ClusterAdmin;
+use super::catalog_follower::ControllerProposals;
+use super::driver::{self, DriverConfig, DriverHandle};
+use super::joined::JoinedCluster;
+use super::journal_reader::PeerJournalReader;
+use super::peers::PeerClient;
+use crate::rpc::{JOURNAL_PROTOCOL, JournalKeeper, PROTOCOL, PeerMesh, PeerTls};
+
+/// Versions that this release supports, of the messages between brokers and of the catalog's records.
+const VERSIONS: Versions = Versions {
+    protocol: PROTOCOL,
+    catalog: VersionRange { min: 1, max: SUBJECT_ACLS_VERSION },
+    wanted_protocol: PROTOCOL.min,
+    wanted_catalog: 1,
+};
+/// Below the time after which the controller orders another broker to open the shard.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How clients and monitoring reach this broker.
+pub struct AdvertisedListeners {
+    /// All listeners for clients, as Metadata shows them.
+    pub listeners: Arc<[ListenerAddress]>,
+    /// Names of the listeners that clients use for their first connection.
+    pub bootstrap_names: Vec<Arc<str>>,
+    /// `host:port` of these listeners on this broker.
+    pub bootstrap_addresses: Vec<String>,
+    /// `host:port` at which other machines read this broker's metrics.
+    pub metrics: Option<Address>,
+}
+
+/// The opened bucket, internal listener and certificates of a broker that has not joined its cluster yet.
+pub struct ClusterBootstrap {
+    bucket: Bucket,
+    requests: Arc<RequestStats>,
+    listener: TcpListener,
+    address: Address,
+    incarnation: Incarnation,
+    clock: Arc<dyn Clock>,
+    cluster_clock: Arc<ClusterClock>,
+    pub trust: Arc<ClusterTrust>,
+    tls: Arc<PeerTls>,
+}
+
+impl ClusterBootstrap {
+    /// Binds the internal listener, and checks that the bucket has the properties that a cluster needs.
+    pub async fn open(
+        bucket: Bucket,
+        config: &Config,
+        certificate_names: &[String],
+        clock: Arc<dyn Clock>,
+    ) -> anyhow::Result<Self> {
+        let settings = &config.cluster;
+        let listener = TcpListener::bind(settings.bind).await;
+        let listener = listener.with_context(|| format!("`cluster.bind` cannot be bound to {}", settings.bind))?;
+        let address = advertised_address(settings.advertised.as_deref(), listener.local_addr()?);
+        let (bucket, requests) = count_requests(bucket);
+        probe(&bucket).await?;
+        let trust = Arc::new(trust::open_in_bucket(&bucket, certificate_names, clock.clone()).await?);
+        let incarnation = Incarnation(Uuid::new_v4());
+        let tls = PeerTls::new(trust.clone(), incarnation, clock.clone()).await?;
+        let cluster_clock = ClusterClock::new(clock.clone());
+        Ok(Self { bucket, requests, listener, address, incarnation, clock, cluster_clock, trust, tls })
+    }
+
+    /// Host at which other brokers reach this one.
+    pub fn host(&self) -> &str {
+        self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host)
+    }
+
+    /// Starts the driver, which registers the broker until `stop`. Shards are served after [`JoinedCluster::start`].
+    pub fn join(self, config: &Config, advertised: AdvertisedListeners, stop: CancellationToken) -> JoinedCluster {
+        let disconnect = CancellationToken::new();
+        let mesh = Arc::new(PeerMesh::new(self.address.clone(), self.tls.clone(), disconnect.clone()));
+        let journal_keeper = JournalKeeper::new(self.incarnation);
+        let journal_reader = PeerJournalReader::new(
+            mesh.clone(),
+            journal_keeper.clone(),
+            self.incarnation,
+            config.cluster.accept_journal_loss,
+        );
+        let driver_config = DriverConfig {
+            identity: self.identity(config, &advertised),
+            timing: timing(),
+            // The number comes with the catalog.
+            data_shards: 0,
+            bucket: self.bucket,
+            environment: bucket_environment(config, self.cluster_clock.clone(), journal_reader.clone()),
+            clock: self.clock.clone(),
+            peers: Arc::new(PeerClient(mesh.clone())),
+        };
+        let (handle, notices, driver) = driver::start(driver_config, stop);
+        let driver = tokio::spawn(driver);
+        let catalog =
+            Catalog::for_cluster(Arc::new(ControllerProposals { handle: handle.clone(), mesh: mesh.clone() }));
+        let store = bucket_store(catalog.clone());
+        let record_clock = Arc::new(RecordClock(self.cluster_clock));
+        let logs = LogManager::new(store.clone(), record_clock.clone());
+        let admin = Arc::new(ClusterAdmin {
+            handle: handle.clone(),
+            mesh: mesh.clone(),
+            catalog: catalog.clone(),
+            trust: self.trust.clone(),
+            journal_reader: journal_reader.clone(),
+            stopping: AtomicBool::new(false),
+        });
+        JoinedCluster {
+            membership: membership(handle.clone()),
+            handle,
+            notices,
+            driver,
+            mesh,
+            disconnect,
+            requests: self.requests,
+            incarnation: self.incarnation,
+            listener: self.listener,
+            tls: self.tls,
+            trust: self.trust,
+            clock: self.clock,
+            journal_keeper,
+            journal_reader,
+            record_clock,
+            bootstrap_names: advertised.bootstrap_names,
+            bootstrap_addresses: advertised.bootstrap_addresses,
+            admin,
+            store,
+            catalog,
+            logs,
+        }
+    }
+
+    fn identity(&self, config: &Config, advertised: &AdvertisedListeners) -> Identity {
+        Identity {
+            incarnation: self.incarnation,
+            address: self.address.clone(),
+            listeners: advertised.listeners.clone(),
+            zone: config.cluster.zone.as_str().into(),
+            configured_id: config.cluster.node_id,
+            versions: versions(config),
+            release: env!("CARGO_PKG_VERSION").into(),
+            metrics: advertised.metrics.clone(),
+            started_ms: self.clock.now_ms(),
+        }
+    }
+}
+
+/// `host:port` of the internal listener for other brokers.
+fn advertised_address(configured: Option<&str>, bound: SocketAddr) -> Address {
+    configured.map_or_else(|| bound.to_string().into(), Into::into)
+}
+
+fn versions(config: &Config) -> Versions {
+    let wanted_protocol = match config.cluster.acknowledge {
+        Acknowledgement::Bucket => VERSIONS.wanted_protocol,
+        Acknowledgement::Journal => JOURNAL_PROTOCOL,
+    };
+    let wanted_catalog = if config.schema_registry.enabled { SUBJECT_ACLS_VERSION } else { VERSIONS.wanted_catalog };
+    Versions { wanted_protocol, wanted_catalog, ..VERSIONS }
+}
+
+fn bucket_environment(
+    config: &Config,
+    clock: Arc<ClusterClock>,
+    journal_reader: Arc<PeerJournalReader>,
+) -> ShardEnvironment {
+    let garbage_age = Duration::from_millis(config.cluster.garbage_age_ms);
+    let settings = BucketSettings {
+        flush_interval: Duration::from_millis(config.cluster.flush_interval_ms),
+        open_timeout: OPEN_TIMEOUT,
+        l0_bytes: config.cluster.replay_bytes,
+        garbage_interval: garbage_age,
+        garbage_age,
+        ..BucketSettings::default()
+    };
+    ShardEnvironment { settings, clock, cache: block_cache(config.cluster.cache_bytes), journal: Some(journal_reader) }
+}
+
+/// The store of all partitions. The catalog says which shard has a partition.
+fn bucket_store(catalog: Arc<Catalog>) -> Arc<BucketStore> {
+    BucketStore::new(Arc::new(move |id: PartitionId| match id {
+        CATALOG_PARTITION => Some(CATALOG_SHARD),
+        _ => catalog.image().shard_of(id),
+    }))
+}
+
+fn membership(handle: DriverHandle) -> Arc<Membership> {
+    Membership::in_cluster(Arc::new(move |shard| match shard {
+        CATALOG_SHARD => handle.has_catalog_lease(),
+        _ => handle.may_read(shard),
+    }))
+}
+
+/// The clock for timestamps and retention of records: the cluster's time, which does not follow jumps of this machine's
+/// wall clock.
+struct RecordClock(Arc<ClusterClock>);
+
+impl Clock for RecordClock {
+    fn now_ms(&self) -> i64 {
+        self.0.now_ms()
+    }
+
+    fn expiry_now_ms(&self) -> i64 {
+        self.0.expiry_now_ms()
+    }
+}
+
+/// In a development build, end-to-end tests shorten the times of failure detection with `LOCKGATE_TEST_TIME_SCALE`.
+fn timing() -> ClusterTiming {
+    let scale = cfg!(debug_assertions).then(|| std::env::var("LOCKGATE_TEST_TIME_SCALE").ok()).flatten();
+    let Some(scale) = scale else { return ClusterTiming::default() };
+    let timing = ClusterTiming::default().scaled(scale.parse().expect("LOCKGATE_TEST_TIME_SCALE must be a number"));
+    timing.expect("LOCKGATE_TEST_TIME_SCALE must keep the timing safe")
+}

@@ -1,0 +1,118 @@
+//! Follows the catalog of the controller, and sends proposed changes to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt};
+use lockgate_catalog::Catalog;
+use lockgate_catalog::replication::{CatalogProposal, ControllerClient, ProposeError};
+use lockgate_cluster_state::{Address, Event};
+use tokio_util::sync::CancellationToken;
+
+use crate::rpc::PeerMesh;
+use crate::runtime::driver::{DriverHandle, DriverStatus};
+
+/// Pause before the catalog is requested again.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Applies the controller's catalog updates on a broker that is not the controller.
+pub(super) struct CatalogFollower {
+    pub(super) handle: DriverHandle,
+    pub(super) catalog: Arc<Catalog>,
+    pub(super) mesh: Arc<PeerMesh>,
+}
+
+/// Address of the controller, if it is known and another broker.
+fn other_controller(status: &DriverStatus) -> Option<Address> {
+    match status.controller_epoch {
+        Some(_) => None,
+        None => status.controller.as_ref().map(|controller| controller.address.clone()),
+    }
+}
+
+impl CatalogFollower {
+    pub(super) async fn run(self, stop: CancellationToken) {
+        let report = self.report_versions();
+        let follow = self.follow();
+        tokio::select! {
+            () = stop.cancelled() => {}
+            () = report => {}
+            () = follow => {}
+        }
+    }
+
+    /// The controller acknowledges a change when all brokers have applied it. A broker that becomes controller needs
+    /// the number of shards.
+    async fn report_versions(&self) {
+        let mut versions = self.catalog.watch();
+        loop {
+            let version = *versions.borrow_and_update();
+            if self.catalog.is_usable() {
+                self.handle.send_event(Event::DataShards { count: self.catalog.image().data_shards });
+                self.handle.send_event(Event::CatalogApplied { version });
+            }
+            if versions.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn follow(&self) {
+        let mut status = self.handle.status();
+        loop {
+            let found = status
+                .wait_for(|status| other_controller(status).is_some())
+                .await
+                .map(|status| other_controller(&status));
+            let Ok(Some(address)) = found else { return };
+            let controller_changed = {
+                let mut status = status.clone();
+                let address = address.clone();
+                async move {
+                    let _ = status.wait_for(|status| other_controller(status).as_ref() != Some(&address)).await;
+                }
+            };
+            tokio::select! {
+                () = self.apply_updates(&address) => {}
+                () = controller_changed => {}
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Applies updates until the stream ends or fails.
+    async fn apply_updates(&self, address: &Address) {
+        // Version 0 requests the whole catalog.
+        let from = if self.catalog.is_usable() { *self.catalog.watch().borrow() } else { 0 };
+        let mut updates = self.mesh.watch_catalog(address, from);
+        while let Some(update) = updates.next().await {
+            let applied = match update {
+                Ok(update) => self.catalog.apply(update),
+                Err(error) => return tracing::debug!(%error, "catalog stream ended"),
+            };
+            if let Err(error) = applied {
+                return tracing::warn!(%error, "catalog update not applied: the whole catalog is read again");
+            }
+        }
+    }
+}
+
+/// Sends proposals to the current controller.
+pub(super) struct ControllerProposals {
+    pub(super) handle: DriverHandle,
+    pub(super) mesh: Arc<PeerMesh>,
+}
+
+impl ControllerClient for ControllerProposals {
+    fn propose(&self, proposal: CatalogProposal) -> BoxFuture<'_, Result<u64, ProposeError>> {
+        let controller = other_controller(&self.handle.status().borrow());
+        async move {
+            match controller {
+                Some(address) => self.mesh.propose(&address, proposal).await,
+                None => Err(ProposeError::NoController("no broker is known to lead the catalog".to_owned())),
+            }
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,147 @@
+//! The controller's work on the catalog: opens it from shard 0, publishes the bootstrap addresses, and adds data
+//! shards.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use lockgate_catalog::replication::VersionBarrier;
+use lockgate_catalog::{CATALOG_PARTITION, Catalog, CatalogRecord, PartitionCatalogLog};
+use lockgate_cluster_state::Event;
+use lockgate_common::clock::Clock;
+use lockgate_storage::log::LogManager;
+use lockgate_storage::store::bucket::{BucketStore, Shard};
+use lockgate_trust::ClusterTrust;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::runtime::driver::{DriverHandle, DriverStatus};
+
+/// Published addresses are written again after this time, in case their object was deleted.
+const REPUBLISH_INTERVAL: Duration = Duration::from_secs(300);
+/// Pause before the catalog is opened again after a failure.
+const RETRY_PAUSE: Duration = Duration::from_millis(300);
+/// Above `catalog_bound_ms`, after which the state machine reports every change as replicated. A controller that
+/// steps down does not report it at all.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(8);
+
+pub(super) struct CatalogLeader {
+    pub(super) handle: DriverHandle,
+    pub(super) store: Arc<BucketStore>,
+    pub(super) catalog: Arc<Catalog>,
+    pub(super) logs: Arc<LogManager>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) trust: Arc<ClusterTrust>,
+    pub(super) replication: Arc<ReplicationWaiter>,
+    /// Configured addresses for the first connection of clients.
+    pub(super) bootstrap_servers: Vec<String>,
+    /// Without configured addresses, the brokers' listeners with these names are published.
+    pub(super) bootstrap_listeners: Vec<Arc<str>>,
+    /// Configured number of data shards.
+    pub(super) data_shards: u32,
+}
+
+impl CatalogLeader {
+    /// Runs the catalog until `stop`, or until the shard fails.
+    pub(super) async fn run(&self, shard: Arc<Shard>, stop: CancellationToken) {
+        self.store.insert(shard.clone());
+        let mut failed = shard.failed();
+        tokio::select! {
+            () = stop.cancelled() => {}
+            _ = failed.wait_for(Option::is_some) => {}
+            () = self.lead(&shard) => {}
+        }
+        self.catalog.stop_leading();
+        self.logs.release(&[CATALOG_PARTITION]);
+        if self.store.shard(shard.number()).is_some_and(|current| Arc::ptr_eq(&current, &shard)) {
+            self.store.remove(shard.number());
+        }
+    }
+
+    async fn lead(&self, shard: &Shard) {
+        while let Err(error) = self.open_catalog(shard).await {
+            tracing::warn!(%error, "catalog not opened by the new controller, retrying");
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        let mut status = self.handle.status();
+        let mut published = (Vec::new(), Instant::now());
+        loop {
+            let addresses = self.addresses(&status.borrow_and_update());
+            let stale = published.0 != addresses || published.1.elapsed() >= REPUBLISH_INTERVAL;
+            if stale && !addresses.is_empty() {
+                match self.trust.publish_bootstrap(&addresses).await {
+                    Ok(()) => published = (addresses, Instant::now()),
+                    Err(error) => tracing::warn!(%error, "bootstrap addresses not published"),
+                }
+            }
+            tokio::select! {
+                changed = status.changed() => if changed.is_err() { return },
+                // Retries a failed publication.
+                () = tokio::time::sleep(Duration::from_secs(10)) => {}
+            }
+        }
+    }
+
+    async fn open_catalog(&self, shard: &Shard) -> anyhow::Result<()> {
+        let first = shard.partitions().is_empty();
+        self.logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), first).await?;
+        let log = Box::new(PartitionCatalogLog::new(self.logs.clone(), self.clock.clone()));
+        let version = self.catalog.lead(log, self.replication.clone()).await?;
+        // Leases also depend on the version that was committed before this broker became controller.
+        self.handle.send_event(Event::CatalogApplied { version });
+        self.handle.send_event(Event::CatalogCommitted { version });
+        tracing::info!(version, "broker became controller");
+        // Brokers accept clients as soon as there are data shards, so the first users have to exist before.
+        self.trust.install_users(&self.catalog).await?;
+        self.add_data_shards().await?;
+        Ok(())
+    }
+
+    /// Adds shards up to the configured number. Shards are never removed.
+    async fn add_data_shards(&self) -> anyhow::Result<()> {
+        let changed = self.catalog.change(|image| {
+            let wanted = (image.data_shards < self.data_shards).then_some(self.data_shards);
+            Ok::<_, Infallible>((wanted.map(|count| CatalogRecord::DataShards { count }).into_iter().collect(), wanted))
+        });
+        if let Some(count) = changed.await.map_err(|error| anyhow::anyhow!("{error}"))? {
+            tracing::info!(count, "data shards added");
+        }
+        Ok(())
+    }
+
+    fn addresses(&self, status: &DriverStatus) -> Vec<String> {
+        if !self.bootstrap_servers.is_empty() {
+            return self.bootstrap_servers.clone();
+        }
+        let listeners = status.view.brokers.values().flat_map(|broker| broker.listeners.iter());
+        let advertised = listeners.filter(|listener| self.bootstrap_listeners.contains(&listener.name));
+        advertised
+            .map(|listener| match listener.host.contains(':') {
+                true => format!("[{}]:{}", listener.host, listener.port),
+                false => format!("{}:{}", listener.host, listener.port),
+            })
+            .collect()
+    }
+}
+
+/// Delays the response to a catalog change until all brokers with a lease have applied it.
+pub(super) struct ReplicationWaiter {
+    pub(super) handle: DriverHandle,
+    pub(super) replicated: watch::Receiver<u64>,
+}
+
+impl VersionBarrier for ReplicationWaiter {
+    fn wait_until_applied(&self, version: u64) -> BoxFuture<'_, ()> {
+        async move {
+            // The version has to be applied here before the wait for the other brokers begins.
+            self.handle.send_event(Event::CatalogApplied { version });
+            self.handle.send_event(Event::CatalogCommitted { version });
+            let mut replicated = self.replicated.clone();
+            let _ = tokio::time::timeout(REPLICATION_TIMEOUT, replicated.wait_for(|replicated| *replicated >= version))
+                .await;
+        }
+        .boxed()
+    }
+}

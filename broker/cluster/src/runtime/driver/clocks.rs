@@ -1,0 +1,23 @@
+use std::sync::Arc;
+
+use lockgate_cluster_state::{ClockReading, MonotonicTime};
+use lockgate_common::clock::Clock;
+use rustix::time::{ClockId, clock_gettime};
+
+/// The machine's two clocks: `CLOCK_BOOTTIME`, which continues while the machine sleeps, and the wall clock.
+#[derive(Clone)]
+pub(super) struct MachineClocks {
+    wall: Arc<dyn Clock>,
+}
+
+impl MachineClocks {
+    pub(super) fn new(wall: Arc<dyn Clock>) -> Self {
+        Self { wall }
+    }
+
+    pub(super) fn now(&self) -> ClockReading {
+        let steady = clock_gettime(ClockId::Boottime);
+        let ms = (steady.tv_sec as u64).saturating_mul(1_000).saturating_add(steady.tv_nsec as u64 / 1_000_000);
+        ClockReading { monotonic: MonotonicTime::from_millis(ms), wall_ms: self.wall.now_ms() }
+    }
+}

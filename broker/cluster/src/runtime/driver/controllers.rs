@@ -1,0 +1,215 @@
+//! The objects `controller/<epoch>` in the bucket, which name the current and earlier controllers.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt};
+use lockgate_bucket::Bucket;
+use lockgate_cluster_state::{BrokerId, ControllerRef, Epoch, Event, Incarnation};
+use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use uuid::Uuid;
+
+use super::handle::DriverHandle;
+
+/// Limit for one operation; the state machine repeats it.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Number of objects that are read, newest first.
+const MAX_READ_OBJECTS: usize = 10;
+/// Number of objects that are kept. More than are read, so that no object is deleted while another broker reads it.
+const MAX_STORED_OBJECTS: usize = 3 * MAX_READ_OBJECTS;
+/// Larger objects are refused (bytes).
+const MAX_OBJECT_BYTES: u64 = 4 << 10;
+/// Digits of an epoch in an object's name, so that names sort by epoch.
+const DIGITS: usize = 20;
+
+/// Age at which leftover probe objects are deleted. A probe takes seconds.
+const PROBE_RETENTION: Duration = Duration::from_secs(3600);
+
+/// Content of an object; its name has the epoch.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct ControllerObject {
+    broker: Option<BrokerId>,
+    incarnation: Uuid,
+    address: String,
+}
+
+/// Reads the newest objects.
+pub(super) fn list(bucket: &Bucket, handle: &DriverHandle) {
+    let (bucket, handle) = (bucket.clone(), handle.clone());
+    tokio::spawn(async move {
+        let event = match timeout(TIMEOUT, newest(&bucket)).await {
+            Ok(Ok(found)) => Event::ControllersListed(found),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "controller objects not listed");
+                Event::ControllerListFailed
+            }
+            Err(_) => Event::ControllerListFailed,
+        };
+        handle.send_event(event);
+    });
+}
+
+/// Epochs of all objects, highest first.
+async fn epochs(bucket: &Bucket) -> Result<Vec<Epoch>, Error> {
+    let names: Vec<_> = bucket.store.list(Some(&bucket.path("controller"))).try_collect().await?;
+    let mut epochs: Vec<Epoch> = names.iter().filter_map(|object| object.location.filename()?.parse().ok()).collect();
+    epochs.sort_unstable_by(|one, other| other.cmp(one));
+    Ok(epochs)
+}
+
+async fn newest(bucket: &Bucket) -> Result<Vec<ControllerRef>, Error> {
+    let mut epochs = epochs(bucket).await?;
+    epochs.truncate(MAX_READ_OBJECTS);
+    let read = futures_util::stream::iter(epochs).map(|epoch| read(bucket, epoch)).buffered(MAX_READ_OBJECTS);
+    read.try_collect().await
+}
+
+async fn read(bucket: &Bucket, epoch: Epoch) -> Result<ControllerRef, Error> {
+    let path = path_of(bucket, epoch);
+    let found = bucket.store.get(&path).await?;
+    let damaged = |reason: String| Error::Generic { store: "controller", source: format!("{path}: {reason}").into() };
+    if found.meta.size > MAX_OBJECT_BYTES {
+        return Err(damaged("it is larger than what brokers write".into()));
+    }
+    let bytes = found.bytes().await?;
+    let stored: ControllerObject = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
+    Ok(ControllerRef {
+        epoch,
+        id: stored.broker,
+        incarnation: Incarnation(stored.incarnation),
+        address: stored.address.into(),
+    })
+}
+
+fn path_of(bucket: &Bucket, epoch: Epoch) -> object_store::path::Path {
+    bucket.path(&format!("controller/{epoch:0DIGITS$}"))
+}
+
+/// Creates an object unless it exists, and reports the one that exists afterwards.
+pub(super) fn create(bucket: &Bucket, handle: &DriverHandle, object: ControllerRef) {
+    let (bucket, handle) = (bucket.clone(), handle.clone());
+    tokio::spawn(async move {
+        let epoch = object.epoch;
+        let event = match timeout(TIMEOUT, created(&bucket, object)).await {
+            Ok(Ok(object)) => Event::ControllerCreated { object },
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "controller object not created");
+                Event::ControllerCreateFailed { epoch }
+            }
+            Err(_) => Event::ControllerCreateFailed { epoch },
+        };
+        let created = matches!(event, Event::ControllerCreated { .. });
+        handle.send_event(event);
+        if !created {
+            return;
+        }
+        for deleted in [delete_old(&bucket).await, delete_old_probes(&bucket, PROBE_RETENTION).await] {
+            if let Err(error) = deleted {
+                tracing::debug!(%error, "old controller and probe objects not deleted");
+            }
+        }
+    });
+}
+
+async fn delete_old(bucket: &Bucket) -> Result<(), Error> {
+    for epoch in epochs(bucket).await?.into_iter().skip(MAX_STORED_OBJECTS) {
+        bucket.store.delete(&path_of(bucket, epoch)).await?;
+    }
+    Ok(())
+}
+
+/// Deletes probe objects of brokers that died. Their age is measured against the newest controller's object, with the
+/// bucket's clock.
+async fn delete_old_probes(bucket: &Bucket, age: Duration) -> Result<(), Error> {
+    let Some(newest) = epochs(bucket).await?.into_iter().next() else { return Ok(()) };
+    let now = bucket.store.head(&path_of(bucket, newest)).await?.last_modified;
+    let tries: Vec<_> = bucket.store.list(Some(&bucket.path("probe"))).try_collect().await?;
+    for left in tries {
+        if (now - left.last_modified).to_std().is_ok_and(|since| since > age) {
+            bucket.store.delete(&left.location).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn created(bucket: &Bucket, object: ControllerRef) -> Result<ControllerRef, Error> {
+    let stored =
+        ControllerObject { broker: object.id, incarnation: object.incarnation.0, address: object.address.to_string() };
+    let bytes =
+        serde_json::to_vec(&stored).map_err(|error| Error::Generic { store: "controller", source: error.into() })?;
+    let path = path_of(bucket, object.epoch);
+    match bucket.store.put_opts(&path, PutPayload::from(bytes), PutMode::Create.into()).await {
+        Ok(_) => Ok(object),
+        // This may be the broker's own object, if the response to an earlier attempt was lost.
+        Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => read(bucket, object.epoch).await,
+        Err(error) => Err(error),
+    }
+}
+
+/// Writes a small object and reads its modification time: the bucket's clock.
+pub(super) fn read_clock(bucket: &Bucket, handle: &DriverHandle, incarnation: Incarnation) {
+    let (bucket, handle) = (bucket.clone(), handle.clone());
+    tokio::spawn(async move {
+        let path = bucket.path(&format!("probe/clock-{}", incarnation.0));
+        let read = async {
+            bucket.store.put(&path, PutPayload::from_static(b"clock")).await?;
+            Ok::<_, Error>(bucket.store.head(&path).await?.last_modified.timestamp_millis())
+        };
+        let wall_ms = match timeout(TIMEOUT, read).await {
+            Ok(Ok(at)) => Some(at),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "bucket clock not read");
+                None
+            }
+            Err(_) => None,
+        };
+        handle.send_event(Event::StoreClockRead { wall_ms });
+        // Some stores allow one change of an object per second. An object that stays is overwritten later, or deleted
+        // as an old probe.
+        if wall_ms.is_some()
+            && let Err(error) = bucket.store.delete(&path).await
+        {
+            tracing::debug!(%error, "clock object not deleted");
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use lockgate_common::clock::SystemClock;
+    use lockgate_storage::store::bucket::testing::{ConditionalWrites, TestStore};
+    use object_store::memory::InMemory;
+    use object_store::path::Path;
+
+    use super::super::DriverInput;
+    use super::super::clocks::MachineClocks;
+    use super::*;
+
+    #[tokio::test]
+    async fn delete_old_probes_removes_only_old_objects() {
+        let store = Arc::new(InMemory::new());
+        let bucket = Bucket { store, prefix: Path::default(), url: "s3://memory".to_owned(), local: false };
+        let left = bucket.path("probe/left");
+        bucket.store.put(&left, PutPayload::from_static(b"1")).await.expect("written");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        bucket.store.put(&path_of(&bucket, 1), PutPayload::from_static(b"{}")).await.expect("written");
+        delete_old_probes(&bucket, PROBE_RETENTION).await.expect("nothing to do");
+        assert!(bucket.store.head(&left).await.is_ok(), "its broker may still be at it");
+        delete_old_probes(&bucket, Duration::from_millis(1)).await.expect("deleted");
+        assert!(matches!(bucket.store.head(&left).await, Err(Error::NotFound { .. })));
+    }
+
+    #[tokio::test]
+    async fn read_clock_succeeds_when_deletion_fails() {
+        let store = TestStore::new(ConditionalWrites::Honored);
+        store.refuse_deletes(true);
+        let bucket = Bucket { store, prefix: Path::default(), url: "s3://memory".to_owned(), local: false };
+        let (handle, mut inboxes) = DriverHandle::new(MachineClocks::new(Arc::new(SystemClock)));
+        read_clock(&bucket, &handle, Incarnation(Uuid::new_v4()));
+        let input = inboxes.inputs.recv().await;
+        assert!(matches!(input, Some(DriverInput::Event(Event::StoreClockRead { wall_ms: Some(_) }))));
+    }
+}

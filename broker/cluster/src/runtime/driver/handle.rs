@@ -1,0 +1,175 @@
+//! The driver's interface for the rest of the broker: events go in, and copies of leases and status come out.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use lockgate_cluster_state::{
+    Address, BrokerId, ClockReading, ClusterDescription, ClusterNode, ControllerRef, Epoch, Event, Lease, Message,
+    ShardId, View,
+};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::sleep;
+
+use super::DriverInput;
+use super::clocks::MachineClocks;
+
+/// Interval at which a pending lease is checked.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// Messages from other brokers that wait for the driver. The protocol tolerates lost messages, so more are dropped.
+const MAX_PENDING_MESSAGES: usize = 1_024;
+
+/// Sends events to the driver and reads its state. Cheap to clone.
+#[derive(Clone)]
+pub struct DriverHandle {
+    shared: Arc<DriverState>,
+}
+
+struct DriverState {
+    clocks: MachineClocks,
+    inputs: mpsc::UnboundedSender<DriverInput>,
+    messages: mpsc::Sender<(Address, Message)>,
+    leases: ArcSwap<BTreeMap<ShardId, Lease>>,
+    catalog_lease: ArcSwapOption<Lease>,
+    status: watch::Sender<DriverStatus>,
+}
+
+/// The cluster as this broker knows it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct DriverStatus {
+    /// This broker's id, once it is registered.
+    pub id: Option<BrokerId>,
+    pub view: Arc<View>,
+    /// The newest known controller.
+    pub controller: Option<ControllerRef>,
+    /// The epoch in which this broker is the controller.
+    pub controller_epoch: Option<Epoch>,
+    /// Data shards without an owner, as known by the controller; 0 on other brokers.
+    pub unserved_shards: usize,
+    /// How far the cluster's time is ahead of this machine's wall clock (s).
+    pub skew_seconds: i64,
+    /// Whether this machine's wall clock agrees with the bucket's.
+    pub clock_trusted: bool,
+    /// The broker hands its shards over and accepts none.
+    pub draining: bool,
+    /// No shard is left to hand over.
+    pub drained: bool,
+}
+
+pub(super) struct DriverInboxes {
+    pub(super) inputs: mpsc::UnboundedReceiver<DriverInput>,
+    pub(super) messages: mpsc::Receiver<(Address, Message)>,
+}
+
+impl DriverHandle {
+    pub(super) fn new(clocks: MachineClocks) -> (Self, DriverInboxes) {
+        let (inputs, input_inbox) = mpsc::unbounded_channel();
+        let (messages, message_inbox) = mpsc::channel(MAX_PENDING_MESSAGES);
+        let shared = DriverState {
+            clocks,
+            inputs,
+            messages,
+            leases: ArcSwap::default(),
+            catalog_lease: ArcSwapOption::empty(),
+            status: watch::Sender::default(),
+        };
+        (Self { shared: Arc::new(shared) }, DriverInboxes { inputs: input_inbox, messages: message_inbox })
+    }
+
+    /// A message from another broker, which TLS has authenticated.
+    pub fn receive(&self, from: Address, message: Message) {
+        if self.shared.messages.try_send((from, message)).is_err() {
+            tracing::debug!("peer message dropped: queue full");
+        }
+    }
+
+    pub fn send_event(&self, event: Event) {
+        self.send(DriverInput::Event(event));
+    }
+
+    /// Status of brokers and shards, with the given number of partitions per shard; `None` unless this broker is the
+    /// controller.
+    pub async fn describe(&self, partitions: Arc<BTreeMap<ShardId, i64>>) -> Option<ClusterDescription> {
+        let (answer, answered) = oneshot::channel();
+        self.send(DriverInput::Describe { partitions, answer });
+        answered.await.ok().flatten()
+    }
+
+    pub(super) fn send(&self, input: DriverInput) {
+        // After the driver has stopped, events have no effect. A shard that was opened too late is closed when it is
+        // dropped.
+        let _ = self.shared.inputs.send(input);
+    }
+
+    /// Whether the response to a read may be sent. To be checked after reading, since the process may have been
+    /// paused.
+    pub fn may_read(&self, shard: ShardId) -> bool {
+        let leases = self.shared.leases.load();
+        leases.get(&shard).is_some_and(|lease| lease.holds(self.shared.clocks.now()))
+    }
+
+    /// Remaining time of the lease for reads of a shard (ms).
+    pub fn lease_ms(&self, shard: ShardId) -> u64 {
+        self.shared.leases.load().get(&shard).map_or(0, |lease| lease.remaining_ms(self.shared.clocks.now()))
+    }
+
+    /// Whether the local catalog is complete enough to rely on; otherwise new connections are refused.
+    pub fn has_catalog_lease(&self) -> bool {
+        self.shared.catalog_lease.load().as_ref().is_some_and(|lease| lease.holds(self.shared.clocks.now()))
+    }
+
+    /// Waits until the local catalog contains everything that was committed before this call.
+    pub async fn wait_for_current_catalog(&self) {
+        let now = self.shared.clocks.now();
+        while !self.shared.catalog_lease.load().as_ref().is_some_and(|lease| lease.counts_after(now)) {
+            sleep(LEASE_CHECK_INTERVAL).await;
+        }
+    }
+
+    pub fn status(&self) -> watch::Receiver<DriverStatus> {
+        self.shared.status.subscribe()
+    }
+}
+
+/// Copies the state machine's leases and status for [`DriverHandle`].
+pub(super) struct StatusPublisher {
+    handle: DriverHandle,
+}
+
+impl StatusPublisher {
+    pub(super) fn new(handle: DriverHandle) -> Self {
+        Self { handle }
+    }
+
+    /// Has to run after every event and before its effects.
+    pub(super) fn publish(&self, node: &ClusterNode, now: ClockReading) {
+        let shared = &self.handle.shared;
+        let leases: BTreeMap<_, _> = node.read_leases(now).collect();
+        if **shared.leases.load() != leases {
+            shared.leases.store(Arc::new(leases));
+        }
+        let catalog_lease = node.catalog_lease();
+        if shared.catalog_lease.load().as_deref() != catalog_lease.as_ref() {
+            shared.catalog_lease.store(catalog_lease.map(Arc::new));
+        }
+        let status = DriverStatus {
+            id: node.id(),
+            view: node.view().clone(),
+            controller: node.controller().cloned(),
+            controller_epoch: node.controller_epoch(),
+            unserved_shards: node.unserved_shards(),
+            skew_seconds: node.skew_ms(now) / 1_000,
+            clock_trusted: node.is_clock_trusted(),
+            draining: node.is_draining(),
+            drained: node.is_drained(),
+        };
+        shared.status.send_if_modified(|current| {
+            let modified = *current != status;
+            if modified {
+                *current = status;
+            }
+            modified
+        });
+    }
+}

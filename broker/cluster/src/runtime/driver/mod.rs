@@ -1,0 +1,220 @@
+//! Runs a [`ClusterNode`] with the real bucket, clocks and connections: feeds it events and carries out its effects.
+//!
+//! One task owns the node. Slow operations run in their own tasks and return as events. Request handlers read leases
+//! and status from copies, which are publisher before any effect is carried out.
+
+mod clocks;
+mod controllers;
+mod handle;
+mod shards;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use lockgate_bucket::Bucket;
+use lockgate_common::clock::Clock;
+use lockgate_storage::store::bucket::{Shard, ShardEnvironment};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+use self::clocks::MachineClocks;
+pub use self::handle::{DriverHandle, DriverStatus};
+
+use lockgate_cluster_state::{
+    Address, ClusterDescription, ClusterNode, ClusterTiming, Effect, Epoch, Event, Identity, Message, ShardId,
+};
+
+use self::handle::{DriverInboxes, StatusPublisher};
+use self::shards::OpenShards;
+
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Sends messages to other brokers. Messages may be lost.
+pub trait PeerSender: Send + Sync + 'static {
+    /// Must not block.
+    fn send(&self, to: Address, message: Message);
+}
+
+/// Notifications for the rest of the broker, in order.
+pub enum DriverNotice {
+    /// The broker serves this shard from now on. For shard 0 it is the controller.
+    ShardActive(Arc<Shard>),
+    /// The broker no longer serves the shard, whose handle has already failed.
+    ShardLost {
+        shard: ShardId,
+        epoch: Epoch,
+    },
+    StatusChanged,
+    /// As controller: all brokers with a lease have applied this catalog version.
+    CatalogReplicated {
+        version: u64,
+    },
+    /// The controller refuses the registration, with a reason for the operator. `lasting`: too long for a leftover
+    /// registration of the same broker to be the cause.
+    Refused {
+        reason: Arc<str>,
+        lasting: bool,
+    },
+}
+
+/// What a driver needs.
+pub struct DriverConfig {
+    pub identity: Identity,
+    pub timing: ClusterTiming,
+    /// Known number of data shards.
+    pub data_shards: u32,
+    pub bucket: Bucket,
+    pub environment: ShardEnvironment,
+    /// This machine's wall clock.
+    pub clock: Arc<dyn Clock>,
+    pub peers: Arc<dyn PeerSender>,
+}
+
+/// Creates a driver, which runs until `stop` and then releases all shards. Returns its handle, its notices, and the
+/// future to run.
+pub fn start(
+    config: DriverConfig,
+    stop: CancellationToken,
+) -> (DriverHandle, mpsc::UnboundedReceiver<DriverNotice>, impl Future<Output = ()> + Send) {
+    let clocks = MachineClocks::new(config.clock.clone());
+    let (handle, inboxes) = DriverHandle::new(clocks.clone());
+    let (notices, notice_inbox) = mpsc::unbounded_channel();
+    let seed = rand::random();
+    let node = ClusterNode::new(config.identity.clone(), config.timing.clone(), config.data_shards, clocks.now(), seed);
+    let driver = Driver {
+        node,
+        shards: OpenShards::new(config.bucket.clone(), config.environment.clone(), handle.clone()),
+        publisher: StatusPublisher::new(handle.clone()),
+        handle: handle.clone(),
+        clocks,
+        notices,
+        config,
+    };
+    (handle, notice_inbox, driver.run(inboxes, stop))
+}
+
+/// Events from this broker.
+pub(super) enum DriverInput {
+    Event(Event),
+    ShardOpened(Arc<Shard>),
+    /// A request for the cluster's status.
+    Describe {
+        partitions: Arc<BTreeMap<ShardId, i64>>,
+        answer: oneshot::Sender<Option<ClusterDescription>>,
+    },
+}
+
+struct Driver {
+    config: DriverConfig,
+    node: ClusterNode,
+    clocks: MachineClocks,
+    handle: DriverHandle,
+    shards: OpenShards,
+    publisher: StatusPublisher,
+    notices: mpsc::UnboundedSender<DriverNotice>,
+}
+
+impl Driver {
+    async fn run(mut self, mut inboxes: DriverInboxes, stop: CancellationToken) {
+        let mut ticks = interval(TICK_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                Some(input) = inboxes.inputs.recv() => self.handle_input(input),
+                Some((from, message)) = inboxes.messages.recv() => self.handle(Event::Received { from, message }),
+                _ = ticks.tick() => self.tick(),
+            }
+        }
+        self.shards.stopping.store(true, Ordering::Release);
+        self.handle(Event::Stop);
+        // Shards that are still being opened close when they arrive, because their tasks keep the sender.
+        drop(self);
+    }
+
+    fn handle_input(&mut self, input: DriverInput) {
+        match input {
+            DriverInput::Event(event) => self.handle(event),
+            DriverInput::ShardOpened(shard) => {
+                let event = self.shards.opened(shard);
+                self.handle(event);
+            }
+            DriverInput::Describe { partitions, answer } => {
+                // The requesting task may have ended.
+                let _ = answer.send(self.node.describe(self.clocks.now(), &partitions));
+            }
+        }
+    }
+
+    fn tick(&mut self) {
+        for event in self.shards.pending_writes(self.clocks.now().monotonic) {
+            self.handle(event);
+        }
+        self.handle(Event::Tick);
+    }
+
+    fn handle(&mut self, event: Event) {
+        let now = self.clocks.now();
+        let effects = self.node.handle(now, event);
+        let cluster_ms = self.node.cluster_ms(now);
+        let clock = &self.config.environment.clock;
+        if self.node.is_clock_trusted() && self.shards.is_empty() {
+            clock.trust_own_clock();
+        }
+        // The state machine has already refused times that are too far ahead.
+        let _ = clock.observe(cluster_ms);
+        self.publisher.publish(&self.node, now);
+        for effect in effects {
+            self.apply_effect(effect);
+        }
+    }
+
+    fn apply_effect(&mut self, effect: Effect) {
+        let notice = match effect {
+            Effect::Send { to, message } => {
+                if to == self.config.identity.address {
+                    self.handle.receive(to, message);
+                } else {
+                    self.config.peers.send(to, message);
+                }
+                return;
+            }
+            Effect::ListControllers => return controllers::list(&self.config.bucket, &self.handle),
+            Effect::CreateController(object) => {
+                return controllers::create(&self.config.bucket, &self.handle, object);
+            }
+            Effect::ReadEpoch { shard, request } => return self.shards.read_epoch(shard, request),
+            Effect::OpenShard { shard, expected } => return self.shards.open(shard, expected),
+            Effect::ProveShard { shard, epoch } => return self.shards.prove(shard, epoch, &self.clocks),
+            Effect::StopWrites { shard, epoch } => return self.shards.stop_writes(shard, epoch),
+            Effect::CloseShard { shard, epoch } => return self.shards.close(shard, epoch),
+            Effect::ReadStoreClock => {
+                let incarnation = self.config.identity.incarnation;
+                return controllers::read_clock(&self.config.bucket, &self.handle, incarnation);
+            }
+            Effect::ShardActive { shard, epoch } => match self.shards.get(shard, epoch) {
+                Some(shard) => DriverNotice::ShardActive(shard),
+                None => return,
+            },
+            Effect::ShardLost { shard, epoch } => {
+                self.shards.fail(shard, epoch);
+                DriverNotice::ShardLost { shard, epoch }
+            }
+            Effect::BecameController { .. }
+            | Effect::SteppedDown { .. }
+            | Effect::ViewChanged
+            | Effect::Registered { .. }
+            | Effect::DrainedChanged => DriverNotice::StatusChanged,
+            Effect::CatalogReplicated { version } => DriverNotice::CatalogReplicated { version },
+            Effect::Refused { reason, lasting } => DriverNotice::Refused { reason, lasting },
+        };
+        // The receiver is gone when the broker is stopping.
+        let _ = self.notices.send(notice);
+    }
+}

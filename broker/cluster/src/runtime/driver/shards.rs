@@ -1,0 +1,176 @@
+//! The shards that this broker has open, and the slow operations on them.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use lockgate_bucket::Bucket;
+use lockgate_cluster_state::{Epoch, Event, MonotonicTime, ShardId};
+use lockgate_storage::store::StoreError;
+use lockgate_storage::store::bucket::{Shard, ShardEnvironment, stored_epoch};
+use tokio::time::timeout;
+
+use super::DriverInput;
+use super::clocks::MachineClocks;
+use super::handle::DriverHandle;
+
+/// Limit for reading a manifest; the controller repeats the request.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Limit for flushing memory before a move; the next owner replays the rest. Well below the lease of the current
+/// owner.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+const PROOF_DELAY: Duration = Duration::from_millis(2);
+
+pub(super) struct OpenShards {
+    bucket: Bucket,
+    environment: ShardEnvironment,
+    handle: DriverHandle,
+    open: HashMap<(ShardId, Epoch), OpenShard>,
+    /// The broker is stopping: all shards are released, also those with unfinished operations.
+    pub(super) stopping: Arc<AtomicBool>,
+}
+
+struct OpenShard {
+    shard: Arc<Shard>,
+    /// Whether the state machine was told of pending writes.
+    has_pending_writes: bool,
+    /// Number of requested proofs. At most one runs at a time, to spare a slow store.
+    requested_proofs: Arc<AtomicU64>,
+}
+
+impl OpenShards {
+    pub(super) fn new(bucket: Bucket, environment: ShardEnvironment, handle: DriverHandle) -> Self {
+        Self { bucket, environment, handle, open: HashMap::new(), stopping: Arc::default() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    pub(super) fn get(&self, shard: ShardId, epoch: Epoch) -> Option<Arc<Shard>> {
+        self.open.get(&(shard, epoch)).map(|open| open.shard.clone())
+    }
+
+    pub(super) fn read_epoch(&self, shard: ShardId, request: u64) {
+        let (bucket, handle) = (self.bucket.clone(), self.handle.clone());
+        tokio::spawn(async move {
+            let epoch = match timeout(READ_TIMEOUT, stored_epoch(&bucket, shard)).await {
+                Ok(Ok(epoch)) => Some(epoch.unwrap_or(0)),
+                Ok(Err(error)) => {
+                    tracing::warn!(shard, %error, "shard epoch not read");
+                    None
+                }
+                Err(_) => None,
+            };
+            handle.send_event(Event::EpochRead { request, epoch });
+        });
+    }
+
+    pub(super) fn open(&self, shard: ShardId, expected: Epoch) {
+        let (bucket, environment, handle) = (self.bucket.clone(), self.environment.clone(), self.handle.clone());
+        tokio::spawn(async move {
+            match Shard::open(&bucket, shard, Some(expected), environment).await {
+                Ok(opened) => handle.send(DriverInput::ShardOpened(opened)),
+                Err(error) => {
+                    match error {
+                        StoreError::NotOwner(_) => tracing::info!(shard, %error, "shard opened by another broker"),
+                        _ => tracing::warn!(shard, %error, "shard not opened"),
+                    }
+                    handle.send_event(Event::ShardOpenFailed { shard });
+                }
+            }
+        });
+    }
+
+    /// Registers an opened shard, and reports when it fails.
+    pub(super) fn opened(&mut self, opened: Arc<Shard>) -> Event {
+        let (shard, epoch) = (opened.number(), opened.epoch() as Epoch);
+        let (mut failed, handle) = (opened.failed(), self.handle.clone());
+        tokio::spawn(async move {
+            if let Ok(reason) = failed.wait_for(Option::is_some).await {
+                tracing::info!(shard, epoch, reason = reason.as_deref(), "shard closed");
+            }
+            handle.send_event(Event::ShardFailed { shard, epoch });
+        });
+        self.open.insert(
+            (shard, epoch),
+            OpenShard { shard: opened, has_pending_writes: false, requested_proofs: Arc::default() },
+        );
+        Event::ShardOpened { shard, epoch }
+    }
+
+    pub(super) fn prove(&self, shard: ShardId, epoch: Epoch, clocks: &MachineClocks) {
+        let Some(open) = self.open.get(&(shard, epoch)) else { return };
+        if open.requested_proofs.fetch_add(1, Ordering::AcqRel) > 0 {
+            // A proof is running, and the next one starts after it.
+            return;
+        }
+        let (handle, clocks) = (self.handle.clone(), clocks.clone());
+        let (open, requested_proofs) = (open.shard.clone(), open.requested_proofs.clone());
+        tokio::spawn(async move {
+            loop {
+                let wanted = requested_proofs.load(Ordering::Acquire);
+                // The state machine confirms an opening only with a proof from a later millisecond.
+                tokio::time::sleep(PROOF_DELAY).await;
+                let began = clocks.now();
+                match open.prove_ownership().await {
+                    Ok(_) => handle.send_event(Event::OwnershipProved { shard, epoch, began }),
+                    Err(StoreError::NotOwner(_)) => return handle.send_event(Event::ShardFailed { shard, epoch }),
+                    // The lease from the controller or the next proof may still allow the broker to continue.
+                    Err(error) => tracing::debug!(shard, %error, "shard ownership not proven"),
+                }
+                if requested_proofs.fetch_sub(wanted, Ordering::AcqRel) == wanted {
+                    return;
+                }
+            }
+        });
+    }
+
+    pub(super) fn stop_writes(&self, shard: ShardId, epoch: Epoch) {
+        let Some(open) = self.get(shard, epoch) else { return };
+        let (handle, stopping) = (self.handle.clone(), self.stopping.clone());
+        tokio::spawn(async move {
+            if let Ok(Err(error)) = timeout(FLUSH_TIMEOUT, open.flush_memory()).await {
+                tracing::debug!(shard, %error, "shard memory not flushed before the move");
+            }
+            let event = match open.stop_writes().await {
+                Ok(()) => Event::WritesStopped { shard, epoch },
+                // The final flush has already made these writes durable.
+                Err(_) if stopping.load(Ordering::Acquire) => return,
+                Err(error) => {
+                    tracing::warn!(shard, %error, "shard failed while stopping writes: unacknowledged records may be lost");
+                    Event::ShardFailed { shard, epoch }
+                }
+            };
+            handle.send_event(event);
+        });
+    }
+
+    /// Fails the handle, so that it acknowledges nothing more.
+    pub(super) fn fail(&self, shard: ShardId, epoch: Epoch) {
+        if let Some(open) = self.open.get(&(shard, epoch)) {
+            open.shard.abort();
+        }
+    }
+
+    pub(super) fn close(&mut self, shard: ShardId, epoch: Epoch) {
+        if let Some(open) = self.open.remove(&(shard, epoch)) {
+            open.shard.abort();
+        }
+    }
+
+    /// Reports the age of pending writes of each shard, where it has changed.
+    pub(super) fn pending_writes(&mut self, now: MonotonicTime) -> Vec<Event> {
+        let mut events = Vec::new();
+        for ((shard, epoch), open) in &mut self.open {
+            let age = open.shard.undurable_age();
+            if age.is_some() || open.has_pending_writes {
+                open.has_pending_writes = age.is_some();
+                let since = age.map(|age| now.before(age.as_millis() as u64));
+                events.push(Event::WritesPending { shard: *shard, epoch: *epoch, since });
+            }
+        }
+        events
+    }
+}

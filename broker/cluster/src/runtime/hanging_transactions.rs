@@ -1,0 +1,130 @@
+//! Ends the transactions that a lost journal has left open, by asking their coordinators.
+//!
+//! Every broker checks its partitions regularly, not only the one that noticed a loss: the lost writes may have been a
+//! coordinator's, and the broker that noticed may fail too.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use lockgate_catalog::Topic;
+use lockgate_coordinator::txn::{OpenTransactionAction, TRANSACTION_STATE_TOPIC, Transaction};
+use lockgate_service::Services;
+use lockgate_storage::log::{ActiveProducer, EndMarker};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use crate::rpc::{JOURNAL_PROTOCOL, PeerMesh};
+
+/// Coordinators are asked about transactions that have not changed for this time.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Keeps the coordinators' answers below the size limit of messages.
+const TRANSACTIONS_PER_REQUEST: usize = 200;
+
+/// A transaction that is open in a partition of this broker.
+struct OpenTransaction {
+    topic: Arc<Topic>,
+    index: i32,
+    producer: ActiveProducer,
+}
+
+/// By topic id, partition index and producer id.
+type OpenTransactions = HashMap<(Uuid, i32, i64), OpenTransaction>;
+
+pub(super) struct HangingTransactionCheck {
+    pub(super) services: Arc<Services>,
+    pub(super) mesh: Arc<PeerMesh>,
+}
+
+impl HangingTransactionCheck {
+    pub(super) async fn run(self, stop: CancellationToken) {
+        stop.run_until_cancelled(self.check_regularly()).await;
+    }
+
+    async fn check_regularly(&self) {
+        let mut earlier = OpenTransactions::new();
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            if self.services.cluster.membership.view().is_none_or(|view| view.versions.protocol < JOURNAL_PROTOCOL) {
+                continue;
+            }
+            let current = self.open_transactions();
+            earlier.retain(|key, open| current.get(key).is_some_and(|now| now.producer == open.producer));
+            let unchanged: Vec<_> = std::mem::replace(&mut earlier, current).into_values().collect();
+            for transactions in unchanged.chunks(TRANSACTIONS_PER_REQUEST) {
+                self.check(transactions).await;
+            }
+        }
+    }
+
+    fn open_transactions(&self) -> OpenTransactions {
+        let mut found = OpenTransactions::new();
+        for topic in self.services.cluster.catalog.image().topics.values() {
+            for index in 0..topic.partitions {
+                for producer in self.open_producers(topic, index) {
+                    let open = OpenTransaction { topic: topic.clone(), index, producer };
+                    found.insert((topic.id, index, producer.producer_id), open);
+                }
+            }
+        }
+        found
+    }
+
+    fn open_producers(&self, topic: &Topic, index: i32) -> Vec<ActiveProducer> {
+        let Ok(partition) = self.services.cluster.partition(topic, index) else { return Vec::new() };
+        let bounds = partition.bounds();
+        if bounds.last_stable == bounds.high_watermark {
+            return Vec::new();
+        }
+        let producers = partition.active_producers().unwrap_or_default();
+        producers.into_iter().filter(|producer| producer.transaction_start >= 0).collect()
+    }
+
+    async fn check(&self, transactions: &[OpenTransaction]) {
+        let producer_ids = transactions.iter().map(|open| open.producer.producer_id).collect();
+        let Some(known) = self.ask_coordinators(producer_ids).await else { return };
+        let ends = transactions.iter().filter_map(|open| {
+            let state = known.iter().find(|state| state.producer_ids().any(|id| id == open.producer.producer_id));
+            match state.map(|state| state.action_for(open.topic.name.as_str(), open.index, &open.producer)) {
+                Some(OpenTransactionAction::Wait) => None,
+                Some(OpenTransactionAction::Commit) => Some(self.end(open, true)),
+                Some(OpenTransactionAction::Abort) | None => Some(self.end(open, false)),
+            }
+        });
+        join_all(ends).await;
+    }
+
+    /// `None` unless all coordinators have answered.
+    async fn ask_coordinators(&self, producer_ids: Vec<i64>) -> Option<Vec<Transaction>> {
+        let cluster = &self.services.cluster;
+        let partitions = cluster.catalog.image().topic(TRANSACTION_STATE_TOPIC.name)?.partitions;
+        let view = cluster.membership.view()?;
+        let peers = view.brokers.iter().filter(|(id, _)| **id != cluster.membership.id());
+        let mut answers =
+            join_all(peers.map(|(_, peer)| self.mesh.find_transactions(&peer.address, producer_ids.clone()))).await;
+        answers.push(self.services.find_transactions(producer_ids).await);
+        let searched: BTreeSet<i32> = answers.iter().flat_map(|answer| answer.searched.iter().copied()).collect();
+        let is_complete = (0..partitions).all(|index| searched.contains(&index));
+        is_complete.then(|| answers.into_iter().flat_map(|answer| answer.transactions).collect())
+    }
+
+    async fn end(&self, open: &OpenTransaction, commit: bool) {
+        // The transaction may have ended in the usual way while the coordinators were asked.
+        let is_unchanged = self.open_producers(&open.topic, open.index).contains(&open.producer);
+        if !is_unchanged || self.services.cluster.check_lease(&open.topic, open.index).is_err() {
+            return;
+        }
+        let ActiveProducer { producer_id, producer_epoch, coordinator_epoch, transaction_start, .. } = open.producer;
+        let marker = EndMarker { producer_id, producer_epoch, coordinator_epoch, commit, attempt: 0 };
+        let (topic, partition) = (open.topic.name.as_str(), open.index);
+        match self.services.local_marker_writer().try_write(topic, partition, marker).await {
+            Ok(()) => {
+                tracing::warn!(topic, partition, producer_id, transaction_start, commit, "hanging transaction ended")
+            }
+            Err(error) => {
+                tracing::warn!(topic, partition, producer_id, %error, "hanging transaction not ended, retrying")
+            }
+        }
+    }
+}

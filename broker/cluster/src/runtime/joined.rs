@@ -1,0 +1,192 @@
+//! A registered broker before it serves: what request handlers need, and the start of the tasks that serve shards.
+
+use std::sync::Arc;
+
+use lockgate_auth::quota::QuotaDivider;
+use lockgate_catalog::Catalog;
+use lockgate_cluster_state::Incarnation;
+use lockgate_cluster_state::view::Membership;
+use lockgate_common::clock::Clock;
+use lockgate_config::Acknowledgement;
+use lockgate_service::{ClusterControl, PeerBrokers, Services};
+use lockgate_storage::log::LogManager;
+use lockgate_storage::store::bucket::BucketStore;
+use lockgate_storage::store::bucket::requests::RequestStats;
+use lockgate_trust::ClusterTrust;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use super::admin::ClusterAdmin;
+use super::catalog_follower::CatalogFollower;
+use super::catalog_leader::{CatalogLeader, ReplicationWaiter};
+use super::driver::{DriverHandle, DriverNotice};
+use super::hanging_transactions::HangingTransactionCheck;
+use super::journal_reader::PeerJournalReader;
+use super::peers::{BrokerRequestHandler, PeerClient};
+use super::quotas::SharedQuotas;
+use super::shard_journal::JournalSettings;
+use super::shard_manager::ShardManager;
+use super::shard_server::ShardServer;
+use super::{ClusterObserver, ClusterRuntime, StartupCheck};
+use crate::rpc;
+use crate::rpc::{JournalKeeper, PeerMesh, PeerTls};
+
+/// A broker whose driver runs, and which does not serve shards yet.
+pub struct JoinedCluster {
+    pub(super) handle: DriverHandle,
+    pub(super) notices: mpsc::UnboundedReceiver<DriverNotice>,
+    pub(super) driver: JoinHandle<()>,
+    pub(super) mesh: Arc<PeerMesh>,
+    /// Closes the connections to other brokers.
+    pub(super) disconnect: CancellationToken,
+    pub(super) incarnation: Incarnation,
+    pub(super) listener: TcpListener,
+    pub(super) tls: Arc<PeerTls>,
+    pub(super) trust: Arc<ClusterTrust>,
+    pub(super) clock: Arc<dyn Clock>,
+    /// The writes that this broker keeps for the owners of shards.
+    pub(super) journal_keeper: Arc<JournalKeeper>,
+    pub(super) journal_reader: Arc<PeerJournalReader>,
+    /// Timestamps and retention of records follow this clock.
+    pub record_clock: Arc<dyn Clock>,
+    pub(super) bootstrap_names: Vec<Arc<str>>,
+    pub(super) bootstrap_addresses: Vec<String>,
+    /// Statistics of requests to the bucket.
+    pub requests: Arc<RequestStats>,
+    pub(super) admin: Arc<ClusterAdmin>,
+    pub store: Arc<BucketStore>,
+    pub catalog: Arc<Catalog>,
+    pub logs: Arc<LogManager>,
+    pub membership: Arc<Membership>,
+}
+
+impl JoinedCluster {
+    /// Sends requests to other brokers.
+    pub fn peer_client(&self) -> Arc<dyn PeerBrokers> {
+        Arc::new(PeerClient(self.mesh.clone()))
+    }
+
+    /// Answers requests of operators.
+    pub fn admin(&self) -> Arc<dyn ClusterControl> {
+        self.admin.clone()
+    }
+
+    /// Starts to serve the shards that the controller assigns to this broker. `stop` is the token that ends the driver.
+    pub fn start(self, services: &Arc<Services>, stop: CancellationToken) -> ClusterRuntime {
+        let (replicated, replicated_version) = watch::channel(0);
+        let (refused, refusal) = watch::channel(None);
+        let startup_check = self.startup_check(services);
+        let observer = self.observer();
+        let quotas = Arc::new(self.shared_quotas(services));
+        let request_handler = Arc::new(BrokerRequestHandler {
+            handle: self.handle.clone(),
+            services: services.clone(),
+            admin: self.admin.clone(),
+            quotas: quotas.clone(),
+            journal_keeper: self.journal_keeper.clone(),
+            journal_reader: self.journal_reader.clone(),
+        });
+        let follower =
+            CatalogFollower { handle: self.handle.clone(), catalog: self.catalog.clone(), mesh: self.mesh.clone() };
+        let shards = ShardManager {
+            handle: self.handle.clone(),
+            membership: self.membership.clone(),
+            catalog_leader: Arc::new(self.catalog_leader(services, replicated_version)),
+            shard_server: Arc::new(self.shard_server(services)),
+            metrics: services.metrics.clone(),
+            journal_keeper: self.journal_keeper.clone(),
+            replicated,
+            refused,
+        };
+        let hanging_transactions = HangingTransactionCheck { services: services.clone(), mesh: self.mesh.clone() };
+        let tasks = vec![
+            tokio::spawn(hanging_transactions.run(stop.clone())),
+            tokio::spawn(observer.watermarks.clone().follow(services.clone(), self.mesh.clone(), stop.clone())),
+            tokio::spawn(quotas.run(stop.clone())),
+            tokio::spawn(shards.run(self.notices, stop.clone())),
+            tokio::spawn(follower.run(stop.clone())),
+            tokio::spawn(rpc::serve(self.listener, self.tls.clone(), request_handler, stop.clone())),
+            tokio::spawn(self.tls.watch(stop.clone())),
+        ];
+        ClusterRuntime {
+            handle: self.handle,
+            catalog: self.catalog,
+            driver: self.driver,
+            mesh: self.mesh,
+            disconnect: self.disconnect,
+            tasks,
+            stop,
+            admin: self.admin,
+            refusal,
+            observer,
+            startup_check,
+        }
+    }
+
+    fn startup_check(&self, services: &Services) -> StartupCheck {
+        let configured = &services.config.cluster.bootstrap_servers;
+        let addresses = if configured.is_empty() { &self.bootstrap_addresses } else { configured };
+        StartupCheck {
+            handle: self.handle.clone(),
+            catalog: self.catalog.clone(),
+            logs: self.logs.clone(),
+            membership: self.membership.clone(),
+            trust: self.trust.clone(),
+            addresses: addresses.clone(),
+        }
+    }
+
+    fn observer(&self) -> ClusterObserver {
+        ClusterObserver {
+            handle: self.handle.clone(),
+            store: self.store.clone(),
+            tls: self.tls.clone(),
+            journal_keeper: self.journal_keeper.clone(),
+            journal_reader: self.journal_reader.clone(),
+            watermarks: Arc::default(),
+        }
+    }
+
+    fn shared_quotas(&self, services: &Services) -> SharedQuotas {
+        SharedQuotas {
+            handle: self.handle.clone(),
+            mesh: self.mesh.clone(),
+            quotas: services.clients.quotas.clone(),
+            clock: services.clock.clone(),
+            incarnation: self.incarnation,
+            divider: QuotaDivider::default(),
+        }
+    }
+
+    fn catalog_leader(&self, services: &Services, replicated: watch::Receiver<u64>) -> CatalogLeader {
+        CatalogLeader {
+            handle: self.handle.clone(),
+            store: self.store.clone(),
+            catalog: self.catalog.clone(),
+            logs: self.logs.clone(),
+            clock: self.clock.clone(),
+            trust: self.trust.clone(),
+            replication: Arc::new(ReplicationWaiter { handle: self.handle.clone(), replicated }),
+            bootstrap_servers: services.config.cluster.bootstrap_servers.clone(),
+            bootstrap_listeners: self.bootstrap_names.clone(),
+            data_shards: services.config.cluster.shards,
+        }
+    }
+
+    fn shard_server(&self, services: &Services) -> ShardServer {
+        let (handle, mesh, own) = (self.handle.clone(), self.mesh.clone(), self.incarnation);
+        let has_journal = services.config.cluster.acknowledge == Acknowledgement::Journal;
+        ShardServer {
+            journal: has_journal.then_some(JournalSettings { handle, mesh, own }),
+            handle: self.handle.clone(),
+            config: services.config.clone(),
+            store: self.store.clone(),
+            catalog: self.catalog.clone(),
+            logs: self.logs.clone(),
+            groups: services.groups.clone(),
+            transactions: services.transactions.clone(),
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! A broker's part in its cluster: joins it on the shared bucket, serves the shards that the controller assigns, and leaves.
+//!
+//! [`ClusterBootstrap`] opens the bucket, [`JoinedCluster`] has what request handlers need, and [`ClusterRuntime`] owns the
+//! tasks. The decisions come from the state machines in [`state`](super::state), which the [`driver`] runs.
+
+mod admin;
+mod bootstrap;
+mod catalog_follower;
+mod catalog_leader;
+pub mod driver;
+mod hanging_transactions;
+mod joined;
+mod journal_reader;
+mod observer;
+mod peers;
+mod quotas;
+mod shard_journal;
+mod shard_manager;
+mod shard_server;
+mod startup_check;
+mod watermarks;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use lockgate_catalog::Catalog;
+use lockgate_cluster_state::Event;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use self::admin::ClusterAdmin;
+pub use self::bootstrap::{AdvertisedListeners, ClusterBootstrap};
+pub use self::joined::JoinedCluster;
+pub use self::observer::ClusterObserver;
+pub use self::startup_check::StartupCheck;
+use crate::rpc::PeerMesh;
+use crate::runtime::driver::DriverHandle;
+
+/// Interval of the log message of a broker that waits for its registration.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
+/// Time for writes with acks=0 to become durable: no producer waits for them.
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for the other brokers to receive the message that this one leaves.
+const FINAL_MESSAGES_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The tasks of a broker in a cluster, from its registration until it leaves.
+pub struct ClusterRuntime {
+    handle: DriverHandle,
+    catalog: Arc<Catalog>,
+    driver: JoinHandle<()>,
+    mesh: Arc<PeerMesh>,
+    /// Closes the connections to other brokers.
+    disconnect: CancellationToken,
+    tasks: Vec<JoinHandle<()>>,
+    stop: CancellationToken,
+    admin: Arc<ClusterAdmin>,
+    refusal: watch::Receiver<Option<Arc<str>>>,
+    pub observer: ClusterObserver,
+    pub startup_check: StartupCheck,
+}
+
+impl ClusterRuntime {
+    /// Waits until this broker has an id and a complete catalog. Fails if the cluster refuses the broker.
+    pub async fn ready(&self) -> anyhow::Result<()> {
+        let mut status = self.handle.status();
+        let ready = async {
+            let _ = status.wait_for(|status| status.id.is_some()).await;
+            self.catalog.wait_until_usable().await;
+            // Creating topics needs the number of shards.
+            let _ = self.catalog.watch().wait_for(|_| self.catalog.image().data_shards > 0).await;
+        };
+        let remind = async {
+            loop {
+                tokio::time::sleep(REMINDER_INTERVAL).await;
+                let status = self.handle.status();
+                let status = status.borrow();
+                let controller = status.controller.as_ref().map(|controller| &*controller.address);
+                tracing::info!(id = status.id, controller, "waiting for registration in the cluster");
+            }
+        };
+        tokio::select! {
+            () = ready => Ok(()),
+            () = remind => Ok(()),
+            reason = self.refused() => anyhow::bail!("{reason}"),
+        }
+    }
+
+    /// Waits until the cluster has refused this broker permanently, and returns the reason.
+    pub async fn refused(&self) -> Arc<str> {
+        let mut refusal = self.refusal.clone();
+        let reason = refusal.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        match reason {
+            Some(reason) => reason,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Hands all shards over to other brokers, within the time limit.
+    pub async fn drain(&self, time_limit: Duration) {
+        self.admin.stopping.store(true, Ordering::Release);
+        self.handle.send_event(Event::Drain);
+        let mut status = self.handle.status();
+        if tokio::time::timeout(time_limit, status.wait_for(|status| status.drained)).await.is_err() {
+            tracing::warn!("drain timed out: other brokers take the remaining shards over after this one has stopped");
+        }
+    }
+
+    /// Leaves the cluster and ends all tasks.
+    pub async fn leave(self) {
+        // Shards that no other broker took over may have acks=0 writes that are not in the bucket yet.
+        let shards = self.observer.store.shards();
+        let durable = join_all(shards.iter().map(|shard| shard.stop_writes()));
+        if tokio::time::timeout(FINAL_FLUSH_TIMEOUT, durable).await.is_err() {
+            tracing::warn!("final flush timed out: acknowledged records are stored");
+        }
+        self.stop.cancel();
+        let _ = self.driver.await;
+        // The driver's last message releases all leases, so that the next owners need not wait for their end.
+        self.mesh.flush(FINAL_MESSAGES_TIMEOUT).await;
+        self.disconnect.cancel();
+        for task in self.tasks {
+            let _ = task.await;
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Values for the metrics of a broker in a cluster.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use lockgate_metrics::{ObservedCluster, ObservedShard};
+use lockgate_storage::store::bucket::BucketStore;
+use lockgate_storage::store::{Offset, PartitionId};
+
+use super::journal_reader::PeerJournalReader;
+use super::watermarks::RemoteWatermarks;
+use crate::rpc::{JournalKeeper, PeerTls};
+use crate::runtime::driver::DriverHandle;
+
+#[derive(Clone)]
+pub struct ClusterObserver {
+    pub(super) handle: DriverHandle,
+    pub(super) store: Arc<BucketStore>,
+    pub(super) tls: Arc<PeerTls>,
+    pub(super) journal_keeper: Arc<JournalKeeper>,
+    pub(super) journal_reader: Arc<PeerJournalReader>,
+    pub(super) watermarks: Arc<RemoteWatermarks>,
+}
+
+impl ClusterObserver {
+    pub fn observe(&self) -> ObservedCluster {
+        let status = self.handle.status();
+        let status = status.borrow();
+        let shards = self.store.shards();
+        let shards = shards.iter().map(|shard| ObservedShard {
+            shard: shard.number(),
+            epoch: i64::from(shard.epoch()),
+            lease_ms: self.handle.lease_ms(shard.number()),
+            undurable_ms: shard.undurable_age().map_or(0, |age| age.as_millis() as u64),
+        });
+        ObservedCluster {
+            brokers: status.view.brokers.len(),
+            is_controller: status.controller_epoch.is_some(),
+            unserved_shards: status.unserved_shards,
+            skew_seconds: status.skew_seconds,
+            catalog_trusted: self.handle.has_catalog_lease(),
+            journal_bytes: self.journal_keeper.bytes() as u64,
+            journals_lost: self.journal_reader.lost.load(Ordering::Relaxed),
+            shards: shards.collect(),
+        }
+    }
+
+    /// Whether the wall clock agrees with the cluster's time. Otherwise this broker has no shards.
+    pub fn trusts_clock(&self) -> bool {
+        self.handle.status().borrow().clock_trusted
+    }
+
+    /// Age of the oldest write that is not durable yet.
+    pub fn oldest_pending_write(&self) -> Option<Duration> {
+        self.store.shards().iter().filter_map(|shard| shard.undurable_age()).max()
+    }
+
+    /// Log start and high watermark of a partition that another broker leads, some seconds old.
+    pub fn readable(&self, partition: PartitionId) -> Option<Range<Offset>> {
+        self.watermarks.get(partition)
+    }
+
+    /// Expiry of the certificate for connections between brokers (ms since 1970).
+    pub fn certificate_expires_at_ms(&self) -> i64 {
+        self.tls.expires_at_ms()
+    }
+}

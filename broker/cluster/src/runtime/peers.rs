@@ -1,0 +1,135 @@
+//! Requests to other brokers and from them, translated between the services of this broker and [`rpc`](crate::rpc).
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt};
+use kafka_protocol::ResponseError;
+use lockgate_auth::quota::{QuotaShare, QuotaUsage};
+use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
+use lockgate_cluster_state::{Address, Incarnation, Message};
+use lockgate_coordinator::txn::{
+    FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
+};
+use lockgate_service::schemas::{SchemaLogRequest, SchemaLogResponse};
+use lockgate_service::{PeerBrokers, RelayedRequest, Services};
+use lockgate_storage::store::{Offset, PartitionId};
+
+use super::admin::ClusterAdmin;
+use super::driver::{DriverHandle, PeerSender};
+use super::journal_reader::PeerJournalReader;
+use super::quotas::SharedQuotas;
+use crate::rpc::{JournalKeeper, PeerMesh, PeerRequestHandler};
+
+/// Sends the driver's messages and the services' requests to other brokers.
+pub(super) struct PeerClient(pub(super) Arc<PeerMesh>);
+
+impl PeerSender for PeerClient {
+    fn send(&self, to: Address, message: Message) {
+        self.0.send(to, message);
+    }
+}
+
+impl PeerBrokers for PeerClient {
+    fn write_marker(&self, to: Address, marker_request: MarkerRequest) -> BoxFuture<'_, MarkerOutcome> {
+        async move { self.0.write_marker(&to, &marker_request).await }.boxed()
+    }
+
+    fn add_or_verify(
+        &self,
+        to: Address,
+        verification: VerifyPartitionsRequest,
+    ) -> BoxFuture<'_, Result<TransactionPartitions, ResponseError>> {
+        async move { self.0.add_or_verify(&to, &verification).await }.boxed()
+    }
+
+    fn exchange_schemas(
+        &self,
+        to: Address,
+        request: SchemaLogRequest,
+    ) -> BoxFuture<'_, Result<SchemaLogResponse, String>> {
+        async move { self.0.exchange_schemas(&to, &request).await }.boxed()
+    }
+
+    fn answer(&self, to: Address, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
+        async move { self.0.answer_client(&to, &relayed).await.map_err(|error| error.to_string())? }.boxed()
+    }
+}
+
+/// Answers requests of other brokers with this broker's services.
+pub(super) struct BrokerRequestHandler {
+    pub(super) handle: DriverHandle,
+    pub(super) services: Arc<Services>,
+    pub(super) admin: Arc<ClusterAdmin>,
+    pub(super) quotas: Arc<SharedQuotas>,
+    pub(super) journal_keeper: Arc<JournalKeeper>,
+    pub(super) journal_reader: Arc<PeerJournalReader>,
+}
+
+impl PeerRequestHandler for BrokerRequestHandler {
+    fn receive(&self, from: Address, message: Message) {
+        self.handle.receive(from, message);
+    }
+
+    fn propose(&self, proposal: CatalogProposal) -> BoxFuture<'_, Result<u64, ProposeError>> {
+        self.services.cluster.catalog.propose(proposal).boxed()
+    }
+
+    fn watch_catalog(&self, from: u64) -> BoxStream<'static, CatalogUpdate> {
+        self.services.cluster.catalog.feed(from).boxed()
+    }
+
+    fn write_marker(&self, marker_request: MarkerRequest) -> BoxFuture<'_, MarkerOutcome> {
+        async move { self.services.local_marker_writer().write_for_peer(marker_request).await }.boxed()
+    }
+
+    fn add_or_verify(
+        &self,
+        verification: VerifyPartitionsRequest,
+    ) -> BoxFuture<'_, Result<TransactionPartitions, ResponseError>> {
+        self.services.verify_transaction_for_peer(verification).boxed()
+    }
+
+    fn find_transactions(&self, producer_ids: Vec<i64>) -> BoxFuture<'_, FoundTransactions> {
+        self.services.find_transactions(producer_ids).boxed()
+    }
+
+    fn describe_status(&self) -> BoxFuture<'_, Option<Bytes>> {
+        async move { self.admin.status_as_controller().await?.ok() }.boxed()
+    }
+
+    fn drain(&self, drain: bool) -> BoxFuture<'_, Result<(), String>> {
+        self.admin.set_draining(drain).boxed()
+    }
+
+    fn share_quotas(&self, broker: Incarnation, usages: &[QuotaUsage]) -> Vec<QuotaShare> {
+        self.quotas.deal(broker, usages)
+    }
+
+    fn answer_client(&self, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
+        self.services.clone().answer_relayed(relayed).boxed()
+    }
+
+    fn exchange_schemas(&self, request: SchemaLogRequest) -> BoxFuture<'_, Result<SchemaLogResponse, String>> {
+        self.services
+            .schemas
+            .answer_as_leader(&self.services, request)
+            .map(|answer| answer.map_err(|error| error.to_string()))
+            .boxed()
+    }
+
+    fn readable(&self, partition: PartitionId) -> Option<Range<Offset>> {
+        Some(self.services.cluster.logs.get(partition).ok()?.bounds().readable())
+    }
+
+    fn journal_keeper(&self) -> Arc<JournalKeeper> {
+        self.journal_keeper.clone()
+    }
+
+    fn forget_broker(&self, address: Address) {
+        self.journal_reader.forget_broker(address);
+    }
+}

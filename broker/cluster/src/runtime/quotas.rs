@@ -1,0 +1,69 @@
+//! Quotas apply to the whole cluster: each broker reports its usage to the controller, which assigns it a part of
+//! each quota.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockgate_auth::quota::{ClientQuotas, QuotaDivider, QuotaShare, QuotaUsage};
+use lockgate_cluster_state::Incarnation;
+use lockgate_common::clock::Clock;
+use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+use crate::rpc::PeerMesh;
+use crate::runtime::driver::DriverHandle;
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct SharedQuotas {
+    pub(super) handle: DriverHandle,
+    pub(super) mesh: Arc<PeerMesh>,
+    pub(super) quotas: Arc<ClientQuotas>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) incarnation: Incarnation,
+    pub(super) divider: QuotaDivider,
+}
+
+impl SharedQuotas {
+    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut ticks = interval(REPORT_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            let brokers = self.handle.status().borrow().view.brokers.len();
+            self.quotas.set_broker_count(u32::try_from(brokers).unwrap_or(u32::MAX));
+            let usages = self.quotas.take_usages();
+            if brokers > 1 && !usages.is_empty() {
+                stop.run_until_cancelled(self.report(usages)).await;
+            }
+        }
+    }
+
+    /// Without a response, the broker keeps its last parts, and later uses equal parts.
+    async fn report(&self, usages: Vec<QuotaUsage>) {
+        let controller = {
+            let status = self.handle.status();
+            let status = status.borrow();
+            status
+                .controller
+                .as_ref()
+                .filter(|_| status.controller_epoch.is_none())
+                .map(|controller| controller.address.clone())
+        };
+        let parts = match controller {
+            None => self.deal(self.incarnation, &usages),
+            Some(address) => match self.mesh.share_quotas(&address, self.incarnation, &usages).await {
+                Ok(parts) => parts,
+                Err(error) => return tracing::debug!(%error, "quota shares not received from the controller"),
+            },
+        };
+        self.quotas.apply_shares(&parts);
+    }
+
+    /// Assigns the parts as the controller; other brokers return none.
+    pub(super) fn deal(&self, broker: Incarnation, usages: &[QuotaUsage]) -> Vec<QuotaShare> {
+        match self.handle.status().borrow().controller_epoch {
+            Some(_) => self.divider.divide(broker.0, usages, self.clock.now_ms()),
+            None => Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,394 @@
+//! The journal of a shard that this broker owns: names the members, and streams the shard's writes to them.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use lockgate_cluster_state::journal::{JournalMember, JournalOwner, JournalRow, Sequence};
+use lockgate_cluster_state::{Address, Epoch, Incarnation, ShardId};
+use lockgate_storage::store::bucket::{Shard, ShardJournal};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::driver::DriverHandle;
+use crate::rpc::{JOURNAL_PROTOCOL, JournalMembership, JournalPart, PeerMesh};
+
+/// If the members have not acknowledged a write after this time, the bucket gets it at once.
+const MEMBER_PATIENCE: Duration = Duration::from_millis(10);
+/// A member that has not acknowledged a write after this time has failed.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a failed member is not named again. Naming it costs a flush, and it may fail again at once.
+const REST: Duration = Duration::from_secs(5);
+/// Size from which on a message to a member gets no more writes (bytes).
+const PART_BYTES: usize = 512 << 10;
+
+/// What the journals of all shards of this broker need.
+#[derive(Clone)]
+pub(super) struct JournalSettings {
+    pub(super) handle: DriverHandle,
+    pub(super) mesh: Arc<PeerMesh>,
+    pub(super) own: Incarnation,
+}
+
+/// The journal of one shard, until it is handed over or fails.
+pub(super) struct OwnedJournal {
+    itself: Weak<Self>,
+    settings: JournalSettings,
+    shard: Weak<Shard>,
+    number: ShardId,
+    epoch: Epoch,
+    state: Mutex<JournalState>,
+    /// A member has failed, or a change of members is complete.
+    changed: Notify,
+    /// A write waits for the members.
+    waiting: Notify,
+}
+
+struct JournalState {
+    owner: JournalOwner,
+    /// Members that the next row names.
+    proposed: Option<Vec<JournalMember>>,
+    followers: Vec<Follower>,
+    last: Sequence,
+    /// The newest write that the members do not get, because it or the bucket's backlog is too large. They get what follows
+    /// when the bucket has it.
+    skipped: Sequence,
+    deferred: Vec<(Sequence, Bytes)>,
+    /// A write that is not acknowledged yet, and since when.
+    unacknowledged: Option<(Sequence, Instant)>,
+    /// Members that have failed a short time ago.
+    resting: Vec<(Incarnation, Instant)>,
+    closed: bool,
+}
+
+/// A member that gets the writes.
+struct Follower {
+    member: Incarnation,
+    address: Address,
+    joined: Sequence,
+    parts: mpsc::UnboundedSender<JournalPart>,
+}
+
+impl OwnedJournal {
+    pub(super) fn new(shard: &Arc<Shard>, settings: JournalSettings) -> Arc<Self> {
+        Arc::new_cyclic(|itself| Self {
+            itself: itself.clone(),
+            settings,
+            shard: Arc::downgrade(shard),
+            number: shard.number(),
+            epoch: shard.epoch() as Epoch,
+            state: Mutex::new(JournalState::new()),
+            changed: Notify::new(),
+            waiting: Notify::new(),
+        })
+    }
+
+    /// Names other members whenever the cluster changes or one fails, until `stop`.
+    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut status = self.settings.handle.status();
+        loop {
+            let view = status.borrow_and_update().view.clone();
+            if view.versions.protocol >= JOURNAL_PROTOCOL {
+                let mut state = self.state.lock();
+                state.resting.retain(|(_, since)| since.elapsed() < REST);
+                let resting = state.resting.iter().map(|(member, _)| *member);
+                let excluded: Vec<_> = std::iter::once(self.settings.own).chain(resting).collect();
+                let next = state.owner.next_members(&view, self.number, &excluded);
+                let next = next.filter(|_| !state.closed && state.proposed.is_none());
+                if let (Some(members), Some(shard)) = (next, self.shard.upgrade()) {
+                    let row = JournalRow { epoch: self.epoch, members: members.clone() };
+                    let row = (!members.is_empty()).then(|| Bytes::from(row.encode()));
+                    state.proposed = Some(members);
+                    // A failed shard has no use for members.
+                    let _ = shard.name_journal_members(row);
+                }
+            }
+            tokio::select! {
+                () = stop.cancelled() => break,
+                changed = status.changed() => if changed.is_err() { break },
+                () = self.changed.notified() => {}
+                () = tokio::time::sleep(REST) => {}
+                () = self.watch_members() => {}
+            }
+        }
+        self.close();
+    }
+
+    /// Requests flushes while the members do not acknowledge. Ends when one has failed.
+    async fn watch_members(&self) {
+        loop {
+            let unacknowledged = self.state.lock().unacknowledged;
+            let Some((sequence, since)) = unacknowledged else {
+                self.waiting.notified().await;
+                continue;
+            };
+            tokio::time::sleep_until(since + MEMBER_PATIENCE).await;
+            if self.state.lock().unacknowledged != Some((sequence, since)) {
+                continue;
+            }
+            if let Some(shard) = self.shard.upgrade() {
+                shard.request_flush();
+            }
+            if since.elapsed() >= MEMBER_TIMEOUT && self.fail_lagging(sequence) {
+                return;
+            }
+            tokio::time::sleep(MEMBER_PATIENCE).await;
+        }
+    }
+
+    /// Gives up the members that lack a write. Returns whether there are any.
+    fn fail_lagging(&self, sequence: Sequence) -> bool {
+        let mut state = self.state.lock();
+        if state.is_deferring() {
+            return false;
+        }
+        let lagging = state.owner.lagging(sequence);
+        for (member, joined) in &lagging {
+            if let Some(follower) = state.followers.iter().find(|follower| follower.member == *member) {
+                let (shard, epoch, reason) = (self.number, self.epoch, "it is too slow");
+                tracing::info!(shard, epoch, member = &*follower.address, reason, "journal member failed");
+            }
+            state.fail(*member, *joined);
+        }
+        !lagging.is_empty()
+    }
+
+    /// Streams writes to a member until it fails or is not needed any more.
+    async fn follow(
+        self: Arc<Self>,
+        member: JournalMember,
+        joined: Sequence,
+        parts: mpsc::UnboundedReceiver<JournalPart>,
+    ) {
+        let (shard, epoch) = (self.number, self.epoch);
+        let membership = JournalMembership { member: member.incarnation, shard, epoch, joined };
+        let parts = stream::unfold(parts, |mut parts| async move { Some((next_part(&mut parts).await?, parts)) });
+        let reason = match self.settings.mesh.keep_writes(&member, membership, parts).await {
+            Ok(mut held) => loop {
+                match held.next().await {
+                    Some(Ok(held)) => self.held(member.incarnation, joined, held),
+                    Some(Err(error)) => break error.to_string(),
+                    None => break "it has closed the journal".to_owned(),
+                }
+            },
+            Err(error) => error.to_string(),
+        };
+        let mut state = self.state.lock();
+        if state.is_following(member.incarnation, joined) {
+            tracing::info!(shard, epoch, member = &*member.address, reason, "journal member failed");
+            state.fail(member.incarnation, joined);
+            drop(state);
+            self.changed.notify_one();
+        }
+    }
+
+    fn held(&self, member: Incarnation, joined: Sequence, held: Sequence) {
+        let acknowledged = {
+            let mut state = self.state.lock();
+            state.owner.held(member, joined, held);
+            state.acknowledged()
+        };
+        self.acknowledge(acknowledged);
+    }
+
+    /// Members acknowledge only under a lease: after a pause, their answers may be old.
+    fn acknowledge(&self, sequence: Sequence) {
+        if let Some(shard) = self.shard.upgrade().filter(|_| self.settings.handle.may_read(self.number)) {
+            shard.acknowledge(sequence);
+        }
+    }
+}
+
+/// Combines the writes that are waiting.
+async fn next_part(parts: &mut mpsc::UnboundedReceiver<JournalPart>) -> Option<JournalPart> {
+    let mut part = parts.recv().await?;
+    let mut bytes: usize = part.writes.iter().map(|(_, write)| write.len()).sum();
+    while bytes < PART_BYTES
+        && let Ok(next) = parts.try_recv()
+    {
+        part.durable = next.durable;
+        bytes += next.writes.iter().map(|(_, write)| write.len()).sum::<usize>();
+        part.writes.extend(next.writes);
+    }
+    Some(part)
+}
+
+impl JournalState {
+    fn new() -> Self {
+        Self {
+            owner: JournalOwner::new(0),
+            proposed: None,
+            followers: Vec::new(),
+            last: 0,
+            skipped: 0,
+            deferred: Vec::new(),
+            unacknowledged: None,
+            resting: Vec::new(),
+            closed: false,
+        }
+    }
+
+    /// Queues each write as a part of its own, because together they may exceed the limit of a message. Without writes, the
+    /// members only learn what the bucket has.
+    fn send(&self, writes: &[(Sequence, Bytes)]) {
+        let durable = self.owner.durable_sequence();
+        for writes in writes.chunks(1).chain(writes.is_empty().then_some(writes)) {
+            for follower in &self.followers {
+                // A failed member is removed when its task ends.
+                let _ = follower.parts.send(JournalPart { durable, writes: writes.to_vec() });
+            }
+        }
+    }
+
+    /// Returns what all members have.
+    fn acknowledged(&mut self) -> Sequence {
+        let acknowledged = self.owner.acknowledged();
+        if self.unacknowledged.is_some_and(|(sequence, _)| sequence <= acknowledged) {
+            self.unacknowledged = (acknowledged < self.last).then(|| (self.last, Instant::now()));
+        }
+        acknowledged
+    }
+
+    /// Whether the members get nothing until the bucket has a write that they lack.
+    fn is_deferring(&self) -> bool {
+        self.owner.durable_sequence() < self.skipped
+    }
+
+    fn is_following(&self, member: Incarnation, joined: Sequence) -> bool {
+        self.followers.iter().any(|follower| (follower.member, follower.joined) == (member, joined))
+    }
+
+    fn fail(&mut self, member: Incarnation, joined: Sequence) {
+        self.owner.failed(member, joined);
+        self.resting.push((member, Instant::now()));
+        self.followers.retain(|follower| (follower.member, follower.joined) != (member, joined));
+    }
+}
+
+impl ShardJournal for OwnedJournal {
+    fn has_followers(&self) -> bool {
+        !self.state.lock().followers.is_empty()
+    }
+
+    fn written(&self, sequence: u64, write: Option<Bytes>, names_members: bool) {
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        state.last = sequence;
+        if state.closed {
+            return;
+        }
+        if !state.followers.is_empty() {
+            match write {
+                Some(write) if state.is_deferring() => state.deferred.push((sequence, write)),
+                Some(write) => state.send(&[(sequence, write)]),
+                None => {
+                    state.skipped = sequence;
+                    // The bucket has these before the members could get them.
+                    state.deferred.clear();
+                }
+            }
+            if state.unacknowledged.is_none() {
+                state.unacknowledged = Some((sequence, Instant::now()));
+                self.waiting.notify_one();
+            }
+        }
+        if let Some((members, journal)) = state.proposed.take_if(|_| names_members).zip(self.itself.upgrade()) {
+            for member in state.owner.named(sequence, &members) {
+                let (parts, receiver) = mpsc::unbounded_channel();
+                state.followers.push(Follower {
+                    member: member.incarnation,
+                    address: member.address.clone(),
+                    joined: sequence,
+                    parts,
+                });
+                tokio::spawn(journal.clone().follow(member, sequence, receiver));
+            }
+        }
+    }
+
+    fn durable(&self, sequence: u64) {
+        let acknowledged = {
+            let mut guard = self.state.lock();
+            let state = &mut *guard;
+            if state.closed || sequence <= state.owner.durable_sequence() {
+                return;
+            }
+            let was_changing = !state.owner.may_change();
+            state.owner.durable(sequence);
+            let (owner, followers) = (&state.owner, &mut state.followers);
+            followers.retain(|follower| owner.is_follower(follower.member, follower.joined));
+            let deferred = if state.is_deferring() { Vec::new() } else { std::mem::take(&mut state.deferred) };
+            if !deferred.is_empty() {
+                // The members' time to answer begins now.
+                state.unacknowledged = Some((state.last, Instant::now()));
+            }
+            // Members forget what the bucket has, also without new writes.
+            state.send(&deferred);
+            if was_changing && state.owner.may_change() {
+                self.changed.notify_one();
+            }
+            state.acknowledged()
+        };
+        self.acknowledge(acknowledged);
+    }
+
+    fn acknowledges(&self) -> bool {
+        let state = self.state.lock();
+        state.owner.acknowledges() && !state.is_deferring()
+    }
+
+    fn close(&self) {
+        let mut state = self.state.lock();
+        state.closed = true;
+        state.owner.close();
+        state.followers.clear();
+        state.deferred.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_common::limits;
+
+    use super::*;
+
+    /// The messages that a member gets for these writes.
+    async fn messages(writes: &[(Sequence, Bytes)]) -> Vec<JournalPart> {
+        let (parts, mut receiver) = mpsc::unbounded_channel();
+        let mut state = JournalState::new();
+        state.followers.push(Follower {
+            member: Incarnation(uuid::Uuid::nil()),
+            address: "member:9093".into(),
+            joined: 0,
+            parts,
+        });
+        state.send(writes);
+        drop(state);
+        let mut messages = Vec::new();
+        while let Some(part) = next_part(&mut receiver).await {
+            messages.push(part);
+        }
+        messages
+    }
+
+    #[tokio::test]
+    async fn deferred_writes_are_split_into_messages_that_members_accept() {
+        let large = Bytes::from(vec![0; 7 << 20]);
+        let sizes = [100, 4 << 20, 4 << 20, PART_BYTES - 1, 7 << 20, 100, 100];
+        let writes: Vec<_> = (1..).zip(sizes.map(|size| large.slice(..size))).collect();
+        let messages = messages(&writes).await;
+        for message in &messages {
+            let bytes: usize = message.writes.iter().map(|(_, write)| write.len()).sum();
+            assert!(bytes < limits::PEER_REQUEST_BYTES, "a message of {bytes} bytes");
+        }
+        assert!(messages.into_iter().flat_map(|message| message.writes).eq(writes), "all writes, in order");
+    }
+
+    #[tokio::test]
+    async fn members_get_a_message_also_without_writes() {
+        assert_eq!(messages(&[]).await.len(), 1);
+    }
+}

@@ -1,0 +1,105 @@
+//! Runs one task per shard that the controller assigned to this broker.
+//!
+//! Invariant: the task of a shard's earlier epoch has ended before the next one starts.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use lockgate_cluster_state::view::Membership;
+use lockgate_cluster_state::{CATALOG_SHARD, Epoch, ShardId};
+use lockgate_metrics::Metrics;
+use lockgate_storage::store::bucket::Shard;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use super::catalog_leader::CatalogLeader;
+use super::shard_server::ShardServer;
+use crate::rpc::JournalKeeper;
+use crate::runtime::driver::{DriverHandle, DriverNotice};
+
+/// Handles the notices of the driver.
+pub(crate) struct ShardManager {
+    pub(super) handle: DriverHandle,
+    pub(super) membership: Arc<Membership>,
+    pub(super) catalog_leader: Arc<CatalogLeader>,
+    pub(super) shard_server: Arc<ShardServer>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) journal_keeper: Arc<JournalKeeper>,
+    /// The newest catalog version that all brokers with a lease have applied.
+    pub(super) replicated: watch::Sender<u64>,
+    /// Why the cluster refuses this broker permanently.
+    pub(super) refused: watch::Sender<Option<Arc<str>>>,
+}
+
+/// The task that serves a shard in one epoch.
+struct ShardTask {
+    epoch: Epoch,
+    stop: CancellationToken,
+    task: JoinHandle<()>,
+}
+
+impl ShardManager {
+    /// Handles notices until `stop`, or until the driver ends, and then ends the tasks of all shards.
+    pub(crate) async fn run(self, mut notices: mpsc::UnboundedReceiver<DriverNotice>, stop: CancellationToken) {
+        let mut tasks = HashMap::new();
+        while let Some(Some(notice)) = stop.run_until_cancelled(notices.recv()).await {
+            self.handle_notice(notice, &mut tasks);
+        }
+        for (_, ShardTask { stop, task, .. }) in tasks {
+            stop.cancel();
+            let _ = task.await;
+        }
+    }
+
+    fn handle_notice(&self, notice: DriverNotice, tasks: &mut HashMap<ShardId, ShardTask>) {
+        match notice {
+            DriverNotice::ShardActive(shard) => {
+                let number = shard.number();
+                let previous = tasks.remove(&number).map(|task| {
+                    task.stop.cancel();
+                    task.task
+                });
+                tasks.insert(number, self.start_task(shard, previous));
+            }
+            DriverNotice::ShardLost { shard, epoch } => {
+                if let Some(task) = tasks.get(&shard).filter(|task| task.epoch == epoch) {
+                    tracing::info!(shard, epoch, "shard released");
+                    task.stop.cancel();
+                }
+            }
+            DriverNotice::StatusChanged => {
+                let status = self.handle.status();
+                let status = status.borrow();
+                self.journal_keeper.forget_replaced_owners(&status.view);
+                self.metrics.brokers_lost.inc_by(self.membership.update(status.id, status.view.clone()));
+            }
+            DriverNotice::CatalogReplicated { version } => {
+                self.replicated.send_modify(|replicated| *replicated = version.max(*replicated));
+            }
+            DriverNotice::Refused { reason, lasting } => {
+                tracing::warn!(reason = &*reason, "broker registration refused");
+                if lasting {
+                    self.refused.send_replace(Some(reason));
+                }
+            }
+        }
+    }
+
+    fn start_task(&self, shard: Arc<Shard>, previous: Option<JoinHandle<()>>) -> ShardTask {
+        let (epoch, stop) = (shard.epoch() as Epoch, CancellationToken::new());
+        tracing::info!(shard = shard.number(), epoch, "shard acquired");
+        self.metrics.shards_taken.inc();
+        let (server, leader, stopped) = (self.shard_server.clone(), self.catalog_leader.clone(), stop.clone());
+        let task = tokio::spawn(async move {
+            if let Some(previous) = previous {
+                let _ = previous.await;
+            }
+            match shard.number() {
+                CATALOG_SHARD => leader.run(shard, stopped).await,
+                _ => server.run(shard, stopped).await,
+            }
+        });
+        ShardTask { epoch, stop, task }
+    }
+}

@@ -1,0 +1,79 @@
+//! Checks after the start of a broker that clients can use the cluster, before the broker reports that it is ready.
+//!
+//! Scripts rely on this: the next command after a start must not fail because a shard has no owner yet.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use lockgate_catalog::Catalog;
+use lockgate_cluster_state::view::Membership;
+use lockgate_storage::log::LogManager;
+use lockgate_trust::ClusterTrust;
+
+use crate::runtime::driver::DriverHandle;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// A new controller waits 6 s for the owners of shards, and opening shards takes several seconds. After this time the
+/// broker reports ready anyway: one broken shard must not remove all brokers from their load balancer.
+const TIMEOUT: Duration = Duration::from_secs(25);
+
+/// What has to be available before the start is complete.
+#[derive(Clone)]
+pub struct StartupCheck {
+    pub handle: DriverHandle,
+    pub catalog: Arc<Catalog>,
+    pub logs: Arc<LogManager>,
+    pub membership: Arc<Membership>,
+    pub trust: Arc<ClusterTrust>,
+    /// `host:port` at which clients connect first to reach this broker.
+    pub addresses: Vec<String>,
+}
+
+impl StartupCheck {
+    /// Waits until nothing is missing, and reports what is. No check depends on the readiness of other brokers, which
+    /// would block a start of all.
+    pub async fn wait_until_complete(self, report: impl Fn(&'static str)) {
+        let started = Instant::now();
+        while let Some(missing) = self.missing().await {
+            if started.elapsed() >= TIMEOUT {
+                return tracing::warn!(missing, "startup checks timed out");
+            }
+            report(missing);
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn missing(&self) -> Option<&'static str> {
+        let id = self.membership.id();
+        if id < 0 || !self.membership.ids().contains(&id) {
+            return Some("the cluster does not show this broker yet");
+        }
+        let image = self.catalog.image();
+        let mut own = Vec::new();
+        {
+            let status = self.handle.status();
+            let status = status.borrow();
+            for shard in 1..=image.data_shards {
+                match status.view.shards.get(&shard) {
+                    None => return Some("not every shard is served yet"),
+                    Some(served) if Some(served.owner) == status.id => own.push(shard),
+                    Some(_) => {}
+                }
+            }
+        }
+        let is_closed =
+            |shard: &u32| image.partitions_of_shard(*shard).iter().any(|(id, _)| self.logs.get(*id).is_err());
+        if own.iter().any(is_closed) {
+            return Some("partitions are being opened");
+        }
+        let published = match self.trust.published_bootstrap().await {
+            Ok(published) => published,
+            Err(error) => {
+                tracing::debug!(%error, "published bootstrap addresses not read");
+                Vec::new()
+            }
+        };
+        let is_missing = self.addresses.iter().any(|address| !published.contains(address));
+        is_missing.then_some("the broker's address is not published yet")
+    }
+}

@@ -1,0 +1,449 @@
+//! The broker's settings, from a TOML file, environment variables and defaults. Plain data without behaviour.
+
+mod difference;
+pub mod kafka_configs;
+mod load;
+pub mod reference;
+mod schema_registry;
+mod validate;
+
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use lockgate_catalog::group_config::GroupTimes;
+use serde::{Deserialize, Serialize};
+
+pub use difference::changed_settings;
+pub use load::{ConfigError, load};
+pub use lockgate_auth::sasl::SaslMechanism;
+pub use lockgate_auth::token::OauthBearerSettings;
+pub use schema_registry::SchemaRegistrySettings;
+pub use validate::host_and_port;
+
+/// Value of an address or a zone that the broker determines itself.
+pub const AUTO: &str = "auto";
+
+/// All settings of a broker.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Config {
+    /// Data folder with partitions, certificates and credentials.
+    pub data: PathBuf,
+    /// Id of a single broker in Metadata.
+    pub node_id: i32,
+    /// When a record counts as stored.
+    pub durability: Durability,
+    /// Records from clients are refused when the data volume has less free space than this (bytes).
+    pub reserve_bytes: u64,
+    /// Whether a Metadata request for a missing topic creates it.
+    pub auto_create_topics: bool,
+    /// Number of partitions of topics that are created without one.
+    pub default_partitions: i32,
+    /// Principals that need no ACLs, such as `User:admin`.
+    pub super_users: Vec<String>,
+    /// Time after which clients with SASL have to authenticate again (milliseconds). 0 disables this.
+    pub connections_max_reauth_ms: u64,
+    /// Interval between checks for retention and compaction (milliseconds).
+    pub maintenance_interval_ms: u64,
+    /// Rate at which closed segments are read to find damage (bytes per second). 0 disables the check.
+    pub scrub_bytes_per_second: u64,
+    /// Without a URL this is a single broker.
+    pub cluster: ClusterSettings,
+    pub listeners: Vec<ListenerSettings>,
+    pub oauthbearer: OauthBearerSettings,
+    pub http: HttpSettings,
+    pub schema_registry: SchemaRegistrySettings,
+    pub log: LogSettings,
+    pub limits: LimitSettings,
+    pub groups: GroupSettings,
+    pub transactions: TransactionSettings,
+    /// Defaults of topic configs, under Kafka's names (`retention.ms`).
+    pub topic_defaults: std::collections::BTreeMap<String, String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Durability {
+    /// Acknowledged records are on stable storage.
+    Fsync,
+    /// Acknowledged records are in the page cache, as with Apache Kafka by default.
+    PageCache,
+}
+
+/// What a cluster waits for before it acknowledges records with `acks=all`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Acknowledgement {
+    /// The bucket has the records.
+    Bucket,
+    /// The bucket has the records, or the memory of three brokers.
+    Journal,
+}
+
+/// The section `[cluster]`: a cluster on object storage.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ClusterSettings {
+    /// `s3://bucket/prefix`, `az://account/container/prefix`, `gs://bucket/prefix`, or `file:///path` for tests.
+    pub url: Option<String>,
+    /// Address of the listener for other brokers.
+    pub bind: SocketAddr,
+    /// `host:port` at which other brokers connect, or [`AUTO`]; by default the address in `bind`.
+    pub advertised: Option<String>,
+    /// Addresses for the first connection of clients, such as a load balancer's, each as `host:port`.
+    pub bootstrap_servers: Vec<String>,
+    /// Requested id of this broker; by default the lowest free one.
+    pub node_id: Option<i32>,
+    /// Availability zone, or [`AUTO`]. Clients see it as the rack.
+    pub zone: String,
+    /// EC2 Auto Scaling group of this machine.
+    pub auto_scaling_group: Option<String>,
+    /// Number of data shards.
+    pub shards: u32,
+    pub acknowledge: Acknowledgement,
+    /// Whether a shard is opened when its owner and all journal members have failed.
+    pub accept_journal_loss: bool,
+    /// Minimum time between two flushes of a shard (milliseconds).
+    pub flush_interval_ms: u64,
+    /// Size of the cache for data from the bucket, shared by all shards (bytes).
+    pub cache_bytes: u64,
+    /// Maximum size of the write-ahead log that the next owner of a shard has to replay (bytes).
+    pub replay_bytes: usize,
+    /// Age at which unused files in the bucket are deleted (milliseconds).
+    pub garbage_age_ms: u64,
+}
+
+/// Kafka's security protocols.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SecurityProtocol {
+    #[serde(rename = "SASL_SSL")]
+    SaslSsl,
+    #[serde(rename = "SSL")]
+    Ssl,
+    #[serde(rename = "SASL_PLAINTEXT")]
+    SaslPlaintext,
+    #[serde(rename = "PLAINTEXT")]
+    Plaintext,
+}
+
+impl SecurityProtocol {
+    pub fn tls(self) -> bool {
+        matches!(self, Self::SaslSsl | Self::Ssl)
+    }
+
+    pub fn sasl(self) -> bool {
+        matches!(self, Self::SaslSsl | Self::SaslPlaintext)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ClientCertificates {
+    None,
+    Optional,
+    Required,
+}
+
+/// A section `[[listeners]]`: an address for clients.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ListenerSettings {
+    pub name: String,
+    pub bind: SocketAddr,
+    /// `host:port` at which clients connect, or [`AUTO`]; by default the address in `bind`.
+    pub advertised: Option<String>,
+    pub protocol: SecurityProtocol,
+    pub mechanisms: Vec<SaslMechanism>,
+    pub client_certificates: ClientCertificates,
+    /// PEM file with the authorities that sign client certificates. Never the cluster's own authority.
+    pub client_ca_file: Option<PathBuf>,
+    /// Rules that map a certificate's subject to a principal, in the format of Kafka's `ssl.principal.mapping.rules`.
+    pub principal_mapping_rules: Vec<String>,
+    /// Maximum number of new connections per second. 0 means no limit.
+    pub connection_creation_rate: u32,
+    /// PEM file with a certificate chain. By default the broker creates its own certificate.
+    pub certificate_file: Option<PathBuf>,
+    pub key_file: Option<PathBuf>,
+}
+
+/// The section `[http]`: metrics and health checks.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct HttpSettings {
+    pub enabled: bool,
+    pub bind: SocketAddr,
+    /// HTTPS with the broker's certificate. Required on other addresses than loopback.
+    pub tls: bool,
+    /// File with the bearer token for `/metrics`. By default a cluster uses the one in its bucket, on other addresses
+    /// than loopback.
+    pub token_file: Option<PathBuf>,
+    /// Whether the listener serves the console; by default only on loopback.
+    pub console: Option<bool>,
+}
+
+impl HttpSettings {
+    pub fn serves_console(&self) -> bool {
+        self.console.unwrap_or(self.bind.ip().is_loopback())
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    Text,
+    Json,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct LogSettings {
+    pub format: LogFormat,
+    /// `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,lockgate::group=debug`.
+    pub level: String,
+}
+
+/// The section `[limits]`. Limits that cannot be configured are in [`lockgate_common::limits`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct LimitSettings {
+    pub connections: usize,
+    pub connections_per_address: usize,
+    /// Maximum number of new connections per second on all listeners (Kafka's `max.connection.creation.rate`). 0 means
+    /// no limit.
+    pub connection_creation_rate: u32,
+    /// Largest request after authentication (bytes).
+    pub request_bytes: usize,
+    /// Requests held in memory at once, over all connections (bytes).
+    pub in_flight_bytes: usize,
+    /// A connection without a request for this long is closed (seconds).
+    pub idle_seconds: u64,
+    /// Time for a graceful stop (seconds).
+    pub stop_seconds: u64,
+}
+
+/// The section `[groups]`: consumer groups.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct GroupSettings {
+    /// Time for which the first rebalance of an empty group waits for further members (milliseconds).
+    pub initial_rebalance_delay_ms: u64,
+    /// Maximum number of members in a group with the classic protocol.
+    pub max_size: usize,
+    /// Minimum session timeout of members (milliseconds).
+    pub min_session_timeout_ms: u64,
+    pub max_session_timeout_ms: u64,
+    /// Time after which offsets of a group without members expire (minutes).
+    pub offsets_retention_minutes: u64,
+    /// Interval between checks for expired offsets (milliseconds).
+    pub offsets_retention_check_interval_ms: u64,
+    /// Time without a heartbeat after which a member with the consumer protocol is removed (milliseconds).
+    pub consumer_session_timeout_ms: u64,
+    /// Heartbeat interval of members with the consumer protocol (milliseconds).
+    pub consumer_heartbeat_interval_ms: u64,
+    /// Maximum number of members in a group with the consumer protocol.
+    pub consumer_max_size: usize,
+    /// Server-side assignors, the default one first.
+    pub consumer_assignors: Vec<String>,
+    pub consumer_migration_policy: MigrationPolicy,
+    /// Subscriptions by regular expression are resolved again at least this often (milliseconds).
+    pub consumer_regex_refresh_interval_ms: u64,
+}
+
+impl GroupSettings {
+    /// Timeouts of members with the consumer protocol, unless their group has its own.
+    pub fn consumer_times(&self) -> GroupTimes {
+        GroupTimes {
+            session_timeout: Duration::from_millis(self.consumer_session_timeout_ms),
+            heartbeat_interval: Duration::from_millis(self.consumer_heartbeat_interval_ms),
+        }
+    }
+
+    /// Allowed session timeouts of members and groups (milliseconds).
+    pub fn session_timeouts(&self) -> RangeInclusive<u64> {
+        self.min_session_timeout_ms..=self.max_session_timeout_ms
+    }
+}
+
+/// The section `[transactions]`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct TransactionSettings {
+    /// Maximum transaction timeout of producers (milliseconds).
+    pub max_timeout_ms: i32,
+    /// Time after which an unused transactional id expires (milliseconds).
+    pub id_expiration_ms: i64,
+}
+
+impl Default for TransactionSettings {
+    /// Apache Kafka's defaults.
+    fn default() -> Self {
+        Self { max_timeout_ms: 900_000, id_expiration_ms: 604_800_000 }
+    }
+}
+
+/// Directions in which groups with members may change between the classic and the consumer protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MigrationPolicy {
+    Bidirectional,
+    Upgrade,
+    Downgrade,
+    Disabled,
+}
+
+impl Default for GroupSettings {
+    /// Apache Kafka's defaults.
+    fn default() -> Self {
+        Self {
+            initial_rebalance_delay_ms: 3_000,
+            max_size: 10_000,
+            min_session_timeout_ms: 6_000,
+            max_session_timeout_ms: 1_800_000,
+            offsets_retention_minutes: 10_080,
+            offsets_retention_check_interval_ms: 600_000,
+            consumer_session_timeout_ms: 45_000,
+            consumer_heartbeat_interval_ms: 5_000,
+            consumer_max_size: 10_000,
+            consumer_assignors: vec!["uniform".to_owned(), "range".to_owned()],
+            consumer_migration_policy: MigrationPolicy::Bidirectional,
+            consumer_regex_refresh_interval_ms: 600_000,
+        }
+    }
+}
+
+impl Config {
+    /// The listeners for clients and that of the schema registry, each with the key of its section.
+    pub fn listener_sections(&self) -> impl Iterator<Item = (String, ListenerSettings)> {
+        let listeners =
+            self.listeners.iter().enumerate().map(|(index, listener)| (format!("listeners.{index}"), listener.clone()));
+        listeners.chain(self.schema_registry.listener().map(|listener| ("schema_registry".to_owned(), listener)))
+    }
+
+    /// The certificate, key and token files that are set, with their keys.
+    pub fn files(&self) -> impl Iterator<Item = (String, PathBuf)> {
+        let of_listeners = self.listener_sections().flat_map(|(section, listener)| {
+            let files = [
+                ("certificate_file", listener.certificate_file),
+                ("key_file", listener.key_file),
+                ("client_ca_file", listener.client_ca_file),
+            ];
+            files.map(|(name, file)| (format!("{section}.{name}"), file))
+        });
+        let others = [("oauthbearer.ca_file", &self.oauthbearer.ca_file), ("http.token_file", &self.http.token_file)];
+        of_listeners
+            .chain(others.map(|(key, file)| (key.to_owned(), file.clone())))
+            .filter_map(|(key, file)| Some((key, file?)))
+    }
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            data: PathBuf::from("/var/lib/lockgate"),
+            node_id: 1,
+            durability: Durability::Fsync,
+            reserve_bytes: 256 << 20,
+            auto_create_topics: false,
+            default_partitions: 1,
+            super_users: vec!["User:admin".to_owned(), "User:terraform".to_owned()],
+            connections_max_reauth_ms: 0,
+            maintenance_interval_ms: 15_000,
+            scrub_bytes_per_second: 4 << 20,
+            cluster: ClusterSettings::default(),
+            listeners: vec![ListenerSettings::default()],
+            oauthbearer: OauthBearerSettings::default(),
+            http: HttpSettings::default(),
+            schema_registry: SchemaRegistrySettings::default(),
+            log: LogSettings::default(),
+            limits: LimitSettings::default(),
+            groups: GroupSettings::default(),
+            transactions: TransactionSettings::default(),
+            topic_defaults: Default::default(),
+        }
+    }
+}
+
+impl Default for ClusterSettings {
+    fn default() -> Self {
+        Self {
+            url: None,
+            bind: SocketAddr::from(([127, 0, 0, 1], 9094)),
+            advertised: None,
+            bootstrap_servers: Vec::new(),
+            node_id: None,
+            zone: String::new(),
+            auto_scaling_group: None,
+            shards: 4,
+            acknowledge: Acknowledgement::Bucket,
+            accept_journal_loss: true,
+            flush_interval_ms: 100,
+            cache_bytes: 128 << 20,
+            replay_bytes: 32 << 20,
+            garbage_age_ms: 300_000,
+        }
+    }
+}
+
+impl Default for ListenerSettings {
+    fn default() -> Self {
+        Self {
+            name: "clients".to_owned(),
+            bind: SocketAddr::from(([127, 0, 0, 1], 9093)),
+            advertised: None,
+            protocol: SecurityProtocol::SaslSsl,
+            mechanisms: vec![SaslMechanism::ScramSha512, SaslMechanism::ScramSha256, SaslMechanism::Plain],
+            client_certificates: ClientCertificates::None,
+            client_ca_file: None,
+            principal_mapping_rules: Vec::new(),
+            connection_creation_rate: 0,
+            certificate_file: None,
+            key_file: None,
+        }
+    }
+}
+
+impl ListenerSettings {
+    /// Removes PLAIN from the default mechanisms of a listener without TLS, since it sends passwords as they are.
+    fn restrict_default_mechanisms(&mut self, has_defaults: bool) {
+        if has_defaults && !self.protocol.tls() {
+            self.mechanisms.retain(|mechanism| *mechanism != SaslMechanism::Plain);
+        }
+    }
+}
+
+impl Default for HttpSettings {
+    fn default() -> Self {
+        Self {
+            enabled: true,
+            bind: SocketAddr::from(([127, 0, 0, 1], 9644)),
+            tls: false,
+            token_file: None,
+            console: None,
+        }
+    }
+}
+
+impl Default for LogSettings {
+    fn default() -> Self {
+        Self { format: LogFormat::Text, level: "info".to_owned() }
+    }
+}
+
+impl Default for LimitSettings {
+    fn default() -> Self {
+        Self {
+            connections: 20_000,
+            connections_per_address: 10_000,
+            connection_creation_rate: 0,
+            request_bytes: 100 << 20,
+            in_flight_bytes: 512 << 20,
+            idle_seconds: 600,
+            stop_seconds: 30,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,321 @@
+//! Loads a [`Config`] from a file and the environment. Every error is one sentence with the place and the key.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use lockgate_common::text;
+use toml::{Table, Value};
+
+use super::{ClusterSettings, Config, HttpSettings, ListenerSettings, OauthBearerSettings, validate};
+
+/// Prefix of variables that override settings: `LOCKGATE_LIMITS__CONNECTIONS` is `limits.connections`.
+const ENV_PREFIX: &str = "LOCKGATE_";
+/// The command line's variable for the cluster's URL. It is not the section `cluster`, whose keys have variables of
+/// their own.
+const COMMAND_LINE_CLUSTER: &str = "LOCKGATE_CLUSTER";
+/// The only section whose keys contain dots and are not fields of a struct.
+const TOPIC_DEFAULTS: &str = "topic_defaults";
+
+/// All errors in the settings, one sentence each.
+#[derive(Debug, thiserror::Error)]
+pub struct ConfigError {
+    pub problems: Vec<String>,
+}
+
+impl fmt::Display for ConfigError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.problems.join("\n"))
+    }
+}
+
+impl From<String> for ConfigError {
+    fn from(problem: String) -> Self {
+        Self { problems: vec![problem] }
+    }
+}
+
+/// Where each setting comes from, for error messages.
+pub(super) struct SettingOrigins {
+    file: Option<PathBuf>,
+    /// Variables by key.
+    variables: BTreeMap<String, String>,
+}
+
+impl SettingOrigins {
+    /// The beginning of a sentence about a setting, with its place.
+    pub(super) fn describe(&self, key: &str) -> String {
+        let within = |set: &str| set == key || set.strip_prefix(key).is_some_and(|rest| rest.starts_with('.'));
+        if let Some((_, variable)) = self.variables.iter().find(|(set, _)| within(set)) {
+            return format!("environment variable {variable}: `{key}`");
+        }
+        match &self.file {
+            Some(file) => format!("{}: `{key}`", file.display()),
+            None => format!("settings: `{key}`"),
+        }
+    }
+}
+
+/// Loads the config. Variables override the file, and other settings have their defaults.
+pub fn load(path: Option<&Path>, env: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Config, ConfigError> {
+    let mut table = match path {
+        Some(path) => read_table(path)?,
+        None => Table::new(),
+    };
+    let known = all_settings();
+    let mut origin = SettingOrigins { file: path.map(Path::to_owned), variables: BTreeMap::new() };
+    let mut problems = Vec::new();
+    report_unknown_keys("", &table, &known, &origin, &mut problems);
+    apply_environment(&mut table, env, &known, &mut origin, &mut problems);
+    if !problems.is_empty() {
+        return Err(ConfigError { problems });
+    }
+    let config = into_config(table, &origin)?;
+    let problems = validate::find_problems(&config, &origin);
+    if problems.is_empty() { Ok(config) } else { Err(ConfigError { problems }) }
+}
+
+fn read_table(path: &Path) -> Result<Table, ConfigError> {
+    let text = text::read(path).map_err(|error| format!("{}: cannot be read: {error}", path.display()))?;
+    text.parse::<Table>().map_err(|error| {
+        let line = error.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
+        let message = error.message().replace('\n', ", ");
+        ConfigError::from(format!("{} line {line}: is not TOML: {message}", path.display()))
+    })
+}
+
+/// A table with all settings, to look up keys and the types of their values.
+pub(super) fn all_settings() -> Table {
+    let file = || Some(PathBuf::from("file"));
+    let listener = ListenerSettings {
+        advertised: Some("host:9093".to_owned()),
+        client_ca_file: file(),
+        certificate_file: file(),
+        key_file: file(),
+        ..ListenerSettings::default()
+    };
+    let http = HttpSettings { token_file: file(), console: Some(true), ..HttpSettings::default() };
+    let oauthbearer = OauthBearerSettings {
+        console_client_id: Some("console".to_owned()),
+        console_authorization_url: Some("https://host/authorize".to_owned()),
+        console_token_url: Some("https://host/token".to_owned()),
+        jwks: Some("https://host/keys".to_owned()),
+        ca_file: file(),
+        issuer: Some("https://host".to_owned()),
+        ..OauthBearerSettings::default()
+    };
+    let cluster = ClusterSettings {
+        url: Some("s3://bucket/prefix".to_owned()),
+        advertised: Some("host:9094".to_owned()),
+        node_id: Some(1),
+        auto_scaling_group: Some("group".to_owned()),
+        ..ClusterSettings::default()
+    };
+    let schema_registry = super::SchemaRegistrySettings {
+        client_ca_file: file(),
+        certificate_file: file(),
+        key_file: file(),
+        ..Default::default()
+    };
+    Table::try_from(Config {
+        listeners: vec![listener],
+        oauthbearer,
+        http,
+        schema_registry,
+        cluster,
+        ..Config::default()
+    })
+    .expect("settings are plain data that TOML can hold")
+}
+
+fn join(prefix: &str, key: &str) -> String {
+    if prefix.is_empty() { key.to_owned() } else { format!("{prefix}.{key}") }
+}
+
+/// Reports keys that are no settings, and values where a section belongs or the other way round.
+fn report_unknown_keys(
+    prefix: &str,
+    table: &Table,
+    settings: &Table,
+    origin: &SettingOrigins,
+    problems: &mut Vec<String>,
+) {
+    for (key, value) in table {
+        let full = join(prefix, key);
+        let Some(known) = settings.get(key) else {
+            let nearest = suggest_key(prefix, key, settings);
+            problems.push(format!("{} is not a setting{nearest}", origin.describe(&full)));
+            continue;
+        };
+        let sections = known.as_array().and_then(|items| items.first()).and_then(Value::as_table);
+        match (value, known, sections) {
+            (Value::Table(_), Value::Table(_), _) if full == TOPIC_DEFAULTS => {}
+            (Value::Table(inner), Value::Table(known), _) => report_unknown_keys(&full, inner, known, origin, problems),
+            (_, Value::Table(_), _) => {
+                problems.push(format!("{} is a section: write its settings below [{full}]", origin.describe(&full)));
+            }
+            (Value::Array(items), _, Some(known)) => {
+                for (index, item) in items.iter().enumerate() {
+                    let full = join(&full, &index.to_string());
+                    match item.as_table() {
+                        Some(item) => report_unknown_keys(&full, item, known, origin, problems),
+                        None => problems.push(format!("{} is a section, not a single value", origin.describe(&full))),
+                    }
+                }
+            }
+            (_, _, Some(_)) => {
+                problems.push(format!("{} is a list of sections: write [[{full}]]", origin.describe(&full)));
+            }
+            (Value::Table(_), _, None) => {
+                problems.push(format!("{} is a single value, not a section", origin.describe(&full)));
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The end of a sentence about an unknown key, with the most similar one.
+fn suggest_key(prefix: &str, key: &str, settings: &Table) -> String {
+    let best = settings.keys().min_by_key(|known| strsim::osa_distance(known, key));
+    best.map(|known| format!("; the nearest one is `{}`", join(prefix, known))).unwrap_or_default()
+}
+
+fn apply_environment(
+    table: &mut Table,
+    env: impl IntoIterator<Item = (OsString, OsString)>,
+    settings: &Table,
+    origin: &mut SettingOrigins,
+    problems: &mut Vec<String>,
+) {
+    let mut variables: Vec<_> = env
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
+        .filter(|(name, _)| name.starts_with(ENV_PREFIX))
+        .collect();
+    // Sorted, so that listener 0 exists before listener 1.
+    variables.sort();
+    for (name, value) in variables {
+        let path: Vec<String> = name[ENV_PREFIX.len()..].split("__").map(str::to_ascii_lowercase).collect();
+        // Variables of the command line have the same prefix. Only known settings are used.
+        if path.len() == 1 && (!settings.contains_key(&path[0]) || name == COMMAND_LINE_CLUSTER) {
+            continue;
+        }
+        let result = match value.into_string() {
+            Ok(value) => set_from_variable(table, settings, &path, &value),
+            Err(_) => Err("is not UTF-8".to_owned()),
+        };
+        match result {
+            Ok(key) => drop(origin.variables.insert(key, name)),
+            Err(problem) => problems.push(format!("environment variable {name}: {problem}")),
+        }
+    }
+}
+
+/// Sets a value from the environment. Returns its key.
+fn set_from_variable(table: &mut Table, settings: &Table, path: &[String], text: &str) -> Result<String, String> {
+    if let [section, name] = path
+        && section == TOPIC_DEFAULTS
+    {
+        let name = name.replace('_', ".");
+        let section = table.entry(section).or_insert_with(|| Value::Table(Table::new()));
+        let section = section.as_table_mut().ok_or("`topic_defaults` is not a section in the file")?;
+        section.insert(name.clone(), Value::String(text.to_owned()));
+        return Ok(join(TOPIC_DEFAULTS, &name));
+    }
+    let (Some((last, sections)), mut table, mut settings) = (path.split_last(), table, settings) else {
+        return Err("names no setting".to_owned());
+    };
+    let mut prefix = String::new();
+    let mut sections = sections.iter();
+    while let Some(section) = sections.next() {
+        let key = join(&prefix, section);
+        let unknown = || format!("`{key}` is not a section{}", suggest_key(&prefix, section, settings));
+        let known = settings.get(section).ok_or_else(unknown)?;
+        if let Some(inner) = known.as_table() {
+            let entry = table.entry(section).or_insert_with(|| Value::Table(Table::new()));
+            table = entry.as_table_mut().ok_or_else(|| format!("`{key}` is not a section in the file"))?;
+            (prefix, settings) = (key, inner);
+        } else if let Some(inner) = known.as_array().and_then(|items| items.first()).and_then(Value::as_table) {
+            let index = sections.next().and_then(|index| index.parse::<usize>().ok());
+            let index = index.ok_or_else(|| format!("`{key}` wants an index next, as in {section}__0__name"))?;
+            let entry = table.entry(section).or_insert_with(|| Value::Array(Vec::new()));
+            let items = entry.as_array_mut().ok_or_else(|| format!("`{key}` is not a list in the file"))?;
+            if index == items.len() {
+                items.push(Value::Table(Table::new()));
+            }
+            let next = items.len();
+            let item = items.get_mut(index).and_then(Value::as_table_mut);
+            table = item.ok_or_else(|| format!("`{key}.{index}` does not exist; the next index is {next}"))?;
+            (prefix, settings) = (format!("{key}.{index}"), inner);
+        } else {
+            return Err(unknown());
+        }
+    }
+    let key = join(&prefix, last);
+    let known = settings
+        .get(last)
+        .ok_or_else(|| format!("`{key}` is not a setting{}", suggest_key(&prefix, last, settings)))?;
+    table.insert(last.clone(), parse_value(known, text).map_err(|want| format!("`{key}` {want}, not {text:?}"))?);
+    Ok(key)
+}
+
+/// Converts a variable's text to the type of the setting.
+fn parse_value(known: &Value, text: &str) -> Result<Value, &'static str> {
+    let items = |text: &str| text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Value::from).collect();
+    match known {
+        Value::Integer(_) => text.trim().parse().map(Value::Integer).map_err(|_| "wants a whole number"),
+        Value::Boolean(_) => text.trim().parse().map(Value::Boolean).map_err(|_| "wants true or false"),
+        Value::Array(list) if !list.first().is_some_and(Value::is_table) => Ok(Value::Array(items(text))),
+        Value::Array(_) | Value::Table(_) => Err("is a section and wants one variable for each of its keys"),
+        _ => Ok(Value::String(text.to_owned())),
+    }
+}
+
+fn into_config(table: Table, origin: &SettingOrigins) -> Result<Config, ConfigError> {
+    let mut problems = Vec::new();
+    for_each_value("", &table, &mut |key, single| {
+        if let Err(error) = single.try_into::<Config>() {
+            problems.push(format!("{}: {}", origin.describe(key), error.message().replace('\n', ", ")));
+        }
+    });
+    if !problems.is_empty() {
+        return Err(ConfigError { problems });
+    }
+    let has_defaults: Vec<bool> = match table.get("listeners").and_then(Value::as_array) {
+        Some(listeners) => listeners.iter().map(|listener| listener.get("mechanisms").is_none()).collect(),
+        None => Vec::new(),
+    };
+    let mut config: Config =
+        table.try_into().map_err(|error: toml::de::Error| ConfigError::from(error.message().to_owned()))?;
+    for (listener, has_defaults) in config.listeners.iter_mut().zip(has_defaults) {
+        listener.restrict_default_mechanisms(has_defaults);
+    }
+    Ok(config)
+}
+
+/// Calls `each` with the key of every value and a table that contains only this value. So type errors can be reported
+/// for a single key.
+fn for_each_value(prefix: &str, table: &Table, each: &mut dyn FnMut(&str, Table)) {
+    for (key, value) in table {
+        let full = join(prefix, key);
+        let single = |value: Value| Table::from_iter([(key.clone(), value)]);
+        match value {
+            Value::Table(inner) => {
+                for_each_value(&full, inner, &mut |key, inner| each(key, single(Value::Table(inner))))
+            }
+            Value::Array(items) if items.iter().any(Value::is_table) => {
+                for (index, item) in items.iter().enumerate() {
+                    let full = join(&full, &index.to_string());
+                    match item.as_table() {
+                        Some(item) => for_each_value(&full, item, &mut |key, inner| {
+                            each(key, single(Value::Array(vec![Value::Table(inner)])));
+                        }),
+                        None => each(&full, single(Value::Array(vec![item.clone()]))),
+                    }
+                }
+            }
+            value => each(&full, single(value.clone())),
+        }
+    }
+}

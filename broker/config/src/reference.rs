@@ -1,0 +1,415 @@
+//! Documentation of all settings, from which `docs/configuration.md` is generated. Tests fail if it does not match the
+//! config structs.
+
+use std::fmt::Write;
+
+use lockgate_catalog::topic_config::TOPIC_CONFIGS;
+use toml::Value;
+
+use super::Config;
+
+/// Documentation of a setting. The default comes from the structs.
+struct Setting {
+    key: &'static str,
+    doc: &'static str,
+}
+
+const fn setting(key: &'static str, doc: &'static str) -> Setting {
+    Setting { key, doc }
+}
+
+const GENERAL: &[Setting] = &[
+    setting(
+        "data",
+        "Data folder with partitions, certificates and credentials; also the cluster URL `file://<data>`. Brokers in \
+         a cluster do not use it.",
+    ),
+    setting("node_id", "Id of a single broker in Metadata."),
+    setting(
+        "durability",
+        "When a record counts as stored: `fsync` (on stable storage) or `page-cache` (handed to the kernel, as Apache \
+         Kafka does by default; a power loss may take the last seconds). In a cluster, a record is stored when it is \
+         in the bucket.",
+    ),
+    setting(
+        "reserve_bytes",
+        "Records are refused when the data volume has less free space than this (bytes). For single brokers.",
+    ),
+    setting("auto_create_topics", "Whether a Metadata request for a missing topic creates it."),
+    setting("default_partitions", "Number of partitions of topics that are created without one."),
+    setting("super_users", "Principals that need no ACLs."),
+    setting(
+        "connections_max_reauth_ms",
+        "A client with SASL has to authenticate again on its connection within this time (milliseconds; Kafka's \
+         `connections.max.reauth.ms`), or the connection is closed. 0 disables this. Sessions always end with their \
+         token.",
+    ),
+    setting(
+        "maintenance_interval_ms",
+        "Interval between checks for retention and compaction (milliseconds). Kafka's \
+         `log.retention.check.interval.ms` and `log.cleaner.backoff.ms`.",
+    ),
+    setting(
+        "scrub_bytes_per_second",
+        "Rate at which closed segments are read in the background to find damage (bytes per second), each at most \
+         once a week. 0 disables the check. For single brokers.",
+    ),
+];
+
+const CLUSTER: &[Setting] = &[
+    setting(
+        "url",
+        "URL of the cluster: `s3://bucket/prefix`, `az://account/container/prefix`, `gs://bucket/prefix`, or \
+         `file:///path` to test several brokers on one machine. Without it this is a single broker, which stores its \
+         data in `data`.",
+    ),
+    setting(
+        "bind",
+        "Address and port for other brokers. Connections always use TLS with certificates of the cluster's authority.",
+    ),
+    setting(
+        "advertised",
+        "`host:port` at which other brokers connect; by default the address in `bind`. Required if `bind` is 0.0.0.0 \
+         or [::]; `auto` uses the address that this machine uses for other networks.",
+    ),
+    setting(
+        "bootstrap_servers",
+        "Addresses for the first connection of clients, such as a load balancer's, each as `host:port`. All brokers' \
+         certificates include them. By default clients connect to the brokers directly.",
+    ),
+    setting("node_id", "Requested id of this broker; by default the lowest free one."),
+    setting(
+        "zone",
+        "Availability zone. Clients see it as the broker's rack, and partition leaders are spread over the zones. \
+         With `auto`, the broker reads it from the cloud's metadata service, and hands over its shards when that \
+         announces the machine's termination.",
+    ),
+    setting(
+        "auto_scaling_group",
+        "EC2 Auto Scaling group of this machine. The broker completes its lifecycle hooks `ready` and `drained`.",
+    ),
+    setting(
+        "shards",
+        "Shards that the partitions of new topics are spread over. A broker leads whole shards, so there should be at \
+         least as many as brokers. The cluster keeps the largest number that was ever configured.",
+    ),
+    setting(
+        "acknowledge",
+        "What producers with `acks=all` wait for. `bucket`: the bucket has the records. `journal`: the bucket has them, or \
+         the memory of up to three brokers, and the bucket has them about a second later. Set it on all brokers; see \
+         [Acknowledgement](durability.md#acknowledgement).",
+    ),
+    setting(
+        "accept_journal_loss",
+        "With `acknowledge = \"journal\"`: whether a shard is opened when its owner and all brokers with its newest writes \
+         have failed at once, so that acknowledged records of the last second may be missing. With `false` it waits for \
+         `lockgate broker forget`.",
+    ),
+    setting(
+        "flush_interval_ms",
+        "Minimum time between two flushes of a shard (milliseconds). Each flush is a paid request, and producers wait \
+         for the next one. A shard with 4 MiB to write does not wait.",
+    ),
+    setting("cache_bytes", "Size of the cache for data read from the bucket, shared by all shards (bytes)."),
+    setting(
+        "replay_bytes",
+        "For experts: maximum size of the write-ahead log that the next owner of a shard has to replay (bytes). \
+         Smaller values create more and smaller files.",
+    ),
+    setting(
+        "garbage_age_ms",
+        "For experts: age at which unused files in the bucket are deleted (milliseconds). Values below 60000, the \
+         allowed difference of clocks, are for tests only.",
+    ),
+];
+
+const LISTENER: &[Setting] = &[
+    setting("name", "Unique name of the listener in logs, metrics and messages."),
+    setting("bind", "Address and port to listen on. Port 0 selects a free port."),
+    setting(
+        "advertised",
+        "`host:port` at which clients connect to this listener; by default the address in `bind`. Required \
+         when `bind` is 0.0.0.0 or [::]: `auto` is this machine's own address there.",
+    ),
+    setting("protocol", "`SASL_SSL`, `SSL`, `SASL_PLAINTEXT` or `PLAINTEXT`."),
+    setting(
+        "mechanisms",
+        "SASL mechanisms: `SCRAM-SHA-512`, `SCRAM-SHA-256`, `PLAIN`, `OAUTHBEARER`. On `SASL_PLAINTEXT`, `PLAIN` is \
+         available only if it is listed here. `OAUTHBEARER` always has to be listed and needs `[oauthbearer]`.",
+    ),
+    setting(
+        "client_certificates",
+        "`none`, `optional` or `required`. Needs TLS and `client_ca_file`. On listeners with SASL, the certificate \
+         allows the connection, and SASL determines the principal.",
+    ),
+    setting(
+        "client_ca_file",
+        "PEM file with the authorities that sign client certificates, or with self-signed client certificates. The \
+         cluster's own authority is not accepted.",
+    ),
+    setting(
+        "principal_mapping_rules",
+        "Rules that map a certificate's subject to a principal, in the format of Kafka's \
+         `ssl.principal.mapping.rules`. Not used on listeners with SASL.",
+    ),
+    setting(
+        "connection_creation_rate",
+        "Maximum number of new connections per second on this listener; others wait. \
+    0 means no limit.",
+    ),
+    setting(
+        "certificate_file",
+        "PEM file with a certificate chain of your own PKI. By default the broker creates its own certificate.",
+    ),
+    setting("key_file", "PEM file with the private key of `certificate_file`."),
+];
+
+const OAUTHBEARER: &[Setting] = &[
+    setting("jwks", "The issuer's JSON Web Key Set: an `https://` URL (`http://` on loopback only), or a file."),
+    setting(
+        "ca_file",
+        "PEM file with the authorities that sign the certificate of the URL's host; by default the system's \
+         authorities.",
+    ),
+    setting("issuer", "Required value of a token's `iss`."),
+    setting("audiences", "A token's `aud` has to contain one of these."),
+    setting("scopes", "A token's scope claim has to contain all of these."),
+    setting("principal_claim", "The claim whose value becomes the principal `User:<value>`."),
+    setting("scope_claim", "Claim with the scopes, as a list or a string separated by spaces."),
+    setting("clock_skew_seconds", "Allowed difference between the clocks of the issuer and the broker (seconds)."),
+    setting(
+        "refresh_seconds",
+        "Interval at which the key set is read again (seconds). A file is checked every few \
+    seconds.",
+    ),
+    setting(
+        "keep_seconds",
+        "Time for which known keys stay valid if the key set cannot be read (seconds). After that, no token is \
+         accepted.",
+    ),
+    setting(
+        "console_client_id",
+        "Id of a public client at the issuer, for [single sign-on](console.md#logins) to the console.",
+    ),
+    setting(
+        "console_authorization_url",
+        "The issuer's authorization endpoint. Parameters in it, such as `scope`, are kept.",
+    ),
+    setting("console_token_url", "The issuer's token endpoint."),
+];
+
+const HTTP: &[Setting] = &[
+    setting("enabled", "Serve `/metrics`, `/healthz` and `/readyz`."),
+    setting("bind", "Address and port to listen on. Other addresses than loopback need `tls` and a token."),
+    setting("tls", "Serve HTTPS with the broker's certificate."),
+    setting(
+        "token_file",
+        "File with the bearer token for `/metrics` and `/sd`. By default, a cluster uses a token in its bucket on \
+         other addresses than loopback, which `lockgate cluster metrics-token` prints.",
+    ),
+    setting("console", "Whether this listener serves the [console](console.md). By default only on loopback."),
+];
+
+const SCHEMA_REGISTRY: &[Setting] = &[
+    setting("enabled", "Whether the broker serves the [schema registry](schema-registry.md). Set it on all brokers."),
+    setting("bind", "Address of the REST API."),
+    setting(
+        "protocol",
+        "As for a listener: SSL means HTTPS, and SASL means that each request needs the header `Authorization`.",
+    ),
+    setting("mechanisms", "`PLAIN` for passwords (HTTP Basic), `OAUTHBEARER` for bearer tokens."),
+    setting("client_certificates", "As for a listener."),
+    setting("client_ca_file", "As for a listener."),
+    setting("principal_mapping_rules", "As for a listener."),
+    setting("certificate_file", "As for a listener. The broker's own certificate has the hosts of all listeners."),
+    setting("key_file", "As for a listener."),
+];
+
+const LOG: &[Setting] = &[
+    setting("format", "`text` or `json`, to standard error."),
+    setting("level", "`error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,lockgate::group=debug`."),
+];
+
+const GROUPS: &[Setting] = &[
+    setting(
+        "initial_rebalance_delay_ms",
+        "Time for which the first rebalance of an empty group waits for further members (milliseconds).",
+    ),
+    setting("max_size", "Maximum number of members in a group with the classic protocol."),
+    setting("min_session_timeout_ms", "Minimum session timeout of members (milliseconds)."),
+    setting("max_session_timeout_ms", "Maximum session timeout of members (milliseconds)."),
+    setting(
+        "offsets_retention_minutes",
+        "Time after which committed offsets expire (minutes). It starts when the group becomes empty, or with the \
+         commit if consumers assign partitions themselves, if the group no longer subscribes to the topic, and in \
+         groups with the consumer protocol. Kafka's `offsets.retention.minutes`.",
+    ),
+    setting(
+        "offsets_retention_check_interval_ms",
+        "Interval between checks for expired offsets and groups (milliseconds). Kafka's \
+         `offsets.retention.check.interval.ms`.",
+    ),
+    setting(
+        "consumer_session_timeout_ms",
+        "Time without a heartbeat after which a member with the consumer protocol is removed (milliseconds). Kafka's \
+         `group.consumer.session.timeout.ms`.",
+    ),
+    setting(
+        "consumer_heartbeat_interval_ms",
+        "Heartbeat interval of members with the consumer protocol (milliseconds). Kafka's \
+         `group.consumer.heartbeat.interval.ms`.",
+    ),
+    setting(
+        "consumer_max_size",
+        "Maximum number of members in a group with the consumer protocol. Kafka's `group.consumer.max.size`.",
+    ),
+    setting(
+        "consumer_assignors",
+        "Server-side assignors: `uniform` (balanced and sticky) and `range` (co-partitioned); the first one is the \
+         default. Kafka's `group.consumer.assignors`; its class names are accepted too.",
+    ),
+    setting(
+        "consumer_migration_policy",
+        "Direction in which groups with members may change between the classic and the consumer protocol: \
+         `bidirectional`, `upgrade`, `downgrade` or `disabled`. Kafka's `group.consumer.migration.policy`.",
+    ),
+    setting(
+        "consumer_regex_refresh_interval_ms",
+        "Subscriptions by regular expression are resolved again at least this often, and when topics change \
+         (milliseconds). Kafka's `group.consumer.regex.refresh.interval.ms`.",
+    ),
+];
+
+const TRANSACTIONS: &[Setting] = &[
+    setting(
+        "max_timeout_ms",
+        "Maximum transaction timeout of producers (milliseconds). Kafka's `transaction.max.timeout.ms`.",
+    ),
+    setting(
+        "id_expiration_ms",
+        "Time after which an unused transactional id expires (milliseconds). Kafka's \
+         `transactional.id.expiration.ms`.",
+    ),
+];
+
+const LIMITS: &[Setting] = &[
+    setting("connections", "Connections in total."),
+    setting("connections_per_address", "Connections from one IP address."),
+    setting(
+        "connection_creation_rate",
+        "Maximum number of new connections per second on all listeners (Kafka's `max.connection.creation.rate`); \
+         others wait. 0 means no limit.",
+    ),
+    setting("request_bytes", "Largest request after authentication (bytes). Before it, 64 KiB is the limit."),
+    setting("in_flight_bytes", "Requests held in memory at once, over all connections (bytes)."),
+    setting("idle_seconds", "A connection without a request for this long is closed (seconds)."),
+    setting("stop_seconds", "Time for a graceful stop (seconds)."),
+];
+
+/// Sections of the file with their titles and settings.
+const SECTIONS: &[(&str, &str, &[Setting])] = &[
+    ("", "General", GENERAL),
+    ("cluster", "A cluster on object storage: `[cluster]`", CLUSTER),
+    ("listeners", "Listeners: one `[[listeners]]` section for each", LISTENER),
+    ("oauthbearer", "Tokens: `[oauthbearer]`, for listeners whose `mechanisms` name OAUTHBEARER", OAUTHBEARER),
+    ("http", "Operations over HTTP: `[http]`", HTTP),
+    ("schema_registry", "Schema registry: `[schema_registry]`", SCHEMA_REGISTRY),
+    ("log", "The broker's own log: `[log]`", LOG),
+    ("limits", "Limits: `[limits]`", LIMITS),
+    ("groups", "Consumer groups: `[groups]`", GROUPS),
+    ("transactions", "Transactions: `[transactions]`", TRANSACTIONS),
+];
+
+const INTRODUCTION: &str = "# Configuration
+
+<!-- Made from the code. Update it with `make docs`. -->
+
+One TOML file. Every setting has a default, so an empty file is a valid one; [`lockgate.toml`](lockgate.toml) is a
+commented example. `lockgate check-config` reads a file as the broker would and says what is wrong with it. An unknown
+key is an error that names the nearest known one, and a broker with a wrong configuration ends with exit status 64
+before it opens a port.
+
+The environment overrides the file: `LOCKGATE_` and the key in capitals, with `__` between section and key. So
+`LOCKGATE_DATA` is `data`, `LOCKGATE_LIMITS__CONNECTIONS` is `limits.connections`, `LOCKGATE_LISTENERS__0__BIND` is the
+first listener's `bind` and `LOCKGATE_TOPIC_DEFAULTS__RETENTION_MS` is `retention.ms` in `topic_defaults`. Items of lists
+are separated by commas.
+";
+
+const TOPIC_INTRODUCTION: &str = "
+## Topic configs: `[topic_defaults]`
+
+Configs of topics have Kafka's names. A topic's own value wins; then a broker-wide default that was set through the API
+(under the name in the second column), then the value in `[topic_defaults]`, then the default below. Values are strings:
+
+```toml
+[topic_defaults]
+\"retention.ms\" = \"86400000\"
+```
+
+";
+
+/// The page `docs/configuration.md`.
+pub fn markdown() -> String {
+    let defaults = toml::Table::try_from(Config::default()).expect("settings are plain data that TOML can hold");
+    let mut page = INTRODUCTION.to_owned();
+    for (section, title, settings) in SECTIONS {
+        let values = match defaults.get(*section) {
+            Some(Value::Array(items)) => items.first().and_then(Value::as_table),
+            Some(section) => section.as_table(),
+            None => Some(&defaults),
+        };
+        let _ = write!(page, "\n## {title}\n\n| setting | default | meaning |\n| --- | --- | --- |\n");
+        for setting in *settings {
+            let default = values.and_then(|values| values.get(setting.key));
+            let default = default.map(|value| format!("`{value}`")).unwrap_or_default();
+            let _ = writeln!(page, "| `{}` | {default} | {} |", setting.key, setting.doc);
+        }
+    }
+    page.push_str(TOPIC_INTRODUCTION);
+    page.push_str("| config | broker-wide | default | meaning |\n| --- | --- | --- | --- |\n");
+    for config in TOPIC_CONFIGS {
+        let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
+        let (broker, default) = (code(config.broker_name), code(config.default));
+        let _ = writeln!(page, "| `{}` | {broker} | {default} | {} |", config.name, config.doc);
+    }
+    page
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::path::Path;
+
+    use super::*;
+    use crate::load::all_settings;
+
+    #[test]
+    fn documentation_and_structs_have_same_settings() {
+        let settings = all_settings();
+        let mut known = BTreeSet::new();
+        for (key, value) in &settings {
+            match value {
+                Value::Array(items) if items.first().is_some_and(Value::is_table) => {
+                    known.extend(items[0].as_table().expect("checked").keys().map(|name| format!("{key}.{name}")));
+                }
+                Value::Table(inner) => known.extend(inner.keys().map(|name| format!("{key}.{name}"))),
+                _ => drop(known.insert(format!(".{key}"))),
+            }
+        }
+        let explained: BTreeSet<_> = SECTIONS
+            .iter()
+            .flat_map(|(section, _, settings)| settings.iter().map(move |setting| format!("{section}.{}", setting.key)))
+            .collect();
+        assert_eq!(explained, known);
+    }
+
+    #[test]
+    fn configuration_page_is_current() {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+        if std::env::var_os("LOCKGATE_WRITE_DOCS").is_some() {
+            std::fs::write(&path, markdown()).expect("docs can be written");
+        }
+        let page = std::fs::read_to_string(&path).expect("docs/configuration.md exists");
+        assert!(page == markdown(), "run `make docs`");
+    }
+}

@@ -1,0 +1,401 @@
+//! Checks of settings that types cannot express.
+
+use std::net::{IpAddr, SocketAddr};
+
+use lockgate_auth::mapping::MappingRules;
+use lockgate_auth::token;
+use lockgate_bucket::ClusterUrl;
+use lockgate_catalog::topic_config::{self, TOPIC_CONFIGS, TopicDefaults};
+use lockgate_common::limits;
+use lockgate_coordinator::group::Assignor;
+use tracing_subscriber::EnvFilter;
+
+use super::load::SettingOrigins;
+use super::{AUTO, ClientCertificates, Config, ListenerSettings, SaslMechanism};
+
+/// All problems, as sentences that begin with the place and the key.
+pub(super) fn find_problems(config: &Config, origin: &SettingOrigins) -> Vec<String> {
+    let mut found = ConfigProblems { origin, sentences: Vec::new() };
+    check_paths(config, &mut found);
+    if !found.sentences.is_empty() {
+        return found.sentences;
+    }
+    check_general(config, &mut found);
+    for (index, listener) in config.listeners.iter().enumerate() {
+        check_security(&format!("listeners.{index}"), listener, &mut found);
+        check_addresses(index, listener, &config.listeners[..index], &mut found);
+    }
+    check_cluster(config, &mut found);
+    check_oauthbearer(config, &mut found);
+    check_http(config, &mut found);
+    check_single_sign_on(config, &mut found);
+    check_schema_registry(config, &mut found);
+    check_limits(config, &mut found);
+    check_topic_defaults(config, &mut found);
+    found.sentences
+}
+
+struct ConfigProblems<'a> {
+    origin: &'a SettingOrigins,
+    sentences: Vec<String>,
+}
+
+impl ConfigProblems<'_> {
+    fn require(&mut self, is_valid: bool, key: &str, sentence: impl AsRef<str>) {
+        if !is_valid {
+            self.sentences.push(format!("{} {}", self.origin.describe(key), sentence.as_ref()));
+        }
+    }
+}
+
+/// Refuses PEM text in place of a file's path, before other checks print the path and thereby a private key.
+fn check_paths(config: &Config, found: &mut ConfigProblems) {
+    for (key, path) in config.files() {
+        let is_pem = path.to_string_lossy().contains("-----BEGIN");
+        found.require(!is_pem, &key, "holds PEM text; write that to a file, and put the file's path here");
+    }
+}
+
+fn check_general(config: &Config, found: &mut ConfigProblems) {
+    found.require(!config.data.as_os_str().is_empty(), "data", "names no folder");
+    found.require(config.node_id >= 0, "node_id", "may not be negative");
+    let partitions = 1..=limits::PARTITIONS_PER_TOPIC;
+    let most = limits::PARTITIONS_PER_TOPIC;
+    found.require(
+        partitions.contains(&config.default_partitions),
+        "default_partitions",
+        format!("is from 1 to {most}"),
+    );
+    for user in &config.super_users {
+        let named = user.strip_prefix("User:").is_some_and(|name| !name.is_empty() && name != "*");
+        found.require(named, "super_users", format!("holds {user:?}, which does not have the form User:name"));
+    }
+    found.require(!config.listeners.is_empty(), "listeners", "is empty, so nobody could connect");
+    let filter = EnvFilter::builder().parse(&config.log.level);
+    if let Err(error) = filter {
+        found.require(false, "log.level", format!("is not a level or filter: {error}"));
+    }
+}
+
+fn check_security(section: &str, listener: &ListenerSettings, found: &mut ConfigProblems) {
+    let key = |name: &str| format!("{section}.{name}");
+    let name_valid = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    let named = !listener.name.is_empty() && listener.name.bytes().all(name_valid);
+    found.require(named, &key("name"), "consists of ASCII letters, digits, '-' and '_'");
+    let (tls, sasl) = (listener.protocol.tls(), listener.protocol.sasl());
+    found.require(!sasl || !listener.mechanisms.is_empty(), &key("mechanisms"), "is empty, so nobody could log in");
+    let repeated =
+        (1..listener.mechanisms.len()).any(|at| listener.mechanisms[..at].contains(&listener.mechanisms[at]));
+    found.require(!repeated, &key("mechanisms"), "names a mechanism twice");
+    let certificates = listener.client_certificates != ClientCertificates::None;
+    found.require(tls || !certificates, &key("client_certificates"), "needs a protocol with TLS: SASL_SSL or SSL");
+    let authority = listener.client_ca_file.is_some();
+    found.require(
+        !certificates || authority,
+        &key("client_ca_file"),
+        "is missing; client certificates need the authorities that sign them",
+    );
+    found.require(
+        certificates || !authority,
+        &key("client_ca_file"),
+        "has no effect unless client_certificates is \"optional\" or \"required\"",
+    );
+    if let Err(error) = MappingRules::parse(&listener.principal_mapping_rules) {
+        found.require(false, &key("principal_mapping_rules"), format!("cannot be used: {error}"));
+    }
+    let (certificate, private_key) = (listener.certificate_file.is_some(), listener.key_file.is_some());
+    found.require(!certificate || private_key, &key("key_file"), "is missing; certificate_file needs its private key");
+    found.require(certificate || !private_key, &key("certificate_file"), "is missing; key_file needs its certificate");
+    found.require(tls || !certificate, &key("certificate_file"), "needs a protocol with TLS: SASL_SSL or SSL");
+}
+
+fn check_cluster(config: &Config, found: &mut ConfigProblems) {
+    let cluster = &config.cluster;
+    let Some(url) = &cluster.url else { return };
+    if let Err(error) = url.parse::<ClusterUrl>() {
+        found.require(false, "cluster.url", format!("cannot be used: {error}"));
+    }
+    match &cluster.advertised {
+        None if cluster.bind.ip().is_loopback() && !url.starts_with("file:") => found.require(
+            false,
+            "cluster.advertised",
+            format!(
+                "is missing; brokers on other machines cannot connect to {}, so set `bind`, too",
+                cluster.bind.ip()
+            ),
+        ),
+        Some(advertised) if advertised == AUTO => {
+            found.require(cluster.bind.port() != 0, "cluster.bind", "needs a port, since `advertised` is \"auto\"");
+        }
+        Some(advertised) => {
+            let problem = host_and_port(advertised).err();
+            found.require(problem.is_none(), "cluster.advertised", problem.unwrap_or_default());
+        }
+        None => found.require(
+            !cluster.bind.ip().is_unspecified(),
+            "cluster.advertised",
+            format!("is missing; other brokers cannot be told to connect to {}", cluster.bind.ip()),
+        ),
+    }
+    for listener in &config.listeners {
+        let bound = format!("{} collides with listener `{}` on {}", cluster.bind, listener.name, listener.bind);
+        found.require(!collide(cluster.bind, listener.bind), "cluster.bind", bound);
+    }
+    found.require(cluster.node_id.is_none_or(|id| id >= 0), "cluster.node_id", "may not be negative");
+    let most = limits::SHARDS;
+    found.require((1..=most).contains(&cluster.shards), "cluster.shards", format!("is from 1 to {most}"));
+    found.require(cluster.zone.len() <= limits::HOST_NAME, "cluster.zone", "is too long for a name");
+    let in_cloud = !url.starts_with("file:");
+    found.require(
+        in_cloud || cluster.zone != AUTO,
+        "cluster.zone",
+        "can be \"auto\" only with a cluster in a cloud's bucket",
+    );
+    let on_aws = url.starts_with("s3:");
+    found.require(
+        on_aws || cluster.auto_scaling_group.is_none(),
+        "cluster.auto_scaling_group",
+        "needs a cluster on s3://",
+    );
+    for server in &cluster.bootstrap_servers {
+        let sentence = format!("holds {server:?}, which does not have the form host:port");
+        found.require(host_and_port(server).is_ok(), "cluster.bootstrap_servers", sentence);
+    }
+    found.require(
+        (1..=10_000).contains(&cluster.flush_interval_ms),
+        "cluster.flush_interval_ms",
+        "is from 1 to 10000; producers wait for it",
+    );
+    let replay = 1 << 10..=64 << 20;
+    found.require(replay.contains(&cluster.replay_bytes), "cluster.replay_bytes", "is from 1024 to 67108864 (64 MiB)");
+    found.require(cluster.garbage_age_ms >= 1_000, "cluster.garbage_age_ms", "is at least 1000");
+}
+
+fn check_oauthbearer(config: &Config, found: &mut ConfigProblems) {
+    let settings = &config.oauthbearer;
+    let offers = |listener: &ListenerSettings| {
+        listener.protocol.sasl() && listener.mechanisms.contains(&SaslMechanism::OauthBearer)
+    };
+    if !config.listener_sections().any(|(_, listener)| offers(&listener)) {
+        let unused = "has no effect unless a listener's mechanisms name OAUTHBEARER";
+        return found.require(settings.jwks.is_none(), "oauthbearer.jwks", unused);
+    }
+    let jwks = settings.jwks.as_deref().unwrap_or_default();
+    found.require(!jwks.is_empty(), "oauthbearer.jwks", "is missing; OAUTHBEARER needs the issuer's key set");
+    if token::is_url(jwks) {
+        let problem = token::url_problem(jwks);
+        found.require(problem.is_none(), "oauthbearer.jwks", problem.unwrap_or_default());
+    } else {
+        let unused = "has no effect unless jwks is an https:// URL";
+        found.require(
+            settings.ca_file.is_none() || settings.console_token_url.is_some(),
+            "oauthbearer.ca_file",
+            unused,
+        );
+    }
+    let issuer = settings.issuer.as_ref().is_some_and(|issuer| !issuer.is_empty());
+    found.require(issuer, "oauthbearer.issuer", "is missing; without it any issuer with these keys would do");
+    let audience = !settings.audiences.is_empty() && settings.audiences.iter().all(|audience| !audience.is_empty());
+    let reason = "is empty or holds an empty name; tokens that were issued for other services would do";
+    found.require(audience, "oauthbearer.audiences", reason);
+    let word = |scope: &String| !scope.is_empty() && scope.bytes().all(|byte| byte.is_ascii_graphic());
+    found.require(settings.scopes.iter().all(word), "oauthbearer.scopes", "holds a scope that is not a single word");
+    found.require(!settings.principal_claim.is_empty(), "oauthbearer.principal_claim", "names no claim");
+    found.require(!settings.scope_claim.is_empty(), "oauthbearer.scope_claim", "names no claim");
+    let most = limits::CLOCK_SKEW_SECONDS;
+    found.require(
+        settings.clock_skew_seconds <= most,
+        "oauthbearer.clock_skew_seconds",
+        format!("is at most {most}: tokens would outlive their expiry by more"),
+    );
+    found.require(settings.refresh_seconds > 0, "oauthbearer.refresh_seconds", "must be at least 1");
+    found.require(
+        settings.keep_seconds >= settings.refresh_seconds,
+        "oauthbearer.keep_seconds",
+        "must be at least oauthbearer.refresh_seconds, or keys are too old before they are read again",
+    );
+}
+
+fn check_addresses(
+    index: usize,
+    listener: &ListenerSettings,
+    earlier: &[ListenerSettings],
+    found: &mut ConfigProblems,
+) {
+    let key = |name: &str| format!("listeners.{index}.{name}");
+    if let Some(advertised) = listener.advertised.as_deref().filter(|advertised| *advertised != AUTO) {
+        let problem = host_and_port(advertised).err();
+        found.require(problem.is_none(), &key("advertised"), problem.unwrap_or_default());
+    } else {
+        found.require(
+            listener.advertised.is_some() || !listener.bind.ip().is_unspecified(),
+            &key("advertised"),
+            format!("is missing; clients cannot be told to connect to {}", listener.bind.ip()),
+        );
+    }
+    for (other_index, other) in earlier.iter().enumerate() {
+        let taken = format!("is also the name of listener {other_index}");
+        found.require(listener.name != other.name, &key("name"), taken);
+        let bound = format!("{} collides with listener `{}` on {}", listener.bind, other.name, other.bind);
+        found.require(!collide(listener.bind, other.bind), &key("bind"), bound);
+    }
+}
+
+/// Whether the addresses cannot both be bound. Port 0 never collides, since the system selects a free port.
+fn collide(one: SocketAddr, other: SocketAddr) -> bool {
+    let same_family = one.is_ipv4() == other.is_ipv4();
+    // A listener on [::] also accepts IPv4.
+    let takes_all = |address: IpAddr| address.is_unspecified() && (same_family || address.is_ipv6());
+    one.port() != 0
+        && one.port() == other.port()
+        && (one.ip() == other.ip() || takes_all(one.ip()) || takes_all(other.ip()))
+}
+
+/// Splits `host:port`. IPv6 addresses have brackets.
+pub fn host_and_port(text: &str) -> Result<(&str, u16), String> {
+    let form = || format!("{text:?} does not have the form host:port");
+    let (host, port) = text.rsplit_once(':').ok_or_else(form)?;
+    let port = port.parse::<u16>().ok().filter(|port| *port != 0).ok_or_else(form)?;
+    let host = match host.strip_prefix('[') {
+        Some(inner) => {
+            let inner = inner.strip_suffix(']').ok_or_else(form)?;
+            inner.parse::<std::net::Ipv6Addr>().map_err(|_| form())?;
+            inner
+        }
+        None => host,
+    };
+    let bracketed = text.starts_with('[');
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
+    if host.is_empty() || host.len() > limits::HOST_NAME || (!bracketed && !host.bytes().all(plain)) {
+        return Err(form());
+    }
+    if host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
+        return Err(format!("{text:?} is not an address that clients can connect to"));
+    }
+    Ok((host, port))
+}
+
+fn check_http(config: &Config, found: &mut ConfigProblems) {
+    let http = &config.http;
+    if !http.enabled {
+        return;
+    }
+    if !http.bind.ip().is_loopback() {
+        found.require(http.tls, "http.tls", format!("must be true, since {} is not loopback", http.bind));
+        let token = http.token_file.is_some() || config.cluster.url.is_some();
+        found.require(token, "http.token_file", format!("is missing, and needed since {} is not loopback", http.bind));
+    }
+    for listener in &config.listeners {
+        let bound = format!("{} collides with listener `{}` on {}", http.bind, listener.name, listener.bind);
+        found.require(!collide(http.bind, listener.bind), "http.bind", bound);
+    }
+}
+
+fn check_single_sign_on(config: &Config, found: &mut ConfigProblems) {
+    let settings = &config.oauthbearer;
+    let has_client = settings.console_client_id.is_some();
+    found.require(
+        !has_client || settings.jwks.is_some(),
+        "oauthbearer.console_client_id",
+        "needs a listener with OAUTHBEARER",
+    );
+    for (key, url) in [
+        ("oauthbearer.console_authorization_url", &settings.console_authorization_url),
+        ("oauthbearer.console_token_url", &settings.console_token_url),
+    ] {
+        found.require(url.is_some() == has_client, key, "and console_client_id are set together or not at all");
+        let is_valid = url.as_deref().is_none_or(|url| token::is_url(url) && token::url_problem(url).is_none());
+        found.require(is_valid, key, "has to be an https:// URL without a user name or password");
+    }
+}
+
+fn check_schema_registry(config: &Config, found: &mut ConfigProblems) {
+    let Some(own) = config.schema_registry.listener() else { return };
+    check_security("schema_registry", &own, found);
+    let fits_http =
+        own.mechanisms.iter().all(|mechanism| matches!(mechanism, SaslMechanism::Plain | SaslMechanism::OauthBearer));
+    found.require(
+        fits_http,
+        "schema_registry.mechanisms",
+        "takes PLAIN and OAUTHBEARER; PLAIN checks the passwords of SCRAM users",
+    );
+    let others =
+        [config.http.enabled.then_some(config.http.bind), config.cluster.url.as_ref().map(|_| config.cluster.bind)];
+    for other in config.listeners.iter().map(|listener| listener.bind).chain(others.into_iter().flatten()) {
+        found.require(
+            !collide(own.bind, other),
+            "schema_registry.bind",
+            format!("{} collides with the listener on {other}", own.bind),
+        );
+    }
+}
+
+fn check_limits(config: &Config, found: &mut ConfigProblems) {
+    let limits = &config.limits;
+    found.require(limits.connections > 0, "limits.connections", "must be at least 1");
+    found.require(limits.connections_per_address > 0, "limits.connections_per_address", "must be at least 1");
+    let least = limits::FRAME_BEFORE_AUTHENTICATION;
+    let most = limits::REQUEST_BYTES_CEILING;
+    let frame = (least..=most).contains(&limits.request_bytes);
+    found.require(frame, "limits.request_bytes", format!("is from {least} to {most}"));
+    found.require(
+        limits.in_flight_bytes >= limits.request_bytes,
+        "limits.in_flight_bytes",
+        "must be at least limits.request_bytes, or the largest request never fits",
+    );
+    found.require(limits.idle_seconds > 0, "limits.idle_seconds", "must be at least 1");
+    found.require(limits.stop_seconds > 0, "limits.stop_seconds", "must be at least 1");
+    found.require(config.maintenance_interval_ms > 0, "maintenance_interval_ms", "must be at least 1");
+    let transactions = &config.transactions;
+    found.require(transactions.max_timeout_ms > 0, "transactions.max_timeout_ms", "must be at least 1");
+    found.require(transactions.id_expiration_ms > 0, "transactions.id_expiration_ms", "must be at least 1");
+    let groups = &config.groups;
+    found.require(groups.max_size > 0, "groups.max_size", "must be at least 1");
+    found.require(
+        groups.min_session_timeout_ms <= groups.max_session_timeout_ms,
+        "groups.min_session_timeout_ms",
+        "must not be above groups.max_session_timeout_ms",
+    );
+    found.require(groups.offsets_retention_minutes > 0, "groups.offsets_retention_minutes", "must be at least 1");
+    let interval = groups.offsets_retention_check_interval_ms;
+    found.require(interval > 0, "groups.offsets_retention_check_interval_ms", "must be at least 1");
+    check_consumer_groups(config, found);
+}
+
+fn check_consumer_groups(config: &Config, found: &mut ConfigProblems) {
+    let groups = &config.groups;
+    found.require(groups.consumer_max_size > 0, "groups.consumer_max_size", "must be at least 1");
+    let interval = groups.consumer_heartbeat_interval_ms;
+    found.require(interval > 0, "groups.consumer_heartbeat_interval_ms", "must be at least 1");
+    found.require(
+        interval < groups.consumer_session_timeout_ms,
+        "groups.consumer_heartbeat_interval_ms",
+        "must be below groups.consumer_session_timeout_ms, or no member lives long enough to send a heartbeat",
+    );
+    let refresh = groups.consumer_regex_refresh_interval_ms >= 10_000;
+    found.require(refresh, "groups.consumer_regex_refresh_interval_ms", "must be at least 10000");
+    let assignors = &groups.consumer_assignors;
+    found.require(!assignors.is_empty(), "groups.consumer_assignors", "is empty, so nothing could be shared out");
+    for name in assignors {
+        let sentence = format!("holds {name:?}, which is not an assignor: there are \"uniform\" and \"range\"");
+        found.require(Assignor::parse(name).is_some(), "groups.consumer_assignors", sentence);
+    }
+}
+
+fn check_topic_defaults(config: &Config, found: &mut ConfigProblems) {
+    for (name, value) in &config.topic_defaults {
+        let key = format!("topic_defaults.{name}");
+        let nearest = TOPIC_CONFIGS.iter().min_by_key(|known| strsim::osa_distance(known.name, name));
+        if topic_config::find(name).is_none() {
+            let hint = nearest.map(|known| format!("; the nearest one is `{}`", known.name)).unwrap_or_default();
+            found.require(false, &key, format!("is not a topic config{hint}"));
+        } else if let Err(message) = topic_config::validate(name, value) {
+            found.require(false, &key, format!("is refused: {message}"));
+        }
+    }
+    let none = Default::default();
+    let defaults = TopicDefaults { file: &config.topic_defaults, dynamic: &none };
+    if let Err(message) = topic_config::validate_together(&none, &defaults) {
+        found.require(false, "topic_defaults", format!("is refused: {message}"));
+    }
+}

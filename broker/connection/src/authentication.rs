@@ -1,0 +1,317 @@
+//! SASL authentication of a connection, at its start and when the client reauthenticates (KIP-368). Sessions expire, so that clients
+//! have to.
+//!
+//! Only ApiVersions and SASL requests are allowed meanwhile.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::{
+    ApiKey, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::sasl::{SaslFailure, SaslSession, SaslStep, mechanism_name};
+use lockgate_auth::{Principal, Session};
+use lockgate_common::limits;
+use lockgate_config::SaslMechanism;
+use lockgate_protocol::api::Handler;
+use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
+use lockgate_service::Services;
+use lockgate_storage::store::ByteSource;
+use tokio::time::Instant;
+
+use super::ConnectionInfo;
+use super::processing::api_versions_response;
+
+/// Failures are answered late, so that guessing passwords takes time (Kafka's `connection.failed.authentication.delay.ms`).
+const FAILURE_DELAY: Duration = Duration::from_millis(100);
+
+/// The session of a connection, and the SASL exchange that is in progress.
+pub(super) struct Authentication {
+    session: Option<Arc<Session>>,
+    /// The mechanism that authenticated the session. None without SASL.
+    mechanism: Option<SaslMechanism>,
+    /// When the session expires, unless the client reauthenticates.
+    expires: Option<Instant>,
+    /// With a session, the client reauthenticates.
+    exchange: Option<SaslExchange>,
+    last_reauthentication: Option<Instant>,
+}
+
+struct SaslExchange {
+    sasl: SaslSession,
+    /// After SaslHandshake version 0, tokens are frames without a request header.
+    has_bare_tokens: bool,
+    started: Instant,
+}
+
+/// The response to one frame. If authentication has failed, the connection is closed after it.
+pub(super) struct AuthenticationResponse {
+    pub(super) response: EncodedResponse,
+    pub(super) failed: bool,
+}
+
+impl From<EncodedResponse> for AuthenticationResponse {
+    fn from(response: EncodedResponse) -> Self {
+        Self { response, failed: false }
+    }
+}
+
+/// The result of a SASL token.
+enum TokenResult {
+    /// The server's next token; another one has to come from the client.
+    Continue(Bytes),
+    /// The server's last token, and how long the session may last.
+    Authenticated(Bytes, Option<Duration>),
+    Failed(SaslFailure),
+}
+
+impl Authentication {
+    pub(super) fn new(info: &ConnectionInfo, services: &Services) -> Self {
+        let unauthenticated =
+            Self { session: None, mechanism: None, expires: None, exchange: None, last_reauthentication: None };
+        match &info.sasl {
+            Some(_) => Self { exchange: SaslExchange::start(info, services), ..unauthenticated },
+            None => Self { session: Some(new_session(info, info.principal.clone())), ..unauthenticated },
+        }
+    }
+
+    pub(super) fn session(&self) -> Option<&Arc<Session>> {
+        self.session.as_ref()
+    }
+
+    /// Whether [`Self::handle_frame`] has to handle the next frame.
+    pub(super) fn is_in_progress(&self) -> bool {
+        self.exchange.is_some()
+    }
+
+    /// When the exchange in progress has to be finished.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let timeout = Duration::from_secs(limits::AUTHENTICATION_SECONDS);
+        self.exchange.as_ref().map(|exchange| exchange.started + timeout)
+    }
+
+    /// Whether the session has expired, so that the client may only reauthenticate.
+    pub(super) fn has_expired(&self) -> bool {
+        self.expires.is_some_and(|expires| expires <= Instant::now())
+    }
+
+    /// Handles one frame of the exchange in progress.
+    pub(super) async fn handle_frame(
+        &mut self,
+        frame: Bytes,
+        info: &ConnectionInfo,
+        services: &Services,
+    ) -> Result<AuthenticationResponse, ProtocolError> {
+        if self.exchange.as_ref().is_some_and(|exchange| exchange.has_bare_tokens) {
+            return Ok(self.bare_token(&frame, info, services).await);
+        }
+        let request = EncodedRequest::parse(frame)?;
+        if request.api.handler != Handler::Authentication {
+            return Err(ProtocolError::NotAuthenticated(request.api.key));
+        }
+        match request.api.key {
+            ApiKey::ApiVersions => Ok(api_versions_response(&request)?.into()),
+            ApiKey::SaslHandshake => self.handshake(&request, info, services),
+            _ => self.token(&request, info, services).await,
+        }
+    }
+
+    /// Handles SaslHandshake on a connection with a session. Refused without SASL, and within a second of the last one.
+    pub(super) fn reauthenticate(
+        &mut self,
+        request: &EncodedRequest,
+        info: &ConnectionInfo,
+        services: &Services,
+    ) -> Result<AuthenticationResponse, ProtocolError> {
+        let is_too_early =
+            self.last_reauthentication.is_some_and(|last| last.elapsed() < limits::REAUTHENTICATION_INTERVAL);
+        if info.sasl.is_none() || is_too_early {
+            return Ok(respond_after_authentication(request)?.into());
+        }
+        self.last_reauthentication = Some(Instant::now());
+        self.exchange = SaslExchange::start(info, services);
+        self.handshake(request, info, services)
+    }
+
+    fn handshake(
+        &mut self,
+        request: &EncodedRequest,
+        info: &ConnectionInfo,
+        services: &Services,
+    ) -> Result<AuthenticationResponse, ProtocolError> {
+        let Some(exchange) = &mut self.exchange else { return Ok(respond_after_authentication(request)?.into()) };
+        let handshake: SaslHandshakeRequest = request.decode()?;
+        let mechanisms = exchange.sasl.mechanisms().map(StrBytes::from_static_str).collect();
+        let mut response = SaslHandshakeResponse::default().with_mechanisms(mechanisms);
+        let mut failed = false;
+        match exchange.sasl.handshake(&handshake.mechanism) {
+            Ok(()) => exchange.has_bare_tokens = request.version == 0,
+            Err(error) => {
+                services.clients.authorizer.audit().log_authentication_failure(
+                    None,
+                    info.host,
+                    &info.listener,
+                    "mechanism is not offered",
+                );
+                response.error_code = error.code();
+                failed = true;
+            }
+        }
+        let response = encode(&response, request.version, request.correlation_id)?;
+        Ok(AuthenticationResponse { response, failed })
+    }
+
+    async fn token(
+        &mut self,
+        request: &EncodedRequest,
+        info: &ConnectionInfo,
+        services: &Services,
+    ) -> Result<AuthenticationResponse, ProtocolError> {
+        if self.exchange.is_none() {
+            return Ok(respond_after_authentication(request)?.into());
+        }
+        let message: SaslAuthenticateRequest = request.decode()?;
+        let response = SaslAuthenticateResponse::default();
+        let (response, failed) = match self.authenticate(&message.auth_bytes, info, services).await {
+            TokenResult::Continue(bytes) => (response.with_auth_bytes(bytes), false),
+            TokenResult::Authenticated(bytes, lifetime) => {
+                // Version 0 has no session lifetime. Such clients are disconnected when the session expires, as in Kafka.
+                let lifetime = lifetime.filter(|_| request.version >= 1).map_or(0, |lifetime| lifetime.as_millis());
+                (response.with_auth_bytes(bytes).with_session_lifetime_ms(lifetime as i64), false)
+            }
+            TokenResult::Failed(failure) => {
+                let message = Some(StrBytes::from_string(failure.message));
+                (response.with_error_code(failure.error.code()).with_error_message(message), true)
+            }
+        };
+        let response = encode(&response, request.version, request.correlation_id)?;
+        Ok(AuthenticationResponse { response, failed })
+    }
+
+    /// Handles a token without a request header. Errors have no response, so the connection is only closed.
+    async fn bare_token(
+        &mut self,
+        message: &[u8],
+        info: &ConnectionInfo,
+        services: &Services,
+    ) -> AuthenticationResponse {
+        match self.authenticate(message, info, services).await {
+            TokenResult::Continue(bytes) | TokenResult::Authenticated(bytes, _) => bare_response(&bytes).into(),
+            TokenResult::Failed(_) => AuthenticationResponse { response: EncodedResponse::default(), failed: true },
+        }
+    }
+
+    /// Handles the client's next token, and creates the session after the last one.
+    async fn authenticate(&mut self, message: &[u8], info: &ConnectionInfo, services: &Services) -> TokenResult {
+        let Some(exchange) = &mut self.exchange else { return TokenResult::Continue(Bytes::new()) };
+        let mechanism = exchange.sasl.mechanism();
+        let step = match self.mechanism {
+            Some(before) if mechanism.is_some_and(|now| now != before) => SaslStep::Failed(other_mechanism(before)),
+            _ => exchange.sasl.authenticate(message).await,
+        };
+        let failure = match step {
+            SaslStep::Continue(bytes) => return TokenResult::Continue(bytes),
+            SaslStep::Rejected { challenge, failure } => {
+                audit_failure(&failure, info, services);
+                return TokenResult::Continue(challenge);
+            }
+            SaslStep::Done { principal, bytes, ends_ms } => match &self.session {
+                Some(session) if session.principal != principal => other_principal(&session.principal, &principal),
+                _ => {
+                    let lifetime = session_lifetime(ends_ms, services);
+                    // Reauthentication keeps the session.
+                    self.session.get_or_insert_with(|| new_session(info, principal));
+                    self.mechanism = mechanism;
+                    self.expires = lifetime.map(|lifetime| Instant::now() + lifetime);
+                    self.exchange = None;
+                    return TokenResult::Authenticated(bytes, lifetime);
+                }
+            },
+            SaslStep::Failed(failure) => failure,
+        };
+        audit_failure(&failure, info, services);
+        tokio::time::sleep(FAILURE_DELAY).await;
+        TokenResult::Failed(failure)
+    }
+}
+
+impl SaslExchange {
+    /// None on a listener without SASL.
+    fn start(info: &ConnectionInfo, services: &Services) -> Option<Self> {
+        let mechanisms = info.sasl.as_ref()?;
+        let sasl = services.clients.authenticator.session(Arc::clone(mechanisms));
+        Some(Self { sasl, has_bare_tokens: false, started: Instant::now() })
+    }
+}
+
+/// The response to ApiVersions and SASL requests when no exchange is in progress.
+pub(super) fn respond_after_authentication(request: &EncodedRequest) -> Result<EncodedResponse, ProtocolError> {
+    let error = ResponseError::IllegalSaslState;
+    let message = StrBytes::from_static_str("this connection needs no (further) authentication");
+    match request.api.key {
+        ApiKey::ApiVersions => api_versions_response(request),
+        ApiKey::SaslHandshake => {
+            let response = SaslHandshakeResponse::default().with_error_code(error.code());
+            encode(&response, request.version, request.correlation_id)
+        }
+        _ => {
+            let response =
+                SaslAuthenticateResponse::default().with_error_code(error.code()).with_error_message(Some(message));
+            encode(&response, request.version, request.correlation_id)
+        }
+    }
+}
+
+/// How long a session may last: until its credential expires, and at most `connections_max_reauth_ms`.
+fn session_lifetime(ends_ms: Option<i64>, services: &Services) -> Option<Duration> {
+    let left = |ends_ms: i64| ends_ms.saturating_sub(services.clock.now_ms()).max(1) as u64;
+    let max = Some(services.config.connections_max_reauth_ms).filter(|max| *max > 0);
+    let shortest = ends_ms.map(left).into_iter().chain(max).min();
+    shortest.map(|ms| Duration::from_millis(ms).min(limits::SESSION))
+}
+
+fn other_mechanism(before: SaslMechanism) -> SaslFailure {
+    SaslFailure {
+        error: ResponseError::SaslAuthenticationFailed,
+        message: format!(
+            "Authentication failed: a connection that was authenticated with SASL mechanism {0} can authenticate again \
+             only with {0}",
+            mechanism_name(before)
+        ),
+        claimed: None,
+        reason: Some("another SASL mechanism than before on the same connection"),
+    }
+}
+
+fn other_principal(before: &Principal, now: &Principal) -> SaslFailure {
+    SaslFailure {
+        error: ResponseError::SaslAuthenticationFailed,
+        message: format!("Authentication failed: the principal of a connection cannot change from {before} to {now}"),
+        claimed: Some(now.name().to_owned()),
+        reason: Some("another principal than before on the same connection"),
+    }
+}
+
+fn new_session(info: &ConnectionInfo, principal: Principal) -> Arc<Session> {
+    Arc::new(Session { principal, host: info.host, listener: Arc::clone(&info.listener) })
+}
+
+fn bare_response(token: &[u8]) -> EncodedResponse {
+    let mut frame = BytesMut::with_capacity(4 + token.len());
+    frame.put_u32(token.len() as u32);
+    frame.put_slice(token);
+    EncodedResponse { parts: vec![ByteSource::Memory(frame.freeze())] }
+}
+
+fn audit_failure(failure: &SaslFailure, info: &ConnectionInfo, services: &Services) {
+    let Some(reason) = failure.reason else { return };
+    services.clients.authorizer.audit().log_authentication_failure(
+        failure.claimed.as_deref(),
+        info.host,
+        &info.listener,
+        reason,
+    );
+}

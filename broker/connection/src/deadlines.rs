@@ -1,0 +1,82 @@
+//! Deadlines of a connection: authentication, slow and idle clients, the broker's stop, and the end of throttling.
+
+use std::time::Duration;
+
+use lockgate_common::limits;
+use tokio::time::Instant;
+
+use super::{CloseReason, Connection, Transport};
+
+pub(super) const AUTHENTICATION_TIMEOUT: &str = "the client did not authenticate in time";
+
+impl<T: Transport> Connection<T> {
+    /// Checked after each request, because the timer does not fire while a client keeps the connection busy.
+    pub(super) fn check_authentication_deadline(&self) -> Result<(), CloseReason> {
+        match self.authentication.deadline() {
+            Some(deadline) if deadline < Instant::now() => Err(CloseReason::Timeout(AUTHENTICATION_TIMEOUT)),
+            _ => Ok(()),
+        }
+    }
+
+    /// When [`Self::check_deadlines`] has to be called next.
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        let deadline = self.deadline().map(|(at, _)| at);
+        match (self.muted_until, deadline) {
+            (Some(muted_until), Some(deadline)) => Some(muted_until.min(deadline)),
+            (muted_until, deadline) => muted_until.or(deadline),
+        }
+    }
+
+    pub(super) fn check_deadlines(&mut self, now: Instant) -> Result<(), CloseReason> {
+        if self.muted_until.is_some_and(|muted_until| muted_until <= now) {
+            self.unmute(now);
+        }
+        match self.deadline() {
+            Some((at, reason)) if at <= now => Err(CloseReason::Timeout(reason)),
+            _ => Ok(()),
+        }
+    }
+
+    /// When the connection is closed unless something happens before, and the reason.
+    fn deadline(&self) -> Option<(Instant, &'static str)> {
+        if let Some(at) = self.stop_deadline {
+            return Some((at, "the broker stops"));
+        }
+        if let Some(deadline) = self.authentication.deadline() {
+            return Some((deadline, AUTHENTICATION_TIMEOUT));
+        }
+        if self.muted_until.is_some() {
+            return None;
+        }
+        if let Some(started) = self.frame_started {
+            return Some((started + self.frame_timeout(), "the rest of a request did not come in time"));
+        }
+        let idle = Duration::from_secs(self.services.config.limits.idle_seconds);
+        self.pending.is_empty().then(|| (self.last_activity + idle, "the connection was idle for too long"))
+    }
+
+    /// The longer a frame is, the longer it may take. A client does not lose time while the broker waits for memory.
+    fn frame_timeout(&self) -> Duration {
+        let max = Duration::from_secs(limits::TRANSFER_SECONDS);
+        if self.frames.waits_for_memory() {
+            return max;
+        }
+        let seconds = self.frames.received_bytes() as u64 / limits::TRANSFER_BYTES_PER_SECOND;
+        Duration::from_secs(limits::TRANSFER_START_SECONDS + seconds).min(max)
+    }
+
+    /// Stops reading and starting requests for a time.
+    pub(super) fn mute(&mut self, throttle_ms: i32) {
+        if throttle_ms > 0 {
+            let until = Instant::now() + Duration::from_millis(throttle_ms as u64);
+            self.muted_until = Some(self.muted_until.map_or(until, |muted_until| muted_until.max(until)));
+        }
+    }
+
+    /// Restarts the client's deadlines, because it could do nothing while it was muted.
+    fn unmute(&mut self, now: Instant) {
+        self.muted_until = None;
+        self.last_activity = now;
+        self.frame_started = self.frame_started.map(|_| now);
+    }
+}

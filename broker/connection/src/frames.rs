@@ -1,0 +1,170 @@
+//! Splits the received bytes into request frames without copying them. The buffer grows with what has arrived, up to the frame limit.
+
+use std::io;
+
+use bytes::{Buf, Bytes, BytesMut};
+use lockgate_common::limits;
+use thiserror::Error;
+use tokio::io::{AsyncRead, AsyncReadExt};
+
+use super::memory_budget::{AddressBudget, MemoryShare};
+
+#[derive(Debug, Error)]
+pub(super) enum FrameError {
+    #[error("a request of {size} bytes is larger than the {limit} that are allowed{}", setting(*limit))]
+    TooLarge { size: usize, limit: usize },
+    #[error("the first bytes are not a Kafka request{0}")]
+    NotKafka(&'static str),
+}
+
+fn setting(limit: usize) -> &'static str {
+    if limit > limits::FRAME_BEFORE_AUTHENTICATION { " (limits.request_bytes)" } else { " before authentication" }
+}
+
+/// A complete frame, with its share of the memory budget if it is large.
+pub(super) struct RequestFrame {
+    pub(super) bytes: Bytes,
+    pub(super) memory: Option<MemoryShare>,
+}
+
+/// The receive buffer of one connection.
+pub(super) struct FrameReader {
+    buffer: BytesMut,
+    /// The memory of the frame that is being received, if it is large.
+    memory: Option<MemoryShare>,
+    budget: AddressBudget,
+    /// It waits for the memory budget, not for the client.
+    waits_for_memory: bool,
+    /// Buffer space for the next read.
+    read_size: usize,
+    /// Bytes of an oversized frame that were discarded, and that still have to be.
+    discarded: usize,
+    to_discard: usize,
+}
+
+impl FrameReader {
+    pub(super) fn new(budget: AddressBudget) -> Self {
+        Self {
+            buffer: BytesMut::new(),
+            memory: None,
+            budget,
+            waits_for_memory: false,
+            read_size: limits::RECEIVE_BUFFER_SMALL,
+            discarded: 0,
+            to_discard: 0,
+        }
+    }
+
+    /// The first `length` bytes of the frame that is being received, when they are there.
+    pub(super) fn first_bytes(&self, length: usize) -> Option<Bytes> {
+        self.buffer.get(4..4 + length).map(Bytes::copy_from_slice)
+    }
+
+    /// Discards the frame of `size` bytes that is being received.
+    pub(super) fn discard_frame(&mut self, size: usize) {
+        (self.discarded, self.to_discard) = (0, 4 + size);
+        self.discard_received();
+    }
+
+    /// Whether the rest of a discarded frame has not arrived yet.
+    pub(super) fn is_discarding(&self) -> bool {
+        self.to_discard > 0
+    }
+
+    fn discard_received(&mut self) {
+        let count = self.to_discard.min(self.buffer.len());
+        self.buffer.advance(count);
+        self.discarded += count;
+        self.to_discard -= count;
+    }
+
+    /// Takes the next frame (without its length) if it has arrived completely.
+    pub(super) fn next_frame(&mut self, limit: usize) -> Result<Option<RequestFrame>, FrameError> {
+        let Some(size) = self.frame_size(limit)? else { return Ok(None) };
+        if self.buffer.len() < 4 + size {
+            return Ok(None);
+        }
+        self.buffer.advance(4);
+        let bytes = self.buffer.split_to(size).freeze();
+        if size > limits::RECEIVE_BUFFER_LARGE && self.buffer.len() < limits::RECEIVE_BUFFER_LARGE {
+            // The next frame gets a new buffer, because this one would keep the memory of the large frame.
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
+        Ok(Some(RequestFrame { bytes, memory: self.memory.take() }))
+    }
+
+    pub(super) fn has_partial_frame(&self) -> bool {
+        !self.buffer.is_empty() || self.is_discarding()
+    }
+
+    /// Received bytes of the partial frame.
+    pub(super) fn received_bytes(&self) -> usize {
+        if self.is_discarding() { self.discarded } else { self.buffer.len() }
+    }
+
+    /// Whether the next read waits until other requests release memory.
+    pub(super) fn waits_for_memory(&self) -> bool {
+        self.waits_for_memory
+    }
+
+    /// Missing bytes of the frame that is being received. 0 before its length is there.
+    pub(super) fn missing_bytes(&self, limit: usize) -> usize {
+        match self.frame_size(limit) {
+            Ok(Some(size)) => (4 + size).saturating_sub(self.buffer.len()),
+            _ => 0,
+        }
+    }
+
+    /// Reads more. 0 means that the client has closed its side. Cancel safe.
+    pub(super) async fn read(&mut self, source: &mut (impl AsyncRead + Unpin), limit: usize) -> io::Result<usize> {
+        let missing = self.missing_bytes(limit);
+        // Unauthenticated clients do not use the budget. Their frame limit is small enough.
+        let is_authenticated = limit > limits::FRAME_BEFORE_AUTHENTICATION;
+        let received = self.buffer.len();
+        // The buffer at most doubles, so that memory follows the received bytes and not the claimed length.
+        let space = if missing > self.read_size { missing.min(self.read_size.max(received)) } else { self.read_size };
+        if is_authenticated && (missing > limits::RECEIVE_BUFFER_SMALL || self.memory.is_some()) {
+            let share = self.memory.get_or_insert_default();
+            self.waits_for_memory = true;
+            self.budget.increase(share, received + space.min(missing)).await;
+            self.waits_for_memory = false;
+        }
+        if self.buffer.is_empty()
+            && self.read_size == limits::RECEIVE_BUFFER_SMALL
+            && self.buffer.capacity() > space * 4
+        {
+            // An idle connection releases its large buffer.
+            self.buffer = BytesMut::new();
+        }
+        let needed = if missing > self.read_size { 0 } else { missing };
+        if self.buffer.capacity() - self.buffer.len() < needed.max(limits::RECEIVE_BUFFER_SMALL) {
+            self.buffer.reserve(space);
+        }
+        let free = self.buffer.capacity() - self.buffer.len();
+        let count = source.read_buf(&mut self.buffer).await?;
+        // Reads get larger when one fills the buffer, and smaller again after a small request.
+        if count == free && is_authenticated {
+            self.read_size = limits::RECEIVE_BUFFER_LARGE;
+        } else if count < limits::RECEIVE_BUFFER_SMALL / 2 && missing == 0 {
+            self.read_size = limits::RECEIVE_BUFFER_SMALL;
+        }
+        self.discard_received();
+        Ok(count)
+    }
+
+    fn frame_size(&self, limit: usize) -> Result<Option<usize>, FrameError> {
+        let Some(head) = self.buffer.first_chunk::<4>() else { return Ok(None) };
+        let size = i32::from_be_bytes(*head);
+        match usize::try_from(size) {
+            Ok(size) if size <= limit => Ok(Some(size)),
+            _ if head.starts_with(&[0x16, 0x03]) => {
+                Err(FrameError::NotKafka(": they look like TLS, but this listener has no TLS"))
+            }
+            _ if head.iter().all(|byte| byte.is_ascii_graphic() || *byte == b' ') => {
+                Err(FrameError::NotKafka(": they look like text, such as HTTP"))
+            }
+            Ok(size) => Err(FrameError::TooLarge { size, limit }),
+            Err(_) => Err(FrameError::NotKafka(": the length is negative")),
+        }
+    }
+}

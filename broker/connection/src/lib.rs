@@ -1,0 +1,201 @@
+//! One client's connection: reads request frames, and sends the responses in the order of the requests.
+//!
+//! One task owns the socket and both directions. Only requests of the same [`Pipelining`] class are processed at the same time, in
+//! `pipeline`.
+
+mod authentication;
+mod deadlines;
+mod frames;
+mod measured_future;
+mod memory_budget;
+mod oversized_produce;
+mod page_cache;
+mod pipeline;
+mod processing;
+mod socket;
+mod tls_socket;
+mod transport;
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::protocol::StrBytes;
+use thiserror::Error;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use lockgate_auth::Principal;
+use lockgate_common::limits;
+use lockgate_metrics::ListenerTraffic;
+use lockgate_protocol::api::Pipelining;
+use lockgate_protocol::{EncodedRequest, ProtocolError};
+use lockgate_service::{Services, ThrottledResponse};
+pub use memory_budget::MemoryBudget;
+pub use socket::TcpSocket;
+pub use tls_socket::TlsSocket;
+pub use transport::Transport;
+
+use authentication::Authentication;
+use frames::{FrameError, FrameReader};
+use memory_budget::MemoryShare;
+use pipeline::{PendingResponse, next_response};
+
+/// How long requests in progress may take when the broker stops.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timer's interval without a deadline.
+const IDLE_TIMER_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// What the listener knows about a new connection.
+pub struct ConnectionInfo {
+    pub host: IpAddr,
+    pub listener: Arc<str>,
+    /// Host and port that this listener advertises.
+    pub advertised: (StrBytes, i32),
+    /// The SASL mechanisms that are offered. None on listeners without SASL.
+    pub sasl: Option<Arc<[lockgate_config::SaslMechanism]>>,
+    /// From the client's certificate, or anonymous. With SASL it is not used.
+    pub principal: Principal,
+}
+
+/// Why the broker closes a connection.
+#[derive(Debug, Error)]
+enum CloseReason {
+    #[error("{0}")]
+    Frame(#[from] FrameError),
+    #[error("{0}")]
+    Protocol(#[from] ProtocolError),
+    #[error("connection failed: {0}")]
+    Io(#[from] std::io::Error),
+    #[error("authentication failed")]
+    Authentication,
+    #[error("{0}")]
+    Timeout(&'static str),
+}
+
+/// Serves a connection until one side closes it.
+pub async fn serve(
+    transport: impl Transport,
+    info: ConnectionInfo,
+    services: Arc<Services>,
+    memory: Arc<MemoryBudget>,
+    stop: CancellationToken,
+) {
+    let (host, listener) = (info.host, Arc::clone(&info.listener));
+    let mut connection = Connection::new(transport, info, services, memory);
+    match connection.run(stop).await {
+        Ok(()) => tracing::debug!(%host, listener = &*listener, "connection ended"),
+        Err(CloseReason::Io(error)) => tracing::debug!(%host, listener = &*listener, %error, "connection lost"),
+        // Clients that are not authenticated must not be able to fill the log. The audit log limits its entries.
+        Err(reason) if connection.authentication.session().is_none() => {
+            tracing::debug!(%host, listener = &*listener, %reason, "connection closed")
+        }
+        Err(reason) => tracing::info!(%host, listener = &*listener, %reason, "connection closed"),
+    }
+}
+
+struct Connection<T> {
+    transport: T,
+    frames: FrameReader,
+    info: ConnectionInfo,
+    services: Arc<Services>,
+    authentication: Authentication,
+    /// Responses in the order of their requests, which are all of one pipelining class.
+    pending: VecDeque<PendingResponse>,
+    pipelining: Pipelining,
+    /// A request that waits until all earlier ones are answered.
+    held: Option<(EncodedRequest, Option<MemoryShare>)>,
+    /// The response to a produce request that is too large, until its frame is discarded.
+    oversized: Option<ThrottledResponse>,
+    /// Because of a quota, no requests are read or started until then.
+    muted_until: Option<Instant>,
+    /// When the broker stops, the deadline for requests in progress.
+    stop_deadline: Option<Instant>,
+    traffic: ListenerTraffic,
+    /// When the last request came or the last response was ready.
+    last_activity: Instant,
+    /// When the first bytes of an incomplete frame came.
+    frame_started: Option<Instant>,
+}
+
+impl<T: Transport> Connection<T> {
+    fn new(transport: T, info: ConnectionInfo, services: Arc<Services>, memory: Arc<MemoryBudget>) -> Self {
+        let authentication = Authentication::new(&info, &services);
+        let traffic = services.metrics.traffic(&info.listener);
+        Self {
+            transport,
+            frames: FrameReader::new(memory.for_address(info.host)),
+            info,
+            services,
+            authentication,
+            pending: VecDeque::new(),
+            pipelining: Pipelining::Sequential,
+            held: None,
+            oversized: None,
+            muted_until: None,
+            stop_deadline: None,
+            traffic,
+            last_activity: Instant::now(),
+            frame_started: None,
+        }
+    }
+
+    async fn run(&mut self, stop: CancellationToken) -> Result<(), CloseReason> {
+        let _open = self.traffic.open();
+        // A token of its own, because checking one takes a lock.
+        let stop = stop.child_token();
+        let mut stopped = pin!(stop.cancelled());
+        // Resetting a timer costs more than a read, and every request moves a deadline. So the timer is only reset to earlier
+        // deadlines, and sometimes fires too early.
+        let mut timer = pin!(sleep_until(Instant::now() + IDLE_TIMER_INTERVAL));
+        loop {
+            while self.start_next_request().await? {
+                self.check_authentication_deadline()?;
+            }
+            if self.stop_deadline.is_none() && stop.is_cancelled() {
+                self.stop_deadline = Some(Instant::now() + STOP_TIMEOUT);
+            }
+            if self.stop_deadline.is_some() && self.pending.is_empty() {
+                return Ok(());
+            }
+            if let Some(next) = self.next_timer()
+                && next < timer.deadline()
+            {
+                timer.as_mut().reset(next);
+            }
+            let max_frame_bytes = self.max_frame_bytes();
+            let may_read = self.stop_deadline.is_none()
+                && self.muted_until.is_none()
+                && self.held.is_none()
+                && self.pending.len() < limits::PIPELINED_REQUESTS;
+            if may_read {
+                self.transport.expect(self.frames.missing_bytes(max_frame_bytes));
+            }
+            tokio::select! {
+                biased;
+                response = next_response(&mut self.pending) => self.finish_request(response).await?,
+                count = self.frames.read(&mut self.transport, max_frame_bytes), if may_read => {
+                    match count? {
+                        0 => return Ok(()),
+                        count => self.traffic.received.inc_by(count as u64),
+                    };
+                }
+                () = &mut stopped, if self.stop_deadline.is_none() => {}
+                () = &mut timer => {
+                    let now = Instant::now();
+                    self.check_deadlines(now)?;
+                    timer.as_mut().reset(self.next_timer().unwrap_or(now + IDLE_TIMER_INTERVAL));
+                }
+            }
+        }
+    }
+
+    fn max_frame_bytes(&self) -> usize {
+        match self.authentication.session() {
+            Some(_) => self.services.config.limits.request_bytes,
+            None => limits::FRAME_BEFORE_AUTHENTICATION,
+        }
+    }
+}

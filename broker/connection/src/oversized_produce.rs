@@ -1,0 +1,198 @@
+//! The response to produce requests above `limits.request_bytes`. With the error, clients split the batch or report the record. If the
+//! broker only closed the connection, they would send the same request again.
+
+use bytes::{Buf, Bytes};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use kafka_protocol::messages::{ApiKey, ProduceResponse, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_catalog::quota::QuotaKey;
+use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
+use lockgate_service::ThrottledResponse;
+use uuid::Uuid;
+
+use super::frames::{FrameError, RequestFrame};
+use super::{CloseReason, Connection, Transport};
+
+/// First version with topic ids instead of names.
+const TOPIC_IDS: i16 = 13;
+/// First version with compact lengths.
+const FLEXIBLE: i16 = 9;
+/// First version with error messages.
+const ERROR_MESSAGES: i16 = 8;
+
+/// The start of a produce request for one partition, up to its records.
+pub(super) struct OversizedProduce {
+    /// With the received part of the body.
+    pub(super) request: EncodedRequest,
+    /// With the topic's name or id.
+    topic: TopicProduceResponse,
+    partition: i32,
+}
+
+impl OversizedProduce {
+    /// Enough for a client id, a transactional id and a topic name of usual length.
+    pub(super) const START_BYTES: usize = 2 << 10;
+
+    /// `None` for other requests, for acks=0, and for several partitions, whose indexes are between the records.
+    pub(super) fn parse(start: Bytes) -> Option<Self> {
+        let request = EncodedRequest::parse(start).ok().filter(|request| request.api.key == ApiKey::Produce)?;
+        let mut fields = PartialRequest { rest: &request.body, flexible: request.version >= FLEXIBLE };
+        fields.read_string()?;
+        let acks = fields.rest.try_get_i16().ok()?;
+        let _timeout = fields.rest.try_get_i32().ok()?;
+        let topics = fields.read_count()?;
+        let topic = TopicProduceResponse::default();
+        let topic = match request.version >= TOPIC_IDS {
+            true => topic.with_topic_id(Uuid::from_u128(fields.rest.try_get_u128().ok()?)),
+            false => topic.with_name(TopicName(StrBytes::from_string(fields.read_string()??))),
+        };
+        let partitions = fields.read_count()?;
+        let partition = fields.rest.try_get_i32().ok()?;
+        (acks != 0 && topics == 1 && partitions == 1).then_some(Self { request, topic, partition })
+    }
+
+    pub(super) fn response(&self, size: usize, limit: usize) -> Result<EncodedResponse, ProtocolError> {
+        let EncodedRequest { version, correlation_id, .. } = self.request;
+        let mut partition = PartitionProduceResponse::default()
+            .with_index(self.partition)
+            .with_error_code(ResponseError::MessageTooLarge.code())
+            .with_base_offset(-1);
+        if version >= ERROR_MESSAGES {
+            let message =
+                format!("the request has {size} bytes, more than the broker takes (limits.request_bytes = {limit})");
+            partition.error_message = Some(StrBytes::from_string(message));
+        }
+        let topic = self.topic.clone().with_partition_responses(vec![partition]);
+        encode(&ProduceResponse::default().with_responses(vec![topic]), version, correlation_id)
+    }
+}
+
+impl<T: Transport> Connection<T> {
+    /// The next complete frame. Produce requests that are too large are discarded, and get an error response if possible.
+    pub(super) fn next_frame(&mut self) -> Result<Option<RequestFrame>, CloseReason> {
+        if self.frames.is_discarding() {
+            return Ok(None);
+        }
+        let next = self.frames.next_frame(self.max_frame_bytes());
+        let is_authenticated = self.authentication.session().is_some() && !self.authentication.is_in_progress();
+        let Err(FrameError::TooLarge { size, limit }) = next else { return Ok(next?) };
+        if !is_authenticated {
+            return Ok(next?);
+        }
+        let error = FrameError::TooLarge { size, limit };
+        let Some(start) = self.frames.first_bytes(OversizedProduce::START_BYTES) else { return Ok(None) };
+        let Some(oversized) = OversizedProduce::parse(start) else { return Err(error.into()) };
+        let Some(context) = self.request_context(&oversized.request) else { return Err(error.into()) };
+        tracing::info!(host = %self.info.host, listener = &*self.info.listener, reason = %error, "produce request refused");
+        let throttle_ms =
+            self.services.clients.quotas.charge(QuotaKey::ProducerByteRate, context.client(), size as f64);
+        self.oversized = Some(ThrottledResponse { response: oversized.response(size, limit)?, throttle_ms });
+        self.frames.discard_frame(size);
+        Ok(None)
+    }
+}
+
+/// Reads fields of a request that is not complete.
+struct PartialRequest<'a> {
+    rest: &'a [u8],
+    flexible: bool,
+}
+
+impl PartialRequest<'_> {
+    /// `Some(None)` for null.
+    fn read_string(&mut self) -> Option<Option<String>> {
+        let length = match self.flexible {
+            true => self.read_compact()?,
+            false => i64::from(self.rest.try_get_i16().ok()?),
+        };
+        let Ok(length) = usize::try_from(length) else { return Some(None) };
+        let (text, rest) = self.rest.split_at_checked(length)?;
+        self.rest = rest;
+        std::str::from_utf8(text).ok().map(|text| Some(text.to_owned()))
+    }
+
+    fn read_count(&mut self) -> Option<i64> {
+        match self.flexible {
+            true => self.read_compact(),
+            false => self.rest.try_get_i32().ok().map(i64::from),
+        }
+    }
+
+    /// A compact length or count: a varint that is larger by one. Three bytes are enough for `START_BYTES`.
+    fn read_compact(&mut self) -> Option<i64> {
+        let mut value = 0;
+        for shift in [0, 7, 14] {
+            let byte = self.rest.try_get_u8().ok()?;
+            value |= i64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Some(value - 1);
+            }
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+    use kafka_protocol::messages::{ProduceRequest, RequestHeader, TransactionalId};
+    use kafka_protocol::protocol::{Decodable, Encodable};
+
+    use super::*;
+
+    fn request_start(version: i16, acks: i16, partitions: i32) -> Bytes {
+        let data = |index| {
+            let records = Bytes::from(vec![7; OversizedProduce::START_BYTES]);
+            PartitionProduceData::default().with_index(index).with_records(Some(records))
+        };
+        let topic = TopicProduceData::default().with_partition_data((5..5 + partitions).map(data).collect());
+        let topic = match version >= TOPIC_IDS {
+            true => topic.with_topic_id(Uuid::from_u128(9)),
+            false => topic.with_name(TopicName(StrBytes::from_static_str("größe"))),
+        };
+        let id = TransactionalId(StrBytes::from_static_str("t"));
+        let request =
+            ProduceRequest::default().with_transactional_id(Some(id)).with_acks(acks).with_topic_data(vec![topic]);
+        let header = RequestHeader::default()
+            .with_request_api_key(ApiKey::Produce as i16)
+            .with_request_api_version(version)
+            .with_correlation_id(77);
+        let mut frame = BytesMut::new();
+        header.encode(&mut frame, ApiKey::Produce.request_header_version(version)).expect("encodable");
+        request.encode(&mut frame, version).expect("encodable");
+        frame.freeze().slice(..OversizedProduce::START_BYTES)
+    }
+
+    #[test]
+    fn oversized_produce_gets_partition_error_in_every_version() {
+        for version in 3..=13 {
+            let oversized =
+                OversizedProduce::parse(request_start(version, -1, 1)).unwrap_or_else(|| panic!("version {version}"));
+            let response = oversized.response(3000, 2000).expect("encodable");
+            let mut body = response.into_body(ApiKey::Produce.response_header_version(version)).expect("in memory");
+            let decoded = ProduceResponse::decode(&mut body, version).expect("decodable");
+            let topic = &decoded.responses[0];
+            match version >= TOPIC_IDS {
+                true => assert_eq!(topic.topic_id, Uuid::from_u128(9)),
+                false => assert_eq!(topic.name.as_str(), "größe"),
+            }
+            let partition = &topic.partition_responses[0];
+            assert_eq!((partition.index, partition.error_code), (5, ResponseError::MessageTooLarge.code()));
+            let message = partition.error_message.as_ref().map(|message| message.to_string()).unwrap_or_default();
+            assert_eq!(message.contains("limits.request_bytes = 2000"), version >= ERROR_MESSAGES, "version {version}");
+        }
+    }
+
+    #[test]
+    fn produce_without_possible_response_is_not_parsed() {
+        for version in [3, 9, 13] {
+            assert!(OversizedProduce::parse(request_start(version, 0, 1)).is_none(), "acks=0");
+            assert!(OversizedProduce::parse(request_start(version, -1, 2)).is_none(), "two partitions");
+            for end in [0, 9, 20, 30] {
+                assert!(OversizedProduce::parse(request_start(version, -1, 1).slice(..end)).is_none(), "{end} bytes");
+            }
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! Starts requests in the order in which they came, and sends their responses in the same order.
+//!
+//! A request overlaps with earlier ones of its own [`Pipelining`](lockgate_protocol::api::Pipelining) class. Otherwise it waits until all of
+//! them are answered, as in Kafka.
+
+use std::collections::VecDeque;
+use std::future::{poll_fn, ready};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use kafka_protocol::messages::ApiKey;
+use lockgate_common::limits;
+use lockgate_metrics::RequestOutcome;
+use lockgate_protocol::api::{Handler, Pipelining};
+use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError};
+use lockgate_service::{RequestContext, ThrottledResponse};
+use tokio::time::{Instant, timeout_at};
+
+use super::authentication::{AuthenticationResponse, respond_after_authentication};
+use super::deadlines::AUTHENTICATION_TIMEOUT;
+use super::frames::RequestFrame;
+use super::memory_budget::MemoryShare;
+use super::processing::{ProduceTask, ResponseFuture, process_request, start_produce};
+use super::{CloseReason, Connection, Transport};
+
+/// Responses are sent together up to this size.
+const MAX_JOINED_BYTES: usize = 16 << 10;
+
+/// A response that is not sent yet.
+pub(super) struct PendingResponse {
+    future: ResponseFuture,
+    /// The result of `future`, until all earlier responses are sent.
+    ready: Option<Result<ThrottledResponse, ProtocolError>>,
+    api: ApiKey,
+    /// Its request has a share of the memory budget.
+    is_large: bool,
+    /// The next request has to wait, even in the same pipelining class.
+    blocks_next: bool,
+    started: Instant,
+}
+
+impl PendingResponse {
+    fn new(api: ApiKey, future: ResponseFuture) -> Self {
+        Self { future, ready: None, api, is_large: false, blocks_next: false, started: Instant::now() }
+    }
+}
+
+impl<T: Transport> Connection<T> {
+    /// Starts the next request if it has arrived and may start. Returns true when there may be another one.
+    pub(super) async fn start_next_request(&mut self) -> Result<bool, CloseReason> {
+        if self.muted_until.is_some() {
+            return Ok(false);
+        }
+        if let Some((request, memory)) = self.held.take_if(|_| self.pending.is_empty()) {
+            self.start_request(request, memory).await?;
+            return Ok(true);
+        }
+        if self.held.is_some() || self.pending.len() >= limits::PIPELINED_REQUESTS {
+            return Ok(false);
+        }
+        if !self.frames.is_discarding()
+            && let Some(response) = self.oversized.take()
+        {
+            self.push_ready(ApiKey::Produce, Ok(response));
+            return Ok(true);
+        }
+        let Some(frame) = self.next_frame()? else {
+            self.frame_started = match self.frames.has_partial_frame() {
+                true => self.frame_started.or_else(|| Some(Instant::now())),
+                false => None,
+            };
+            return Ok(self.oversized.is_some() && !self.frames.is_discarding());
+        };
+        self.frame_started = None;
+        self.last_activity = Instant::now();
+        match self.authentication.is_in_progress() {
+            true => self.authenticate(frame).await?,
+            false => self.start_or_hold(frame).await?,
+        }
+        Ok(true)
+    }
+
+    /// Adds the response to a request that needs no processing.
+    fn push_ready(&mut self, api: ApiKey, response: Result<ThrottledResponse, ProtocolError>) {
+        self.pipelining = Pipelining::Sequential;
+        self.pending.push_back(PendingResponse::new(api, Box::pin(ready(response))));
+    }
+
+    /// Handles a frame of the authentication. No other response is pending then.
+    async fn authenticate(&mut self, frame: RequestFrame) -> Result<(), CloseReason> {
+        let deadline = self.authentication.deadline();
+        let response = self.authentication.handle_frame(frame.bytes, &self.info, &self.services).await?;
+        self.send_authentication_response(response, deadline).await
+    }
+
+    async fn send_authentication_response(
+        &mut self,
+        response: AuthenticationResponse,
+        deadline: Option<Instant>,
+    ) -> Result<(), CloseReason> {
+        let AuthenticationResponse { response, failed } = response;
+        let now = Instant::now();
+        let deadline = deadline.unwrap_or(now + Duration::from_secs(limits::AUTHENTICATION_SECONDS));
+        match timeout_at(deadline, self.send(response, now)).await {
+            Ok(sent) => sent?,
+            Err(_) => return Err(CloseReason::Timeout(AUTHENTICATION_TIMEOUT)),
+        }
+        if failed { Err(CloseReason::Authentication) } else { Ok(()) }
+    }
+
+    async fn start_or_hold(&mut self, frame: RequestFrame) -> Result<(), CloseReason> {
+        let request = match EncodedRequest::parse(frame.bytes).and_then(|request| self.check_session(request)) {
+            Ok(request) => request,
+            // The error closes the connection when all earlier responses are sent.
+            Err(error) => {
+                self.push_ready(ApiKey::ApiVersions, Err(error));
+                return Ok(());
+            }
+        };
+        match self.may_start(&request, frame.memory.is_some()) {
+            true => self.start_request(request, frame.memory).await,
+            false => {
+                self.held = Some((request, frame.memory));
+                Ok(())
+            }
+        }
+    }
+
+    fn may_start(&self, request: &EncodedRequest, is_large: bool) -> bool {
+        let pipelining = request.api.pipelining;
+        // Only one large request per connection, so that pipelining does not use more memory.
+        let blocked = self.pending.iter().any(|pending| pending.blocks_next || is_large && pending.is_large);
+        self.pending.is_empty() || pipelining != Pipelining::Sequential && pipelining == self.pipelining && !blocked
+    }
+
+    /// Refuses everything but reauthentication when the session has expired.
+    fn check_session(&self, request: EncodedRequest) -> Result<EncodedRequest, ProtocolError> {
+        let api = request.api.key;
+        if api == ApiKey::SaslHandshake || !self.authentication.has_expired() {
+            return Ok(request);
+        }
+        self.services.metrics.expired_sessions.inc();
+        let user = self.authentication.session().map(|session| session.principal.name());
+        let reason = "the session has ended and the client did not authenticate again";
+        let audit = self.services.clients.authorizer.audit();
+        audit.log_authentication_failure(user, self.info.host, &self.info.listener, reason);
+        Err(ProtocolError::SessionExpired(api))
+    }
+
+    /// `None` before authentication.
+    pub(super) fn request_context(&self, request: &EncodedRequest) -> Option<RequestContext> {
+        Some(RequestContext {
+            version: request.version,
+            client_id: request.client_id.clone(),
+            session: Arc::clone(self.authentication.session()?),
+            listener: Arc::clone(&self.info.listener),
+            advertised: self.info.advertised.clone(),
+        })
+    }
+
+    async fn start_request(&mut self, request: EncodedRequest, memory: Option<MemoryShare>) -> Result<(), CloseReason> {
+        let api = request.api;
+        if api.key == ApiKey::SaslHandshake {
+            let response = self.authentication.reauthenticate(&request, &self.info, &self.services)?;
+            return self.send_authentication_response(response, None).await;
+        }
+        let Some(context) = self.request_context(&request) else { return Ok(()) };
+        self.pipelining = api.pipelining;
+        let pending = match api.handler {
+            Handler::Produce => {
+                let ProduceTask { response, throttle_ms, verifies_transaction } =
+                    start_produce(&self.services, &context, request);
+                // Muted before the response is ready, so that requests pipelined behind this one do not exceed the quota, too.
+                self.mute(throttle_ms);
+                PendingResponse { blocks_next: verifies_transaction, ..PendingResponse::new(api.key, response) }
+            }
+            Handler::Authentication => {
+                let response = respond_after_authentication(&request).map(ThrottledResponse::from);
+                PendingResponse::new(api.key, Box::pin(ready(response)))
+            }
+            Handler::Fetch | Handler::Service => {
+                let is_large = memory.is_some();
+                let response = process_request(&self.services, context, request, memory);
+                PendingResponse { is_large, ..PendingResponse::new(api.key, response) }
+            }
+        };
+        self.pending.push_back(pending);
+        Ok(())
+    }
+
+    /// Sends the first pending response, together with small ones behind it that are ready, too: one flush often completes several
+    /// requests.
+    pub(super) async fn finish_request(
+        &mut self,
+        response: Result<ThrottledResponse, ProtocolError>,
+    ) -> Result<(), CloseReason> {
+        let now = Instant::now();
+        self.last_activity = now;
+        self.remove_first(response.is_ok(), now);
+        let ThrottledResponse { mut response, mut throttle_ms } = response?;
+        while throttle_ms == 0
+            && response.len() < MAX_JOINED_BYTES
+            && let Some(next) = self.pending.front_mut()
+            && let Some(Ok(ready)) =
+                next.ready.take_if(|ready| matches!(ready, Ok(ready) if ready.response.len() < MAX_JOINED_BYTES))
+        {
+            self.remove_first(true, now);
+            response.parts.extend(ready.response.parts);
+            throttle_ms = ready.throttle_ms;
+        }
+        if !response.is_empty() {
+            self.send(response, now).await?;
+        }
+        // Muted after the response, which tells the client the throttle time (KIP-219).
+        self.mute(throttle_ms);
+        Ok(())
+    }
+
+    fn remove_first(&mut self, is_answered: bool, now: Instant) {
+        if let Some(finished) = self.pending.pop_front() {
+            let outcome = if is_answered { RequestOutcome::Answered } else { RequestOutcome::Failed };
+            self.services.metrics.record_request(finished.api as i16, outcome, now - finished.started);
+        }
+    }
+
+    async fn send(&mut self, response: EncodedResponse, now: Instant) -> Result<(), CloseReason> {
+        let deadline = now + Duration::from_secs(limits::TRANSFER_SECONDS);
+        self.traffic.sent.inc_by(response.len() as u64);
+        match timeout_at(deadline, self.transport.send(response.parts)).await {
+            Ok(sent) => Ok(sent?),
+            Err(_) => Err(CloseReason::Timeout("the client did not receive a response in time")),
+        }
+    }
+}
+
+/// Polls all pending responses, and returns the first one when it is ready. It stays in the queue. Cancel safe.
+pub(super) async fn next_response(pending: &mut VecDeque<PendingResponse>) -> Result<ThrottledResponse, ProtocolError> {
+    poll_fn(|context| {
+        for response in pending.iter_mut().filter(|response| response.ready.is_none()) {
+            if let Poll::Ready(result) = response.future.as_mut().poll(context) {
+                response.ready = Some(result);
+            }
+        }
+        match pending.front_mut().and_then(|first| first.ready.take()) {
+            Some(response) => Poll::Ready(response),
+            None => Poll::Pending,
+        }
+    })
+    .await
+}

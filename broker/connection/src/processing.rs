@@ -1,0 +1,133 @@
+//! Processes requests within the client's quotas. The connection polls the futures of their responses.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use kafka_protocol::messages::{ApiVersionsRequest, ProduceRequest};
+use lockgate_catalog::quota::QuotaKey;
+use lockgate_protocol::api::OnDisconnect;
+use lockgate_protocol::throttle::set_throttle_time;
+use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
+use lockgate_service::{ProduceProgress, RequestContext, Services, ThrottledResponse, api_versions, dispatch, produce};
+use tokio::time::Instant;
+
+use super::measured_future::MeasuredFuture;
+use super::memory_budget::MemoryShare;
+
+pub(super) type ResponseFuture = BoxFuture<'static, Result<ThrottledResponse, ProtocolError>>;
+
+/// Processes a request, in a task of its own if it has to be finished after the client disconnects.
+pub(super) fn process_request(
+    services: &Arc<Services>,
+    context: RequestContext,
+    request: EncodedRequest,
+    memory: Option<MemoryShare>,
+) -> ResponseFuture {
+    let on_disconnect = request.api.on_disconnect;
+    let response = process_within_quota(Arc::clone(services), context, request, memory);
+    match on_disconnect {
+        OnDisconnect::Cancel => Box::pin(response),
+        OnDisconnect::Finish => {
+            let change = services.admin.running_changes.spawn(response);
+            Box::pin(async move { change.await.map_err(|error| ProtocolError::Interrupted(error.to_string()))? })
+        }
+    }
+}
+
+/// Answers a request, and charges its processor time if there is a quota for it.
+async fn process_within_quota(
+    services: Arc<Services>,
+    context: RequestContext,
+    request: EncodedRequest,
+    memory: Option<MemoryShare>,
+) -> Result<ThrottledResponse, ProtocolError> {
+    const QUOTA_KEY: QuotaKey = QuotaKey::RequestPercentage;
+    if !services.clients.quotas.is_set(QUOTA_KEY) {
+        return dispatch(services, context, request, memory).await;
+    }
+    let (api, version) = (request.api, request.version);
+    let mut client_context = context.clone();
+    client_context.detach();
+    let (result, cpu_time) = MeasuredFuture::new(dispatch(Arc::clone(&services), context, request, memory)).await;
+    let mut throttled = result?;
+    let throttle_ms = services.clients.quotas.charge(QUOTA_KEY, client_context.client(), milliseconds(cpu_time));
+    if throttle_ms > throttled.throttle_ms {
+        set_throttle_time(api, version, &mut throttled.response, throttle_ms);
+        throttled.throttle_ms = throttle_ms;
+    }
+    Ok(throttled)
+}
+
+fn milliseconds(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1000.0
+}
+
+/// A produce request whose records are appended, unless a transaction is verified first.
+pub(super) struct ProduceTask {
+    /// Ready when the records are as durable as the client's acks demand.
+    pub(super) response: ResponseFuture,
+    /// For how long quotas mute the connection.
+    pub(super) throttle_ms: i32,
+    /// Records are appended later, so the next request has to wait.
+    pub(super) verifies_transaction: bool,
+}
+
+impl ProduceTask {
+    fn failed(error: ProtocolError) -> Self {
+        Self { response: Box::pin(async { Err(error) }), throttle_ms: 0, verifies_transaction: false }
+    }
+}
+
+pub(super) fn start_produce(
+    services: &Arc<Services>,
+    context: &RequestContext,
+    request: EncodedRequest,
+) -> ProduceTask {
+    let (version, correlation_id) = (request.version, request.correlation_id);
+    let size = request.body.len();
+    let quotas = &services.clients.quotas;
+    let started = quotas.is_set(QuotaKey::RequestPercentage).then(Instant::now);
+    let decoded = match request.decode::<ProduceRequest>() {
+        Ok(decoded) => decoded,
+        Err(error) => return ProduceTask::failed(error),
+    };
+    drop(request);
+    let progress = produce(services, context, decoded);
+    if matches!(&progress, ProduceProgress::Appended(pending) if pending.failed_without_response()) {
+        return ProduceTask::failed(ProtocolError::Unacknowledged);
+    }
+    let bytes_throttle_ms = quotas.charge(QuotaKey::ProducerByteRate, context.client(), size as f64);
+    let time_throttle_ms = started.map_or(0, |started| {
+        quotas.charge(QuotaKey::RequestPercentage, context.client(), milliseconds(started.elapsed()))
+    });
+    let throttle_ms = bytes_throttle_ms.max(time_throttle_ms);
+    let verifies_transaction = matches!(&progress, ProduceProgress::Verifying(_));
+    let response = Box::pin(async move {
+        let mut pending = match progress {
+            ProduceProgress::Appended(pending) => pending,
+            ProduceProgress::Verifying(pending) => pending.await,
+        };
+        if pending.failed_without_response() {
+            return Err(ProtocolError::Unacknowledged);
+        }
+        pending.set_throttle_time(throttle_ms);
+        let response = match pending.response().await {
+            Some(response) => encode(&response, version, correlation_id)?,
+            None => EncodedResponse::default(),
+        };
+        // The connection is muted since the append.
+        Ok(ThrottledResponse { response, throttle_ms: 0 })
+    });
+    ProduceTask { response, throttle_ms, verifies_transaction }
+}
+
+/// The response to ApiVersions. An unknown version is answered in version 0, with the list of known ones.
+pub(super) fn api_versions_response(request: &EncodedRequest) -> Result<EncodedResponse, ProtocolError> {
+    let is_supported = request.has_supported_version();
+    let version = if is_supported { request.version } else { 0 };
+    if is_supported {
+        request.decode::<ApiVersionsRequest>()?;
+    }
+    encode(&api_versions(version, is_supported), version, request.correlation_id)
+}

@@ -1,0 +1,296 @@
+//! Changing users, ACLs and quotas.
+
+use futures_util::FutureExt;
+use lockgate_catalog::acl::CLUSTER_NAME;
+use lockgate_client::admin::{
+    Acl, AclFilter, AclPatternType, AclPermission, AclResourceType, DEFAULT_ITERATIONS, QuotaAlteration, QuotaEntity,
+    QuotaName, ScramMechanism, ScramUpsert,
+};
+use lockgate_client::{FIRST_USERS, Secret};
+use lockgate_common::hcl::HclExpression;
+use serde_json::json;
+
+use super::{ChangeKind, Plan, bare, command, required, resource, text};
+use crate::PageError;
+use crate::render::link;
+use crate::visit::{Visit, all};
+
+/// The name of the default user, client id or address, as in Kafka and the provider.
+const DEFAULT_ENTITY: &str = "<default>";
+/// The only quota that is not an attribute of `lockgate_quota`.
+const NOT_IN_PROVIDER: &str = "controller_mutation_rate";
+const ENTITY_FIELDS: [&str; 3] = ["user", "client_id", "ip"];
+const ACL_FIELDS: &[(&str, &str, &str)] = &[
+    ("principal", "Principal, such as User:billing", ""),
+    ("permission", "Permission", "Allow Deny"),
+    (
+        "operation",
+        "Operation",
+        "Read Write Describe Create Delete Alter DescribeConfigs AlterConfigs IdempotentWrite ClusterAction All",
+    ),
+    ("type", "Resource type", "Topic Group TransactionalId Subject Cluster"),
+    ("name", "Resource name, or *", ""),
+    ("pattern", "Pattern", "Literal Prefixed"),
+    ("host", "Client's address (empty: all)", ""),
+];
+
+pub(super) const KINDS: &[ChangeKind] = &[
+    ChangeKind {
+        name: "set-password",
+        title: "Create a user, or set a password",
+        fields: &[("user", "Name", "")],
+        plan: |visit| set_password(visit).boxed(),
+    },
+    ChangeKind {
+        name: "delete-user",
+        title: "Delete a user",
+        fields: &[("user", "Name", "")],
+        plan: |visit| delete_user(visit).boxed(),
+    },
+    ChangeKind {
+        name: "create-acl",
+        title: "Create an ACL",
+        fields: ACL_FIELDS,
+        plan: |visit| create_acl(visit).boxed(),
+    },
+    ChangeKind {
+        name: "delete-acl",
+        title: "Delete an ACL",
+        fields: ACL_FIELDS,
+        plan: |visit| delete_acl(visit).boxed(),
+    },
+    ChangeKind {
+        name: "set-quota",
+        title: "Set a quota",
+        fields: &[
+            ("user", "User, or <default>", ""),
+            ("client_id", "Client id, or <default>", ""),
+            ("ip", "Address, or <default>", ""),
+            (
+                "key",
+                "Quota",
+                "producer_byte_rate consumer_byte_rate request_percentage controller_mutation_rate connection_creation_rate",
+            ),
+            ("value", "Value (empty: remove it)", ""),
+        ],
+        plan: |visit| set_quota(visit).boxed(),
+    },
+];
+
+/// The user's name, and the mechanisms for which it has a password.
+async fn changed_user(visit: &Visit) -> Result<(&str, Vec<ScramMechanism>), PageError> {
+    let user = required(visit, "user")?;
+    if FIRST_USERS.contains(&user) {
+        return Err(PageError::invalid(format!(
+            "The cluster keeps the password of {user}. Change it with lockgate cluster rotate-password."
+        )));
+    }
+    let credentials = visit.admin.describe_users(Some(&[user])).await?.into_values().flatten().flatten();
+    Ok((user, credentials.map(|credential| credential.mechanism).collect()))
+}
+
+fn user_resource(user: &str) -> String {
+    resource(
+        "lockgate_user",
+        user,
+        vec![("username", text(user)), ("password_wo", bare("var.password")), ("password_wo_version", bare(1))],
+    )
+}
+
+async fn set_password(visit: &Visit) -> Result<Plan<'_>, PageError> {
+    let (user, known) = changed_user(visit).await?;
+    let summary = if known.is_empty() {
+        format!("Create the user {user}.")
+    } else {
+        format!("Replace the password of the user {user}.")
+    };
+    let mechanisms = if known.is_empty() { vec![ScramMechanism::Sha512] } else { known };
+    let mut command = command("user create", &[], user);
+    command.splice(2..2, mechanisms.iter().map(|mechanism| format!("--mechanism={mechanism}")));
+    let apply = async move {
+        let password = Secret::new(required(visit, "password")?);
+        // A request may name a user only once.
+        for mechanism in mechanisms {
+            let upsert = ScramUpsert {
+                user: user.to_owned(),
+                mechanism,
+                iterations: DEFAULT_ITERATIONS,
+                password: password.clone(),
+            };
+            all(visit.admin.alter_users(vec![upsert], &[]).await?)?;
+        }
+        Ok(())
+    };
+    let next = link("users", [("search", user)]);
+    Ok(Plan {
+        summary,
+        command,
+        terraform: user_resource(user),
+        details: json!({"needs_password": true}),
+        next,
+        apply: apply.boxed(),
+    })
+}
+
+async fn delete_user(visit: &Visit) -> Result<Plan<'_>, PageError> {
+    let (user, known) = changed_user(visit).await?;
+    if known.is_empty() {
+        return Err(PageError::new(404, format!("There is no user {user}.")));
+    }
+    let apply = async move {
+        for mechanism in known {
+            all(visit.admin.alter_users(Vec::new(), &[(user, mechanism)]).await?)?;
+        }
+        Ok(())
+    };
+    Ok(Plan {
+        summary: format!("Delete the user {user}. Its ACLs and quotas stay."),
+        command: command("user delete", &[], user),
+        terraform: format!("# Remove this resource.\n{}", user_resource(user)),
+        details: json!({"is_final": true}),
+        next: link("users", []),
+        apply: apply.boxed(),
+    })
+}
+
+pub(crate) fn acl_removal_link(acl: &Acl) -> String {
+    let values = [
+        &acl.principal,
+        acl.permission.name(),
+        acl.operation.name(),
+        acl.resource_type.name(),
+        &acl.resource_name,
+        acl.pattern_type.name(),
+        &acl.host,
+    ];
+    link(
+        "change",
+        ACL_FIELDS.iter().map(|(name, ..)| *name).zip(values).chain([("kind", "delete-acl"), ("preview", "1")]),
+    )
+}
+
+fn acl_of(visit: &Visit) -> Result<Acl, PageError> {
+    let field = |name| visit.request.field(name);
+    let resource_type = field("type").parse().map_err(PageError::invalid)?;
+    let is_cluster = resource_type == AclResourceType::Cluster && field("name").is_empty();
+    Ok(Acl {
+        resource_type,
+        resource_name: if is_cluster { CLUSTER_NAME } else { required(visit, "name")? }.to_owned(),
+        pattern_type: field("pattern").parse().map_err(PageError::invalid)?,
+        principal: format!(
+            "User:{}",
+            required(visit, "principal").map(|text| text.strip_prefix("User:").unwrap_or(text))?
+        ),
+        host: if field("host").is_empty() { "*" } else { field("host") }.to_owned(),
+        operation: field("operation").parse().map_err(PageError::invalid)?,
+        permission: field("permission").parse().map_err(PageError::invalid)?,
+    })
+}
+
+/// The ACL in words, the command that begins with `words`, and the resource.
+fn describe_acl(acl: &Acl, words: &str) -> Result<(String, Vec<String>, String), PageError> {
+    let Acl { resource_type, resource_name: name, pattern_type, principal, host, operation, permission } = acl;
+    let mut command = command(words, &[("principal", principal), ("operation", operation.name()), ("host", host)], "");
+    command.push(match resource_type {
+        AclResourceType::Cluster => "--cluster-resource".to_owned(),
+        AclResourceType::TransactionalId => format!("--transactional-id={name}"),
+        AclResourceType::Topic | AclResourceType::Group | AclResourceType::Subject => {
+            format!("--{}={name}", resource_type.name().to_lowercase())
+        }
+        other => return Err(PageError::invalid(format!("Change ACLs of the type {other} with Terraform."))),
+    });
+    let attributes = vec![
+        ("principal", text(principal)),
+        ("host", text(host)),
+        ("permission", text(permission)),
+        ("resource_type", text(resource_type)),
+        ("resource_name", text(name)),
+        ("pattern_type", text(pattern_type)),
+        ("operations", HclExpression::Texts(vec![operation.to_string()])),
+    ];
+    let words =
+        format!("{permission} {operation} on {resource_type} {name} ({pattern_type}) for {principal} from {host}");
+    Ok((words, command, resource("lockgate_acl", &format!("{principal}_{name}"), attributes)))
+}
+
+async fn create_acl(visit: &Visit) -> Result<Plan<'_>, PageError> {
+    let acl = acl_of(visit)?;
+    let (words, mut command, terraform) = describe_acl(&acl, "acl create")?;
+    command.extend((acl.pattern_type == AclPatternType::Prefixed).then(|| "--prefixed".to_owned()));
+    command.extend((acl.permission == AclPermission::Deny).then(|| "--deny".to_owned()));
+    let next = link("acls", [("search", acl.principal.as_str())]);
+    let apply = async move { all(visit.admin.create_acls(&[acl]).await?.into_iter().enumerate()).map(drop) }.boxed();
+    Ok(Plan { summary: format!("Create the ACL: {words}."), command, terraform, details: json!({}), next, apply })
+}
+
+async fn delete_acl(visit: &Visit) -> Result<Plan<'_>, PageError> {
+    let acl = acl_of(visit)?;
+    let (words, command, terraform) =
+        describe_acl(&acl, &format!("acl delete --pattern-type={} --permission={}", acl.pattern_type, acl.permission))?;
+    Ok(Plan {
+        summary: format!("Delete the ACL: {words}."),
+        command,
+        terraform: format!("# Remove this operation, or the resource.\n{terraform}"),
+        details: json!({}),
+        next: link("acls", []),
+        apply: async move {
+            all(visit.admin.delete_acls(&[AclFilter::exactly(&acl)]).await?.into_iter().enumerate()).map(drop)
+        }
+        .boxed(),
+    })
+}
+
+pub(crate) fn quota_link(entity: &QuotaEntity, key: &str, value: &str) -> String {
+    let names = [&entity.user, &entity.client_id, &entity.ip].map(|name| match name {
+        None => "",
+        Some(QuotaName::Default) => DEFAULT_ENTITY,
+        Some(QuotaName::Named(name)) => name,
+    });
+    link("change", ENTITY_FIELDS.into_iter().zip(names).chain([("kind", "set-quota"), ("key", key), ("value", value)]))
+}
+
+async fn set_quota(visit: &Visit) -> Result<Plan<'_>, PageError> {
+    let (key, value) = (required(visit, "key")?, visit.request.number::<f64>("value")?);
+    let named =
+        ENTITY_FIELDS.map(|field| Some((field, visit.request.field(field))).filter(|(_, name)| !name.is_empty()));
+    let [user, client_id, ip] = named.map(|named| {
+        named.map(
+            |(_, name)| if name == DEFAULT_ENTITY { QuotaName::Default } else { QuotaName::Named(name.to_owned()) },
+        )
+    });
+    let entity = QuotaEntity { user, client_id, ip };
+    let alteration = [QuotaAlteration { entity: entity.clone(), changes: [(key.to_owned(), value)].into() }];
+    all(visit.admin.alter_quotas(&alteration, true).await?)?;
+    let mut values = visit.admin.list_quotas(&entity, true).await?.pop().map(|quota| quota.values).unwrap_or_default();
+    values.remove(key);
+    values.extend(value.map(|value| (key.to_owned(), value)));
+    let (summary, mut command) = match value {
+        Some(value) => {
+            (format!("Set {key} of {entity} to {value}."), command("quota set", &[], &format!("{key}={value}")))
+        }
+        None => (format!("Remove {key} of {entity}."), command("quota remove", &[], key)),
+    };
+    let options = named.into_iter().flatten().map(|(field, name)| (field.replace('_', "-"), name));
+    command.extend(options.map(|(option, name)| {
+        if name == DEFAULT_ENTITY { format!("--default-{option}") } else { format!("--{option}={name}") }
+    }));
+    values.remove(NOT_IN_PROVIDER);
+    let attributes = named
+        .into_iter()
+        .flatten()
+        .map(|(field, name)| (field, text(name)))
+        .chain(values.iter().map(|(key, value)| (key.as_str(), bare(value))));
+    let terraform = match values.is_empty() {
+        _ if key == NOT_IN_PROVIDER => format!("# The provider does not manage {key}, and leaves it as it is."),
+        true => "# Remove the resource lockgate_quota of this entity.".to_owned(),
+        false => resource("lockgate_quota", &entity.to_string(), attributes.collect()),
+    };
+    Ok(Plan {
+        summary,
+        command,
+        terraform,
+        details: json!({}),
+        next: link("quotas", []),
+        apply: async move { all(visit.admin.alter_quotas(&alteration, false).await?).map(drop) }.boxed(),
+    })
+}

@@ -1,0 +1,248 @@
+//! What stands between a browser and the pages, at the broker and in `lockgate console`: checks of `Host` and `Origin`, session
+//! cookies, login links, and the headers that keep users' text from becoming code.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, COOKIE, HOST, HeaderValue, LOCATION, ORIGIN, SET_COOKIE};
+use hyper::http::uri::Authority;
+use hyper::{HeaderMap, Method, Request, Response, StatusCode};
+use parking_lot::Mutex;
+use subtle::ConstantTimeEq;
+
+use super::{MAX_FORM_BYTES, PageError, PageRequest, PageResponse, ROOT, render};
+
+const SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3_600);
+const LINK_LIFETIME: Duration = Duration::from_secs(600);
+/// Sessions and unused links, each. The oldest ones end first.
+const MAX_SECRETS: usize = 1_000;
+const MAX_SECRETS_PER_USER: usize = 20;
+const FORM_TIMEOUT: Duration = Duration::from_secs(10);
+
+const HEADERS: [(&str, &str); 7] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; \
+         base-uri 'none'; frame-ancestors 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    // With `no-referrer`, forms would send no origin.
+    ("referrer-policy", "same-origin"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cache-control", "no-store"),
+    // The operations listener ends old connections even during a request.
+    ("connection", "close"),
+];
+
+pub type HttpResponse = Response<Full<Bytes>>;
+
+pub(super) fn random_secret() -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>())
+}
+
+/// Random texts that stand for a user for a while.
+struct Secrets<U> {
+    lifetime: Duration,
+    entries: Mutex<VecDeque<(String, Instant, U)>>,
+}
+
+impl<U: Clone + PartialEq> Secrets<U> {
+    fn issue(&self, user: U) -> String {
+        let mut entries = self.entries.lock();
+        let own: Vec<_> = (0..entries.len()).filter(|index| entries[*index].2 == user).collect();
+        if own.len() >= MAX_SECRETS_PER_USER {
+            entries.remove(own[0]);
+        } else if entries.len() >= MAX_SECRETS {
+            entries.pop_front();
+        }
+        let secret = random_secret();
+        entries.push_back((secret.clone(), Instant::now(), user));
+        secret
+    }
+
+    fn position(&self, entries: &VecDeque<(String, Instant, U)>, secret: &str) -> Option<usize> {
+        entries.iter().position(|(own, issued, _)| {
+            bool::from(own.as_bytes().ct_eq(secret.as_bytes())) && issued.elapsed() < self.lifetime
+        })
+    }
+
+    fn get(&self, secret: &str) -> Option<U> {
+        let entries = self.entries.lock();
+        self.position(&entries, secret).map(|index| entries[index].2.clone())
+    }
+
+    fn take(&self, secret: &str) -> Option<U> {
+        let mut entries = self.entries.lock();
+        let index = self.position(&entries, secret)?;
+        entries.remove(index).map(|(_, _, user)| user)
+    }
+}
+
+/// A request from one of the console's own addresses.
+pub struct BrowserRequest {
+    pub page: PageRequest,
+    authority: Authority,
+    tls: bool,
+    headers: HeaderMap,
+}
+
+impl BrowserRequest {
+    pub(super) fn origin(&self) -> String {
+        format!("{}://{}", if self.tls { "https" } else { "http" }, self.authority)
+    }
+
+    /// With the port, because all ports of a host share their cookies.
+    fn cookie_name(&self, purpose: &str) -> String {
+        format!(
+            "{}lockgate-{purpose}-{}",
+            if self.tls { "__Host-" } else { "" },
+            self.authority.port_u16().unwrap_or(0)
+        )
+    }
+
+    pub(super) fn cookie(&self, purpose: &str) -> &str {
+        let name = self.cookie_name(purpose);
+        let mut cookies = self
+            .headers
+            .get_all(COOKIE)
+            .iter()
+            .filter_map(|value| value.to_str().ok())
+            .flat_map(|value| value.split(';'));
+        cookies.find_map(|cookie| cookie.trim().strip_prefix(&name)?.strip_prefix('=')).unwrap_or_default()
+    }
+
+    /// An empty value removes the cookie.
+    pub(super) fn with_cookie(&self, mut response: HttpResponse, purpose: &str, value: &str) -> HttpResponse {
+        let scope = if self.tls { "Path=/; Secure".to_owned() } else { format!("Path={ROOT}") };
+        let end = if value.is_empty() { "; Max-Age=0" } else { "" };
+        let cookie = format!("{}={value}; {scope}; HttpOnly; SameSite=Strict{end}", self.cookie_name(purpose));
+        response.headers_mut().append(SET_COOKIE, HeaderValue::try_from(cookie).expect("names and secrets are ASCII"));
+        response
+    }
+}
+
+pub struct Gate<U> {
+    tls: bool,
+    /// Names of this machine, besides `localhost`.
+    hosts: Vec<String>,
+    sessions: Secrets<U>,
+    links: Secrets<U>,
+}
+
+impl<U: Clone + PartialEq> Gate<U> {
+    pub fn new(tls: bool, hosts: Vec<String>) -> Self {
+        let secrets = |lifetime| Secrets { lifetime, entries: Mutex::default() };
+        Self { tls, hosts, sessions: secrets(SESSION_LIFETIME), links: secrets(LINK_LIFETIME) }
+    }
+
+    /// The path of a link that logs the user in once.
+    pub fn login_path(&self, user: U) -> String {
+        format!("{ROOT}/link?secret={}", self.links.issue(user))
+    }
+
+    pub(super) fn log_in(&self, request: &BrowserRequest, user: U) -> HttpResponse {
+        self.sessions.take(request.cookie("session"));
+        request.with_cookie(PageResponse::Redirect(ROOT.to_owned()).into(), "session", &self.sessions.issue(user))
+    }
+
+    /// Answers what concerns the gate. `pages` gets all other requests, with the user who is logged in.
+    pub async fn serve<F>(
+        &self,
+        request: Request<Incoming>,
+        pages: impl FnOnce(BrowserRequest, Option<U>) -> F,
+    ) -> HttpResponse
+    where
+        F: Future<Output = Result<HttpResponse, PageError>>,
+    {
+        let answer = async {
+            let request = self.check(request).await?;
+            match (request.page.is_post, request.page.path.as_str()) {
+                (false, "console.css") => Ok(response(200, "text/css", include_str!("assets/console.css"))),
+                (false, "console.js") => Ok(response(200, "text/javascript", include_str!("assets/console.js"))),
+                (false, "icon.svg") => Ok(response(200, "image/svg+xml", include_str!("assets/icon.svg"))),
+                // Programs that only preview the link must not use it up.
+                (false, "link") => Ok(render::repost(&request.page).into()),
+                (true, "link") => match self.links.take(request.page.field("secret")) {
+                    Some(user) => Ok(self.log_in(&request, user)),
+                    None => Err(PageError::new(
+                        403,
+                        "This link was used already, or is older than ten minutes. lockgate console prints a new one.",
+                    )),
+                },
+                (true, "logout") => {
+                    self.sessions.take(request.cookie("session"));
+                    Ok(request.with_cookie(PageResponse::Redirect(ROOT.to_owned()).into(), "session", ""))
+                }
+                _ => {
+                    let user = self.sessions.get(request.cookie("session"));
+                    pages(request, user).await
+                }
+            }
+        };
+        answer.await.unwrap_or_else(|error| render::error(&error, "").into())
+    }
+
+    async fn check(&self, request: Request<Incoming>) -> Result<BrowserRequest, PageError> {
+        let (head, body) = request.into_parts();
+        let authority = head.headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+        let authority = authority.filter(|authority| self.is_own(authority.host()));
+        let authority = authority.ok_or_else(|| {
+            PageError::new(421, "Open the console by an IP address, or by a host that the broker advertises.")
+        })?;
+        let path = head.uri.path().strip_prefix(ROOT).unwrap_or_default().trim_matches('/').to_owned();
+        let page = PageRequest { is_post: head.method == Method::POST, path, fields: Default::default() };
+        let mut request = BrowserRequest { page, authority, tls: self.tls, headers: head.headers };
+        let form = match head.method {
+            Method::GET | Method::HEAD => Bytes::from(head.uri.query().unwrap_or_default().to_owned()),
+            Method::POST if request.headers.get(ORIGIN).is_some_and(|origin| *origin == request.origin()) => {
+                let body = tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, MAX_FORM_BYTES).collect()).await;
+                body.ok()
+                    .and_then(Result::ok)
+                    .ok_or_else(|| PageError::new(413, "The form is too large, or did not arrive."))?
+                    .to_bytes()
+            }
+            Method::POST => return Err(PageError::new(403, "The form does not come from the console.")),
+            _ => return Err(PageError::new(405, "The console takes GET and POST.")),
+        };
+        request.page.fields = url::form_urlencoded::parse(&form).into_owned().collect();
+        Ok(request)
+    }
+
+    /// Another site can point its name at this machine, but cannot have an address as its name.
+    fn is_own(&self, host: &str) -> bool {
+        let mut names = self.hosts.iter().map(String::as_str).chain(["localhost"]);
+        host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() || names.any(|name| name.eq_ignore_ascii_case(host))
+    }
+}
+
+fn response(status: u16, media_type: &'static str, body: impl Into<Bytes>) -> HttpResponse {
+    let mut response = Response::new(Full::new(body.into()));
+    *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+    HEADERS
+        .into_iter()
+        .for_each(|(name, value)| _ = response.headers_mut().insert(name, HeaderValue::from_static(value)));
+    response
+}
+
+impl From<PageResponse> for HttpResponse {
+    fn from(page: PageResponse) -> Self {
+        match page {
+            PageResponse::Html { status, body } => response(status, "text/html; charset=utf-8", body),
+            PageResponse::Redirect(location) => {
+                let mut response = response(303, "text/plain", "");
+                response
+                    .headers_mut()
+                    .insert(LOCATION, HeaderValue::try_from(location).unwrap_or(HeaderValue::from_static(ROOT)));
+                response
+            }
+        }
+    }
+}

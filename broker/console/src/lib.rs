@@ -1,0 +1,180 @@
+//! The web console.
+//!
+//! A page is rendered for one [`Session`], which comes from a login on the operations listener ([`listener`]), or is that of a
+//! Kafka connection over which `lockgate console` passes requests. Pages read and change the cluster with Kafka's requests, so the
+//! same ACL checks apply. [`queries`] has what those requests cannot tell.
+
+mod changes;
+mod chart;
+pub mod gate;
+pub mod listener;
+mod oauth;
+mod pages;
+mod queries;
+pub(crate) mod render;
+mod visit;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use lockgate_auth::Session;
+use lockgate_metrics::{ObservedGroup, ObservedState};
+use lockgate_registry_service::Replica;
+use lockgate_service::console::ConsoleService;
+use lockgate_service::{RelayedRequest, Services};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+#[cfg(fuzzing)]
+pub use queries::fuzz_record_text;
+pub use queries::record_history;
+
+/// The path below which all pages are.
+pub const ROOT: &str = "/console";
+/// Size of a form (bytes). The offsets of some thousand partitions fit.
+const MAX_FORM_BYTES: usize = 1 << 20;
+/// Pages and scans of records at the same time. The console must leave processors and memory to clients.
+const CONCURRENT_PAGES: usize = 8;
+const CONCURRENT_SCANS: usize = 4;
+
+/// What the console sees of the running server.
+pub trait ConsoleSource: Send + Sync {
+    fn services(&self) -> Arc<Services>;
+    fn state(&self) -> ObservedState;
+    /// The groups that this broker coordinates.
+    fn groups(&self) -> Vec<ObservedGroup>;
+}
+
+pub struct Console {
+    /// Set when the server has started.
+    pub source: OnceLock<Weak<dyn ConsoleSource>>,
+    /// Set if the operations listener serves the console.
+    pub listener: OnceLock<Arc<listener::ConsoleListener>>,
+    schemas: Arc<Replica>,
+    history: queries::History,
+    rates: queries::TopicRates,
+    pages: Semaphore,
+    scans: Arc<Semaphore>,
+}
+
+impl Console {
+    pub fn new(schemas: Arc<Replica>) -> Self {
+        Self {
+            schemas,
+            source: OnceLock::new(),
+            listener: OnceLock::new(),
+            history: Default::default(),
+            rates: Default::default(),
+            pages: Semaphore::new(CONCURRENT_PAGES),
+            scans: Arc::new(Semaphore::new(CONCURRENT_SCANS)),
+        }
+    }
+
+    fn source(&self) -> Result<Arc<dyn ConsoleSource>, PageError> {
+        self.source.get().and_then(Weak::upgrade).ok_or_else(|| PageError::new(503, "The broker starts or stops."))
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PageRequest {
+    pub is_post: bool,
+    /// Below [`ROOT`], without slashes around it.
+    pub path: String,
+    /// The query, or the form of a POST.
+    pub fields: BTreeMap<String, String>,
+}
+
+impl PageRequest {
+    /// Empty if it is missing.
+    fn field(&self, name: &str) -> &str {
+        self.fields.get(name).map_or("", String::as_str)
+    }
+
+    fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, PageError> {
+        let text = Some(self.field(name).trim()).filter(|text| !text.is_empty());
+        text.map(str::parse).transpose().map_err(|_| PageError::invalid(format!("The field {name} needs a number.")))
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum PageResponse {
+    Html { status: u16, body: String },
+    Redirect(String),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PageError {
+    status: u16,
+    pub message: String,
+}
+
+impl PageError {
+    pub fn new(status: u16, message: impl ToString) -> Self {
+        Self { status, message: message.to_string() }
+    }
+
+    fn invalid(message: impl ToString) -> Self {
+        Self::new(400, message)
+    }
+
+    fn unavailable(message: impl ToString) -> Self {
+        Self::new(503, message)
+    }
+}
+
+impl From<lockgate_client::Error> for PageError {
+    fn from(error: lockgate_client::Error) -> Self {
+        let status = match &error {
+            error if error.is_denied() => 403,
+            error if error.is_not_found() => 404,
+            lockgate_client::Error::Broker(_) | lockgate_client::Error::Settings(_) => 400,
+            _ => 503,
+        };
+        Self::new(status, error)
+    }
+}
+
+/// A request of `lockgate console`. The response is a `Result<PageResponse, PageError>`. Both are JSON.
+#[derive(Serialize, Deserialize)]
+pub enum ProxyRequest {
+    Page(PageRequest),
+    /// A redirect to a login link on the broker's operations listener.
+    LoginLink,
+}
+
+impl ConsoleService for Console {
+    fn respond_to_field<'a>(
+        self: Arc<Self>,
+        services: &'a Services,
+        session: &'a Arc<Session>,
+        field: &'a [u8],
+    ) -> BoxFuture<'a, Bytes> {
+        Box::pin(async move {
+            let response = match Some(field)
+                .filter(|field| field.len() <= 2 * MAX_FORM_BYTES)
+                .and_then(|field| serde_json::from_slice(field).ok())
+            {
+                Some(ProxyRequest::Page(request)) => {
+                    Ok(pages::respond(&self, services, session.clone(), request).await)
+                }
+                Some(ProxyRequest::LoginLink) => {
+                    listener::login_link(&self, services, &session.principal).map(PageResponse::Redirect)
+                }
+                None => Err(PageError::invalid(
+                    "The broker does not understand the request; use the command line of its release.",
+                )),
+            };
+            serde_json::json!(response).to_string().into()
+        })
+    }
+
+    fn answer_query(
+        self: Arc<Self>,
+        services: &Services,
+        request: RelayedRequest,
+    ) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async move { queries::answer_relayed(&self, services, request).await })
+    }
+}

@@ -1,0 +1,169 @@
+//! The console on the operations listener: logins, and how long they hold.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hyper::Request;
+use hyper::body::Incoming;
+use lockgate_auth::credentials::HttpCredentials;
+use lockgate_auth::{Principal, Session};
+use lockgate_catalog::UserCredentials;
+use lockgate_config::{Config, SaslMechanism};
+use lockgate_service::Services;
+use parking_lot::Mutex;
+use serde_json::json;
+
+use super::gate::{BrowserRequest, Gate, HttpResponse};
+use super::{Console, PageError, oauth, pages, render};
+
+/// Failed logins within [`FAILURE_WINDOW`]: for one name from one address, from one address, and of all.
+const MAX_FAILURES: [usize; 3] = [5, 30, 1_000];
+const FAILURE_WINDOW: Duration = Duration::from_secs(60);
+
+#[derive(Clone)]
+struct User {
+    principal: Principal,
+    proof: Proof,
+}
+
+#[derive(Clone)]
+enum Proof {
+    /// Holds until the password is changed or the user deleted.
+    Password(Option<Arc<UserCredentials>>),
+    /// Holds until this time (ms since 1970).
+    Token(i64),
+}
+
+impl PartialEq for User {
+    fn eq(&self, other: &Self) -> bool {
+        self.principal == other.principal
+    }
+}
+
+impl User {
+    fn is_valid(&self, services: &Services) -> bool {
+        match &self.proof {
+            Proof::Password(known) => known.is_some() && *known == credentials_of(services, self.principal.name()),
+            Proof::Token(ends_ms) => services.clock.now_ms() < *ends_ms,
+        }
+    }
+}
+
+fn credentials_of(services: &Services, user: &str) -> Option<Arc<UserCredentials>> {
+    services.cluster.catalog.image().users.get(user).cloned()
+}
+
+/// If clients can only use tokens, so can people.
+fn takes_passwords(config: &Config) -> bool {
+    let mut mechanisms = config
+        .listeners
+        .iter()
+        .filter(|listener| listener.protocol.sasl())
+        .flat_map(|listener| &listener.mechanisms)
+        .peekable();
+    mechanisms.peek().is_none() || mechanisms.any(|mechanism| *mechanism != SaslMechanism::OauthBearer)
+}
+
+pub(super) fn login_link(console: &Console, services: &Services, principal: &Principal) -> Result<String, PageError> {
+    let off = || PageError::invalid("The broker does not serve the console itself (`http.console`); leave out --link.");
+    let listener = console.listener.get().ok_or_else(off)?;
+    let user =
+        User { principal: principal.clone(), proof: Proof::Password(credentials_of(services, principal.name())) };
+    match user.is_valid(services) {
+        true => Ok(format!("{}{}", listener.origin, listener.gate.login_path(user))),
+        false => Err(PageError::invalid("Only users with a password get such a link; leave out --link.")),
+    }
+}
+
+pub struct ConsoleListener {
+    pub origin: String,
+    gate: Gate<User>,
+    /// Logins that have failed or are being checked, oldest first.
+    attempts: Mutex<VecDeque<(Instant, IpAddr, String)>>,
+}
+
+impl ConsoleListener {
+    pub fn new(tls: bool, address: &str, hosts: Vec<String>) -> Self {
+        Self {
+            origin: format!("{}://{address}", if tls { "https" } else { "http" }),
+            gate: Gate::new(tls, hosts),
+            attempts: Mutex::default(),
+        }
+    }
+
+    pub async fn respond(
+        &self,
+        console: &Arc<Console>,
+        services: &Services,
+        request: Request<Incoming>,
+        host: IpAddr,
+    ) -> HttpResponse {
+        let peer = Session { principal: Principal::anonymous(), host, listener: "console".into() };
+        let pages = |request: BrowserRequest, user: Option<User>| async move {
+            match (request.page.is_post, request.page.path.as_str(), user.filter(|user| user.is_valid(services))) {
+                (true, "oauth-start", _) => oauth::start(&services.config.oauthbearer, &request),
+                // The request from the issuer's site has no cookies.
+                (false, "oauth", _) => Ok(render::repost(&request.page).into()),
+                (true, "login" | "oauth", _) => Ok(match self.log_in(services, &request, &peer).await {
+                    Ok(user) => request.with_cookie(self.gate.log_in(&request, user), oauth::COOKIE, ""),
+                    Err(error) => login_page(&services.config, &error),
+                }),
+                (_, _, Some(User { principal, .. })) => {
+                    Ok(pages::respond(console, services, Arc::new(Session { principal, ..peer }), request.page)
+                        .await
+                        .into())
+                }
+                (_, _, None) => Ok(login_page(&services.config, &PageError::new(401, ""))),
+            }
+        };
+        self.gate.serve(request, pages).await
+    }
+
+    async fn log_in(&self, services: &Services, request: &BrowserRequest, peer: &Session) -> Result<User, PageError> {
+        let name = request.page.field("user");
+        let attempt = self.admit(peer.host, name)?;
+        let known = credentials_of(services, name);
+        let (credentials, refusal) = match request.page.path.as_str() {
+            "oauth" => {
+                let token = oauth::fetch_token(&services.config.oauthbearer, request).await?;
+                (HttpCredentials::Token(token), "The broker refuses the issuer's token. Its audit log says why.")
+            }
+            _ if takes_passwords(&services.config) => {
+                let password = request.page.field("password").to_owned();
+                (HttpCredentials::Password { user: name.to_owned(), password }, "The name or the password is wrong.")
+            }
+            _ => return Err(PageError::new(401, "This broker takes no passwords.")),
+        };
+        let verified =
+            credentials.verify(&services.clients.authenticator, services.clients.authorizer.audit(), peer).await;
+        let (principal, ends_ms) = verified.ok_or_else(|| PageError::new(401, refusal))?;
+        self.attempts.lock().retain(|other| *other != attempt);
+        Ok(User { principal, proof: ends_ms.map_or(Proof::Password(known), Proof::Token) })
+    }
+
+    /// An attempt counts before its result is known, so that parallel ones are limited too.
+    fn admit(&self, host: IpAddr, name: &str) -> Result<(Instant, IpAddr, String), PageError> {
+        let attempt = (Instant::now(), host, name.chars().take(64).collect::<String>());
+        let mut attempts = self.attempts.lock();
+        attempts.retain(|(at, ..)| at.elapsed() < FAILURE_WINDOW);
+        let of_host = attempts.iter().filter(|other| other.1 == host);
+        let counts = [of_host.clone().filter(|other| other.2 == attempt.2).count(), of_host.count(), attempts.len()];
+        if counts.into_iter().zip(MAX_FAILURES).any(|(count, limit)| count >= limit) {
+            return Err(PageError::new(429, "Too many logins have failed. Try again in a minute."));
+        }
+        attempts.push_back(attempt.clone());
+        Ok(attempt)
+    }
+}
+
+fn login_page(config: &Config, error: &PageError) -> HttpResponse {
+    let oauth = config.oauthbearer.console_client_id.is_some();
+    render::page(
+        "login",
+        error.status,
+        json!({"title": "Log in", "problem": error.message, "passwords": takes_passwords(config), "oauth": oauth}),
+    )
+    .into()
+}

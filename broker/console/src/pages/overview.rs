@@ -1,0 +1,82 @@
+//! Alerts, charts of the whole cluster, brokers and shards.
+
+use std::collections::BTreeMap;
+
+use lockgate_catalog::acl::Operation;
+use serde_json::{Value, json};
+
+use super::Page;
+use crate::chart::chart;
+use crate::queries::{BrokerLoad, Query, SAMPLE_MS, Sample, runbook};
+use crate::render::{bytes, count};
+use crate::visit::Visit;
+
+pub(super) async fn overview(visit: &Visit) -> Page {
+    if !visit.may_on_cluster(Operation::Describe) {
+        return Ok(json!({"title": "Overview", "allowed": false}));
+    }
+    let minutes = visit.request.number::<u8>("minutes")?.unwrap_or(60);
+    let query = Query::Load { samples: usize::from(minutes) * 60_000 / SAMPLE_MS as usize };
+    let (status, (loads, notes)) = tokio::join!(visit.admin.cluster_status(), visit.ask_all::<BrokerLoad>(&query));
+    let status = status?;
+    let brokers = status.brokers.iter().map(|broker| {
+        let load = loads.iter().find(|(id, _)| *id == broker.id).map(|(_, load)| {
+            let now = load.samples.last().copied().unwrap_or_default();
+            json!({"now": now, "cpu": format!("{:.0} %", now.cpu_seconds * 100.0), "partitions": load.partitions, "memory": load.resident_bytes})
+        });
+        json!({"status": broker, "is_controller": status.controller == Some(broker.id), "up": duration(broker.up_seconds), "load": load})
+    });
+    Ok(json!({
+        "title": "Overview", "allowed": true, "live": true, "minutes": minutes, "notes": notes, "cluster": status.cluster_id,
+        "alerts": alerts(&loads), "charts": charts(&loads), "brokers": brokers.collect::<Value>(), "shards": status.shards,
+    }))
+}
+
+fn alerts(loads: &[(i32, BrokerLoad)]) -> Value {
+    let mut places: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (id, load) in loads {
+        for alert in &load.alerts {
+            places
+                .entry(&alert.name)
+                .or_default()
+                .push(alert.group.as_ref().map_or_else(|| format!("broker {id}"), |group| format!("group {group}")));
+        }
+    }
+    places
+        .into_iter()
+        .map(|(name, places)| json!({"name": name, "places": places.join(", "), "runbook": runbook(name)}))
+        .collect()
+}
+
+fn charts(loads: &[(i32, BrokerLoad)]) -> [Value; 6] {
+    // The newest time counts when all brokers have its sample.
+    let newest = loads.iter().filter_map(|(_, load)| Some(load.samples.last()?.at_ms)).min().unwrap_or(0);
+    let sums = |of: fn(&Sample) -> f64| {
+        let mut sums = BTreeMap::new();
+        for sample in loads.iter().flat_map(|(_, load)| &load.samples).filter(|sample| sample.at_ms <= newest) {
+            *sums.entry(sample.at_ms).or_insert(0.0) += of(sample);
+        }
+        Vec::from_iter(sums)
+    };
+    let requests = sums(|sample| sample.produce_requests);
+    let mean = |((at, total), (_, requests)): ((i64, f64), &(i64, f64))| {
+        (at, if *requests > 0.0 { total / requests } else { 0.0 })
+    };
+    let latency: Vec<_> = sums(|sample| sample.produce_ms).into_iter().zip(&requests).map(mean).collect();
+    [
+        chart("Received", &sums(|sample| sample.received), |value| bytes(value) + "/s"),
+        chart("Sent", &sums(|sample| sample.sent), |value| bytes(value) + "/s"),
+        chart("Produce requests", &requests, |value| format!("{value:.1}/s")),
+        chart("Mean produce latency", &latency, |value| format!("{value:.1} ms")),
+        chart("Connections", &sums(|sample| sample.connections), |value| count(value as i64)),
+        chart("Errors", &sums(|sample| sample.errors), |value| format!("{value:.1}/s")),
+    ]
+}
+
+fn duration(seconds: u64) -> String {
+    let (size, unit) = [(86_400, "d"), (3_600, "h"), (60, "min")]
+        .into_iter()
+        .find(|(size, _)| seconds >= 2 * size)
+        .unwrap_or((1, "s"));
+    format!("{} {unit}", seconds / size)
+}

@@ -1,0 +1,168 @@
+//! Three hours of this broker's load, and of the lag of its groups. This is the console's only work while no page is open.
+
+use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use lockgate_metrics::{ProcessUsage, TrafficTotals};
+use lockgate_service::Services;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::Console;
+
+pub(crate) const SAMPLE_MS: i64 = 10_000;
+const SAMPLES: usize = 1_080;
+/// The lag is sampled once a minute, because that reads all committed offsets.
+const SAMPLES_PER_LAG: usize = 6;
+const LAG_SAMPLES: usize = SAMPLES / SAMPLES_PER_LAG;
+/// Groups with a history. If there are more, those with the largest lag.
+const MAX_GROUPS: usize = 256;
+const _: () = assert!(SAMPLES * size_of::<Sample>() + MAX_GROUPS * LAG_SAMPLES * size_of::<(i64, i64)>() < 1 << 20);
+
+/// Rates are per second, since the sample before.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Sample {
+    /// A multiple of [`SAMPLE_MS`], so that the samples of brokers can be added.
+    pub(crate) at_ms: i64,
+    pub(crate) received: f64,
+    pub(crate) sent: f64,
+    pub(crate) produce_requests: f64,
+    /// Time that these requests took.
+    pub(crate) produce_ms: f64,
+    pub(crate) connections: f64,
+    /// Failed requests, refused batches and connections, denials, and failed authentications.
+    pub(crate) errors: f64,
+    pub(crate) cpu_seconds: f64,
+    pub(super) authentication_failures: f64,
+    pub(super) refused_connections: f64,
+    pub(super) timed_out_transactions: f64,
+    pub(super) lost_brokers: f64,
+}
+
+#[derive(Default)]
+pub(crate) struct History {
+    samples: Mutex<VecDeque<Sample>>,
+    /// Times and lags by the hash of a group's name, which can have 32 KiB.
+    lags: Mutex<HashMap<u64, VecDeque<(i64, i64)>>>,
+    hasher: RandomState,
+}
+
+fn push_bounded<T>(buffer: &mut VecDeque<T>, item: T, capacity: usize) {
+    if buffer.len() == capacity {
+        buffer.pop_front();
+    }
+    buffer.reserve_exact(capacity - buffer.len());
+    buffer.push_back(item);
+}
+
+impl History {
+    pub(super) fn newest(&self, count: usize) -> Vec<Sample> {
+        let samples = self.samples.lock();
+        samples.iter().skip(samples.len().saturating_sub(count)).copied().collect()
+    }
+
+    pub(super) fn lags_of(&self, group: &str) -> Vec<(i64, i64)> {
+        self.lags.lock().get(&self.hasher.hash_one(group)).into_iter().flatten().copied().collect()
+    }
+
+    pub(super) fn add_lags(&self, at_ms: i64, mut groups: Vec<(Arc<str>, i64)>) {
+        groups.sort_unstable_by(|one, other| (other.1, &one.0).cmp(&(one.1, &other.0)));
+        let mut lags = self.lags.lock();
+        let mut earlier = std::mem::take(&mut *lags);
+        for (group, lag) in groups.into_iter().take(MAX_GROUPS) {
+            let key = self.hasher.hash_one(&*group);
+            push_bounded(
+                lags.entry(key).or_insert(earlier.remove(&key).unwrap_or_default()),
+                (at_ms, lag),
+                LAG_SAMPLES,
+            );
+        }
+    }
+}
+
+/// Counters since the broker's start.
+struct Totals {
+    at: Instant,
+    traffic: TrafficTotals,
+    denials: u64,
+    authentication_failures: u64,
+    timed_out_transactions: u64,
+    lost_brokers: u64,
+    cpu_ms: u64,
+}
+
+impl Totals {
+    fn read(services: &Services) -> Self {
+        let (denials, authentication_failures) = services.clients.authorizer.audit().totals();
+        Self {
+            at: Instant::now(),
+            traffic: services
+                .metrics
+                .traffic_totals(services.config.listeners.iter().map(|listener| listener.name.as_str())),
+            denials,
+            authentication_failures,
+            timed_out_transactions: services.transactions.timed_out_count() as u64,
+            lost_brokers: services.metrics.brokers_lost.get(),
+            cpu_ms: ProcessUsage::cpu_time().as_millis() as u64,
+        }
+    }
+
+    fn since(&self, earlier: &Self, at_ms: i64) -> Sample {
+        let rate =
+            |of: fn(&Self) -> u64| of(self).saturating_sub(of(earlier)) as f64 / (self.at - earlier.at).as_secs_f64();
+        Sample {
+            at_ms,
+            received: rate(|totals| totals.traffic.received),
+            sent: rate(|totals| totals.traffic.sent),
+            produce_requests: rate(|totals| totals.traffic.produce_requests),
+            produce_ms: rate(|totals| totals.traffic.produce_micros) / 1e3,
+            connections: self.traffic.connections as f64,
+            errors: rate(|totals| {
+                totals.traffic.failures
+                    + totals.traffic.refused_connections
+                    + totals.denials
+                    + totals.authentication_failures
+            }),
+            cpu_seconds: rate(|totals| totals.cpu_ms) / 1e3,
+            authentication_failures: rate(|totals| totals.authentication_failures),
+            refused_connections: rate(|totals| totals.traffic.refused_connections),
+            timed_out_transactions: rate(|totals| totals.timed_out_transactions),
+            lost_brokers: rate(|totals| totals.lost_brokers),
+        }
+    }
+}
+
+pub async fn record_history(console: Arc<Console>, services: Arc<Services>) {
+    let (history, mut earlier) = (&console.history, Totals::read(&services));
+    for number in 0usize.. {
+        let now_ms = services.clock.now_ms();
+        // A timer that is a little early must not give a second sample for the same time.
+        let at_ms = ((now_ms + SAMPLE_MS / 10) / SAMPLE_MS + 1) * SAMPLE_MS;
+        tokio::time::sleep(Duration::from_millis(at_ms.abs_diff(now_ms))).await;
+        let totals = Totals::read(&services);
+        push_bounded(&mut history.samples.lock(), totals.since(&earlier, at_ms), SAMPLES);
+        earlier = totals;
+        if number.is_multiple_of(SAMPLES_PER_LAG)
+            && let Ok(source) = console.source()
+        {
+            history.add_lags(at_ms, super::total_lags(source.groups(), |_| true));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn history_keeps_the_newest_samples_of_the_groups_with_the_largest_lag() {
+        let history = History::default();
+        for at in 0..200 {
+            history.add_lags(at, (0..300).map(|lag| (lag.to_string().into(), lag)).collect());
+        }
+        assert_eq!(history.lags_of("299"), (20..200).map(|at| (at, 299)).collect::<Vec<_>>());
+        assert_eq!(history.lags_of("43"), []);
+    }
+}

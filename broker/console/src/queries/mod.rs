@@ -1,0 +1,147 @@
+//! What pages ask single brokers: load, alerts, sizes, lag and records. The broker that answers checks the ACLs.
+
+mod alerts;
+mod history;
+mod rates;
+mod scan;
+mod text;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_auth::Access;
+use lockgate_catalog::Topic;
+use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
+use lockgate_metrics::ObservedGroup;
+use lockgate_service::console::QUERY_API_KEY;
+use lockgate_service::{RelayedRequest, Services};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{Console, PageError};
+pub(super) use alerts::{Alert, runbook};
+pub use history::record_history;
+pub(super) use history::{History, SAMPLE_MS, Sample};
+pub(super) use rates::{TopicLoad, TopicRates, may_see_load};
+pub(super) use scan::{RECORDS_PER_PAGE, Scan, ScanResult, ScanStart};
+#[cfg(fuzzing)]
+pub use text::fuzz_record_text;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Query {
+    /// A [`BrokerLoad`] with this many of the newest samples.
+    Load {
+        samples: usize,
+    },
+    /// A [`TopicLoad`] by name, for all topics or one.
+    Topics {
+        only: Option<String>,
+    },
+    /// The total lag of groups by name.
+    Lags,
+    /// Times and the total lag of a group.
+    LagHistory {
+        group: String,
+    },
+    Records(Scan),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct BrokerLoad {
+    pub(super) samples: Vec<Sample>,
+    pub(super) alerts: Vec<Alert>,
+    pub(super) partitions: usize,
+    pub(super) resident_bytes: u64,
+}
+
+pub(super) fn require(
+    access: &Access,
+    operation: Operation,
+    resource: ResourceType,
+    name: &str,
+) -> Result<(), PageError> {
+    let refusal =
+        || PageError::new(403, format!("{} needs {operation:?} on {resource:?} {name}.", access.session().principal));
+    if access.allows(operation, resource, name) { Ok(()) } else { Err(refusal()) }
+}
+
+/// A user without the right does not learn whether the topic exists.
+pub(super) fn topic(access: &Access, operation: Operation, name: &str) -> Result<Arc<Topic>, PageError> {
+    require(access, operation, ResourceType::Topic, name)?;
+    access.image().topic(name).cloned().ok_or_else(|| PageError::new(404, format!("There is no topic {name}.")))
+}
+
+pub(super) async fn ask<T: DeserializeOwned>(
+    console: &Console,
+    services: &Services,
+    access: &Access,
+    broker: i32,
+    query: &Query,
+) -> Result<T, PageError> {
+    let membership = &services.cluster.membership;
+    let Some(peers) = services.cluster.peers.as_ref().filter(|_| broker != membership.id()) else {
+        return serde_json::from_value(answer(console, services, access, query.clone()).await?)
+            .map_err(PageError::unavailable);
+    };
+    let address = membership.address(broker).ok_or_else(|| PageError::unavailable("it has left the cluster"))?;
+    let request = RelayedRequest {
+        session: access.session().clone(),
+        api_key: QUERY_API_KEY,
+        version: 0,
+        body: json!(query).to_string().into(),
+    };
+    serde_json::from_slice(&peers.answer(address, request).await.map_err(PageError::unavailable)?)
+        .map_err(PageError::unavailable)
+}
+
+/// Answers another broker.
+pub(crate) async fn answer_relayed(
+    console: &Console,
+    services: &Services,
+    request: RelayedRequest,
+) -> Result<Bytes, String> {
+    let query = serde_json::from_slice(&request.body).map_err(|_| "it runs another release")?;
+    let answer = answer(console, services, &services.access(&Arc::new(request.session)), query).await;
+    answer.map(|answer| answer.to_string().into()).map_err(|error| error.message)
+}
+
+async fn answer(console: &Console, services: &Services, access: &Access, query: Query) -> Result<Value, PageError> {
+    let source = console.source()?;
+    let is_visible = |group: &str| access.allows_unaudited(Operation::Describe, ResourceType::Group, group);
+    let sees_topic = |topic: &str| access.allows_unaudited(Operation::Describe, ResourceType::Topic, topic);
+    Ok(match query {
+        Query::Load { samples } => {
+            require(access, Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
+            let state = tokio::task::spawn_blocking(move || source.state()).await.map_err(PageError::unavailable)?;
+            json!(BrokerLoad {
+                samples: console.history.newest(samples),
+                alerts: alerts::firing(&state, &console.history, is_visible),
+                partitions: state.partitions,
+                resident_bytes: lockgate_metrics::ProcessUsage::read().resident_bytes,
+            })
+        }
+        Query::Topics { only } => json!(console.rates.load(services, access, only.as_deref()).await),
+        Query::Lags => {
+            let lags = total_lags(source.groups(), sees_topic).into_iter().filter(|(group, _)| is_visible(group));
+            lags.map(|(group, lag)| (group.to_string(), lag)).collect()
+        }
+        Query::LagHistory { group } => {
+            require(access, Operation::Describe, ResourceType::Group, &group)?;
+            // The history has only the sum over all topics.
+            let own = source.groups().into_iter().find(|other| *other.group == group);
+            let sees_all = own.is_some_and(|own| own.lags.iter().all(|(topic, ..)| sees_topic(topic)));
+            json!(if sees_all { console.history.lags_of(&group) } else { Vec::new() })
+        }
+        Query::Records(scan) => json!(scan.run(console, services, access).await?),
+    })
+}
+
+/// Each group's lag in the topics that count, if it has offsets in one of them.
+fn total_lags(groups: Vec<ObservedGroup>, counts: impl Fn(&str) -> bool) -> Vec<(Arc<str>, i64)> {
+    let total = |group: ObservedGroup| {
+        let lags = group.lags.iter().filter(|(topic, ..)| counts(topic)).map(|(.., lag)| *lag);
+        Some((group.group, lags.reduce(i64::saturating_add)?))
+    };
+    groups.into_iter().filter_map(total).collect()
+}

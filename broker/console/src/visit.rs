@@ -1,0 +1,124 @@
+//! One request of a user, and the ways in which its page may ask the cluster.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use lockgate_auth::{Access, Session};
+use lockgate_catalog::Topic;
+use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
+use lockgate_client::{Admin, Profile};
+use lockgate_connection as connection;
+use lockgate_connection::{ConnectionInfo, MemoryBudget};
+use lockgate_service::Services;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::queries::{self, Query};
+use super::{Console, PageError, PageRequest, render};
+
+const ROWS_PER_PAGE: usize = 100;
+/// Buffer of the connection in memory, and the size of requests on it (bytes).
+const BUFFER_BYTES: usize = 64 << 10;
+const REQUEST_BYTES: usize = 8 << 20;
+
+pub(super) struct Visit {
+    console: Arc<Console>,
+    pub(super) services: Arc<Services>,
+    pub(super) access: Access,
+    /// Connected to this broker as the user.
+    pub(super) admin: Admin,
+    pub(super) request: PageRequest,
+}
+
+impl Visit {
+    pub(super) fn new(
+        console: Arc<Console>,
+        services: Arc<Services>,
+        session: Arc<Session>,
+        request: PageRequest,
+    ) -> Self {
+        let (access, broker) = (services.access(&session), services.clone());
+        let connect = move || {
+            let (client, server) = tokio::io::duplex(BUFFER_BYTES);
+            // Brokers are listed by the listeners that they have.
+            let listener =
+                broker.config.listeners.first().map_or_else(Arc::default, |listener| listener.name.as_str().into());
+            let info = ConnectionInfo {
+                host: session.host,
+                listener,
+                advertised: Default::default(),
+                sasl: None,
+                principal: session.principal.clone(),
+            };
+            tokio::spawn(connection::serve(
+                server,
+                info,
+                broker.clone(),
+                MemoryBudget::new(2 * REQUEST_BYTES, REQUEST_BYTES),
+                broker.stopping.clone(),
+            ));
+            client
+        };
+        Self { console, services, access, admin: Admin::new(Profile::in_process(connect)), request }
+    }
+
+    pub(super) fn may_on_cluster(&self, operation: Operation) -> bool {
+        self.access.allows_unaudited(operation, ResourceType::Cluster, CLUSTER_NAME)
+    }
+
+    pub(super) fn may_on_topic(&self, operation: Operation, topic: &str) -> bool {
+        self.access.allows_unaudited(operation, ResourceType::Topic, topic)
+    }
+
+    /// The topic in the field `topic`.
+    pub(super) fn topic(&self, operation: Operation) -> Result<Arc<Topic>, PageError> {
+        queries::topic(&self.access, operation, self.request.field("topic"))
+    }
+
+    pub(super) async fn ask<T: DeserializeOwned>(&self, broker: i32, query: &Query) -> Result<T, PageError> {
+        queries::ask(&self.console, &self.services, &self.access, broker, query).await
+    }
+
+    /// The answers with the brokers' ids, and a sentence for each broker without one.
+    pub(super) async fn ask_all<T: DeserializeOwned>(&self, query: &Query) -> (Vec<(i32, T)>, Vec<String>) {
+        let ids = self.services.cluster.membership.ids();
+        let (mut answers, mut notes) = (Vec::new(), Vec::new());
+        for (id, answer) in ids.iter().zip(join_all(ids.iter().map(|id| self.ask(*id, query))).await) {
+            match answer {
+                Ok(answer) => answers.push((*id, answer)),
+                Err(error) => notes.push(format!("The figures of broker {id} are missing: {}", error.message)),
+            }
+        }
+        (answers, notes)
+    }
+
+    /// Whether the search field selects a name.
+    pub(super) fn matches(&self, name: &str) -> bool {
+        name.to_lowercase().contains(&self.request.field("search").trim().to_lowercase())
+    }
+
+    /// The link to this page with one field changed.
+    pub(super) fn link_with(&self, name: &str, value: &str) -> String {
+        let others = self.request.fields.iter().filter(|(other, _)| *other != name && *other != "done");
+        render::link(
+            &self.request.path,
+            others.map(|(name, value)| (name.as_str(), value.as_str())).chain([(name, value)]),
+        )
+    }
+
+    /// The items of the requested page, and the values of `templates/paging.html`.
+    pub(super) fn page_of<'a, T>(&self, items: &'a [T]) -> Result<(&'a [T], Value), PageError> {
+        let pages = items.len().div_ceil(ROWS_PER_PAGE).max(1);
+        let page = self.request.number("page")?.unwrap_or(1).clamp(1, pages);
+        let link = |page: usize| (1..=pages).contains(&page).then(|| self.link_with("page", &page.to_string()));
+        let paging = json!({"page": page, "pages": pages, "total": items.len(), "previous": link(page - 1), "next": link(page + 1)});
+        Ok((items.chunks(ROWS_PER_PAGE).nth(page - 1).unwrap_or_default(), paging))
+    }
+}
+
+/// The results of a request about several items, if all have succeeded.
+pub(super) fn all<K, T>(
+    results: impl IntoIterator<Item = (K, lockgate_client::Result<T>)>,
+) -> Result<Vec<(K, T)>, PageError> {
+    results.into_iter().map(|(key, result)| Ok((key, result?))).collect()
+}

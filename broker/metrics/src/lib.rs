@@ -1,0 +1,413 @@
+//! The broker's metrics in OpenMetrics format. Alerts, dashboards and docs use their names, so they must not change.
+//!
+//! [`Metrics`] owns counters and histograms, which are updated at each event. Gauges are set for each scrape, from an
+//! [`ObservedState`].
+
+mod cluster;
+mod format;
+mod observed;
+mod process;
+mod requests;
+mod totals;
+
+use std::collections::HashSet;
+use std::fmt::{self, Write};
+use std::sync::atomic::AtomicI64;
+use std::time::Duration;
+
+use kafka_protocol::messages::ApiKey;
+use parking_lot::Mutex;
+use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::metrics::info::Info;
+use prometheus_client::registry::{Registry, Unit};
+
+pub use cluster::{ObservedCluster, ObservedShard};
+pub use format::MetricsFormat;
+use observed::ObservedGauges;
+pub use observed::{ObservedGroup, ObservedState};
+pub use process::ProcessUsage;
+pub use requests::ObservedRequests;
+pub use totals::TrafficTotals;
+
+/// The label with a request's API key. The name is formatted at the scrape.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct ApiLabel(i16);
+
+impl EncodeLabelValue for ApiLabel {
+    fn encode(&self, encoder: &mut LabelValueEncoder) -> Result<(), fmt::Error> {
+        match ApiKey::try_from(self.0) {
+            Ok(key) => write!(encoder, "{key:?}"),
+            Err(()) => write!(encoder, "{}", self.0),
+        }
+    }
+}
+
+/// The result of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum RequestOutcome {
+    /// The client got a response, which may contain errors.
+    Answered,
+    /// The connection was closed without a response.
+    Failed,
+}
+
+impl EncodeLabelValue for RequestOutcome {
+    fn encode(&self, encoder: &mut LabelValueEncoder) -> Result<(), fmt::Error> {
+        encoder.write_str(match self {
+            RequestOutcome::Answered => "answered",
+            RequestOutcome::Failed => "failed",
+        })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct RequestLabels {
+    api: ApiLabel,
+    outcome: RequestOutcome,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ApiLabels {
+    api: ApiLabel,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ListenerLabels {
+    listener: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct TopicLabels {
+    topic: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct StatusLabels {
+    status: u16,
+}
+
+/// Counters of one listener. Connections keep them, so that counting is a single addition.
+#[derive(Clone)]
+pub struct ListenerTraffic {
+    pub received: Counter,
+    pub sent: Counter,
+    connections: Gauge,
+}
+
+/// Counts an open connection of a listener until it is dropped.
+pub struct OpenConnection(Gauge);
+
+impl Drop for OpenConnection {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
+
+impl ListenerTraffic {
+    /// Counts a connection until the returned value is dropped.
+    pub fn open(&self) -> OpenConnection {
+        self.connections.inc();
+        OpenConnection(self.connections.clone())
+    }
+}
+
+/// All metrics of a broker. One per broker.
+pub struct Metrics {
+    registry: Registry,
+    requests: Family<RequestLabels, Counter>,
+    request_seconds: Family<ApiLabels, Histogram, fn() -> Histogram>,
+    connections: Family<ListenerLabels, Gauge>,
+    refused_connections: Family<ListenerLabels, Counter>,
+    received: Family<ListenerLabels, Counter>,
+    sent: Family<ListenerLabels, Counter>,
+    produced: Family<TopicLabels, Counter>,
+    fetched: Family<TopicLabels, Counter>,
+    registry_requests: Family<StatusLabels, Counter>,
+    /// Topics with counters, which are removed when a topic is deleted.
+    topics: Mutex<HashSet<String>>,
+    /// Time to make records durable.
+    pub flush_seconds: Histogram,
+    /// Connections closed because their session expired.
+    pub expired_sessions: Counter,
+    /// How often this broker became the owner of a shard.
+    pub shards_taken: Counter,
+    /// Other brokers that disappeared without handing over their shards.
+    pub brokers_lost: Counter,
+    observed: ObservedGauges,
+    counters: totals::RequestCounters,
+    scrape: Mutex<()>,
+}
+
+/// Buckets from 0.25 ms to 4 s.
+fn duration_histogram() -> Histogram {
+    Histogram::new(exponential_buckets(0.000_25, 2.0, 15))
+}
+
+impl Metrics {
+    /// `started_ms`: start of the process, milliseconds since 1970.
+    pub fn new(started_ms: i64) -> Self {
+        let mut metrics = Self {
+            registry: Registry::default(),
+            requests: Family::default(),
+            request_seconds: Family::new_with_constructor(duration_histogram),
+            connections: Family::default(),
+            refused_connections: Family::default(),
+            received: Family::default(),
+            sent: Family::default(),
+            produced: Family::default(),
+            fetched: Family::default(),
+            registry_requests: Family::default(),
+            topics: Mutex::default(),
+            flush_seconds: duration_histogram(),
+            expired_sessions: Counter::default(),
+            shards_taken: Counter::default(),
+            brokers_lost: Counter::default(),
+            observed: ObservedGauges::default(),
+            counters: Default::default(),
+            scrape: Mutex::default(),
+        };
+        metrics.register_traffic();
+        metrics.observed.register(&mut metrics.registry);
+        metrics.register_process(started_ms);
+        metrics
+    }
+
+    fn register_traffic(&mut self) {
+        let registry = &mut self.registry;
+        registry.register("lockgate_requests", "Requests, by type and how they ended", self.requests.clone());
+        registry.register_with_unit(
+            "lockgate_request_duration",
+            "From a request's last byte to its answer, by type; waits that the client asked for are included",
+            Unit::Seconds,
+            self.request_seconds.clone(),
+        );
+        registry.register("lockgate_connections", "Open connections, by listener", self.connections.clone());
+        let help = "Connections that were turned away because a limit was reached, by listener";
+        registry.register("lockgate_connections_refused", help, self.refused_connections.clone());
+        let bytes = Unit::Bytes;
+        let help = "Bytes received from clients, by listener, without TLS";
+        registry.register_with_unit("lockgate_received", help, bytes.clone(), self.received.clone());
+        let help = "Bytes sent to clients, by listener, without TLS";
+        registry.register_with_unit("lockgate_sent", help, bytes.clone(), self.sent.clone());
+        let help = "Bytes of record batches appended by clients, by topic";
+        registry.register_with_unit("lockgate_topic_produced", help, bytes.clone(), self.produced.clone());
+        let help = "Bytes of record batches read by clients, by topic";
+        registry.register_with_unit("lockgate_topic_fetched", help, bytes, self.fetched.clone());
+        let help = "Requests to the schema registry, by HTTP status";
+        registry.register("lockgate_schema_registry_requests", help, self.registry_requests.clone());
+        let help = "Time to make records durable";
+        registry.register_with_unit("lockgate_flush_duration", help, Unit::Seconds, self.flush_seconds.clone());
+        let help = "Connections closed because their client did not authenticate again in time";
+        registry.register("lockgate_expired_sessions", help, self.expired_sessions.clone());
+        let help = "Times that this broker began to serve a shard";
+        registry.register("lockgate_shards_taken", help, self.shards_taken.clone());
+        let help = "Other brokers that were gone without handing their shards over, as this one has seen";
+        registry.register("lockgate_cluster_brokers_lost", help, self.brokers_lost.clone());
+    }
+
+    fn register_process(&mut self, started_ms: i64) {
+        let build = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
+        self.registry.register("lockgate_build", "The running version", build);
+        let started = Gauge::<i64, AtomicI64>::default();
+        started.set(started_ms / 1000);
+        self.registry.register("process_start_time_seconds", "Start of the process, seconds since 1970", started);
+    }
+
+    /// Counts a finished request.
+    pub fn record_request(&self, api: i16, outcome: RequestOutcome, took: Duration) {
+        if outcome == RequestOutcome::Failed {
+            self.counters.failures.inc();
+        } else if api == ApiKey::Produce as i16 {
+            self.counters.produce_requests.inc();
+            self.counters.produce_micros.inc_by(took.as_micros() as u64);
+        }
+        let api = ApiLabel(api);
+        self.requests.get_or_create(&RequestLabels { api, outcome }).inc();
+        self.request_seconds.get_or_create(&ApiLabels { api }).observe(took.as_secs_f64());
+    }
+
+    /// The counters for the connections of a listener.
+    pub fn traffic(&self, listener: &str) -> ListenerTraffic {
+        let labels = ListenerLabels { listener: listener.to_owned() };
+        // The counter exists before the first refusal, so that Prometheus sees it increase from 0.
+        drop(self.refused_connections.get_or_create(&labels));
+        ListenerTraffic {
+            received: self.received.get_or_create(&labels).clone(),
+            sent: self.sent.get_or_create(&labels).clone(),
+            connections: self.connections.get_or_create(&labels).clone(),
+        }
+    }
+
+    pub fn count_registry_request(&self, status: u16) {
+        self.registry_requests.get_or_create(&StatusLabels { status }).inc();
+    }
+
+    pub fn count_refused_connection(&self, listener: &str) {
+        self.refused_connections.get_or_create(&ListenerLabels { listener: listener.to_owned() }).inc();
+    }
+
+    /// Counts bytes that a client appended to an existing topic.
+    pub fn count_produced(&self, topic: &str, bytes: u64) {
+        self.add_topic_bytes(&self.produced, topic, bytes);
+    }
+
+    /// Counts bytes that a client read from an existing topic.
+    pub fn count_fetched(&self, topic: &str, bytes: u64) {
+        self.add_topic_bytes(&self.fetched, topic, bytes);
+    }
+
+    fn add_topic_bytes(&self, family: &Family<TopicLabels, Counter>, topic: &str, bytes: u64) {
+        let labels = TopicLabels { topic: topic.to_owned() };
+        if let Some(counter) = family.get(&labels) {
+            counter.inc_by(bytes);
+            return;
+        }
+        self.topics.lock().insert(topic.to_owned());
+        family.get_or_create(&labels).inc_by(bytes);
+    }
+
+    /// All metrics as OpenMetrics text, with gauges from `observed`.
+    pub fn text(&self, observed: &ObservedState) -> String {
+        // Concurrent scrapes would clear each other's series.
+        let _scrape = self.scrape.lock();
+        self.observed.set(observed);
+        self.remove_deleted_topics(observed);
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &self.registry).expect("writing to a string cannot fail");
+        text
+    }
+
+    /// Removes the counters of deleted topics. Otherwise clients could create any number of series.
+    fn remove_deleted_topics(&self, observed: &ObservedState) {
+        let existing: HashSet<&str> = observed.topic_bytes.iter().map(|(topic, _)| topic.as_str()).collect();
+        self.topics.lock().retain(|topic| {
+            let exists = existing.contains(topic.as_str());
+            if !exists {
+                let labels = TopicLabels { topic: topic.clone() };
+                self.produced.remove(&labels);
+                self.fetched.remove(&labels);
+            }
+            exists
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn observed(topics: &[&str]) -> ObservedState {
+        ObservedState {
+            topic_bytes: topics.iter().map(|topic| (topic.to_string(), 4096)).collect(),
+            groups: vec![("Stable".to_owned(), 2)],
+            single_groups: vec![ObservedGroup {
+                group: "a\"b".into(),
+                state: "Stable",
+                members: 3,
+                lags: vec![("orders".into(), 1, 42)],
+            }],
+            group_series_omitted: 7,
+            transactions: vec![("Ongoing", 2)],
+            timed_out_transactions: 4,
+            certificates: vec![("clients".to_owned(), 1_900_000_000)],
+            denied_operations: 3,
+            catalog_version: 12,
+            cluster: ObservedCluster {
+                brokers: 3,
+                is_controller: false,
+                unserved_shards: 1,
+                skew_seconds: -2,
+                catalog_trusted: false,
+                journal_bytes: 4_096,
+                journals_lost: 1,
+                shards: vec![ObservedShard { shard: 2, epoch: 7, lease_ms: 1_400, undurable_ms: 250 }],
+            },
+            authority_validity: (1_788_220_800, 2_000_000_000),
+            clock_ms: 1_800_000_000_500,
+            bucket_requests: vec![ObservedRequests {
+                kind: "put",
+                requests: 12,
+                failed: 1,
+                bytes: 4096,
+                took: Duration::from_millis(250),
+            }],
+            ..ObservedState::default()
+        }
+    }
+
+    #[test]
+    fn text_contains_all_metrics_with_their_names() {
+        let metrics = Metrics::new(1_800_000_000_000);
+        metrics.record_request(ApiKey::Metadata as i16, RequestOutcome::Answered, Duration::from_millis(3));
+        let traffic = metrics.traffic("clients");
+        let open = traffic.open();
+        traffic.received.inc_by(100);
+        metrics.count_produced("orders", 500);
+        let text = metrics.text(&observed(&["orders"]));
+        for line in [
+            "lockgate_requests_total{api=\"Metadata\",outcome=\"answered\"} 1",
+            "lockgate_request_duration_seconds_bucket{le=\"0.004\",api=\"Metadata\"} 1",
+            "lockgate_connections{listener=\"clients\"} 1",
+            "lockgate_received_bytes_total{listener=\"clients\"} 100",
+            "lockgate_topic_produced_bytes_total{topic=\"orders\"} 500",
+            "lockgate_topic_size_bytes{topic=\"orders\"} 4096",
+            "lockgate_groups{state=\"Stable\"} 2",
+            "lockgate_group_state{group=\"a\\\"b\",state=\"Stable\"} 1",
+            "lockgate_group_members{group=\"a\\\"b\"} 3",
+            "lockgate_group_lag{group=\"a\\\"b\",topic=\"orders\",partition=\"1\"} 42",
+            "lockgate_group_series_omitted 7",
+            "lockgate_transactions{state=\"Ongoing\"} 2",
+            "lockgate_transactions_timed_out_total 4",
+            "lockgate_certificate_expiry_timestamp_seconds{listener=\"clients\"} 1900000000",
+            "lockgate_denied_operations_total 3",
+            "lockgate_catalog_version 12",
+            "lockgate_cluster_brokers 3",
+            "lockgate_cluster_controller 0",
+            "lockgate_cluster_clock_skew_seconds -2",
+            "lockgate_catalog_trusted 0",
+            "lockgate_shards 1",
+            "lockgate_cluster_shards_unserved 1",
+            "lockgate_shard_leader_epoch{shard=\"2\"} 7",
+            "lockgate_shard_lease_seconds{shard=\"2\"} 1.4",
+            "lockgate_journal_bytes 4096",
+            "lockgate_journals_lost 1",
+            "lockgate_shard_undurable_seconds{shard=\"2\"} 0.25",
+            "lockgate_authority_expiry_timestamp_seconds 2000000000",
+            "lockgate_authority_valid_from_timestamp_seconds 1788220800",
+            "lockgate_clock_timestamp_seconds 1800000000.5",
+            "lockgate_bucket_requests_total{kind=\"put\"} 12",
+            "lockgate_bucket_failed_requests_total{kind=\"put\"} 1",
+            "lockgate_bucket_transferred_bytes_total{kind=\"put\"} 4096",
+            "lockgate_bucket_request_seconds_total{kind=\"put\"} 0.25",
+            "process_start_time_seconds 1800000000",
+            "# EOF",
+        ] {
+            assert!(text.lines().any(|found| found == line), "{line} is missing in\n{text}");
+        }
+        assert!(text.contains("process_resident_memory_bytes "));
+        let without = metrics.text(&ObservedState { single_groups: Vec::new(), ..observed(&["orders"]) });
+        assert!(!without.contains("lockgate_group_lag{"), "a deleted group has no series");
+        let single = metrics.text(&ObservedState::default());
+        assert!(single.contains("lockgate_cluster_controller 1") && !single.contains("lockgate_shard_lease_seconds{"));
+        drop(open);
+        assert!(metrics.text(&observed(&["orders"])).contains("lockgate_connections{listener=\"clients\"} 0"));
+    }
+
+    #[test]
+    fn text_omits_deleted_topics() {
+        let metrics = Metrics::new(0);
+        metrics.count_produced("gone", 1);
+        metrics.count_fetched("gone", 1);
+        metrics.count_fetched("stays", 1);
+        let text = metrics.text(&observed(&["stays"]));
+        assert!(
+            !text.contains("\"gone\"") && text.contains("lockgate_topic_fetched_bytes_total{topic=\"stays\"} 1"),
+            "{text}"
+        );
+        assert_eq!(metrics.topics.lock().len(), 1);
+    }
+}

@@ -1,0 +1,214 @@
+//! The table of Kafka APIs that the broker serves, with every property that differs from API to API.
+//!
+//! Requests outside the table are not decoded. ApiVersions advertises it, and `service` derives its dispatch from it. A new API
+//! needs a row here, a request handler in `service` and an authorization rule in `auth::guard`.
+
+use kafka_protocol::messages::ApiKey;
+
+/// Calls a macro with the whole table. Its columns are the fields of [`Api`].
+///
+/// Versions are listed when they are implemented and tested, at most those in the message's `VERSIONS`.
+/// `ApiKey::valid_versions()` of kafka-protocol 0.18 also reports versions that it cannot decode: OffsetCommit and
+/// OffsetFetch above 9, InitProducerId above 5.
+#[macro_export]
+macro_rules! for_each_api {
+    ($callback:ident) => {
+        $callback! {
+        // API                         versions handler        throttle    pipelining  on      relay    request type
+        //                                                     time                    disconnect
+        // Produce versions 0 to 2 are advertised and refused: librdkafka 2.0 stops compressing when Produce starts at 3.
+        [Produce                       0..=13  Produce         AtEnd       Produce     Cancel  Refused  ProduceRequest]
+        [Fetch                         4..=18  Fetch           SinceV1     Consumer    Cancel  Refused  FetchRequest]
+        [ListOffsets                   1..=10  Service         SinceV2     Consumer    Cancel  Allowed  ListOffsetsRequest]
+        [Metadata                      0..=13  Service         SinceV3     Sequential  Finish  Refused  MetadataRequest]
+        [OffsetCommit                  2..=9   Service         SinceV3     Consumer    Cancel  Allowed  OffsetCommitRequest]
+        [OffsetFetch                   1..=9   Service         SinceV3     Consumer    Cancel  Allowed  OffsetFetchRequest]
+        [FindCoordinator               0..=6   Service         SinceV1     Consumer    Cancel  Refused  FindCoordinatorRequest]
+        [JoinGroup                     0..=9   Service         SinceV2     Consumer    Cancel  Refused  JoinGroupRequest]
+        [Heartbeat                     0..=4   Service         SinceV1     Consumer    Cancel  Refused  HeartbeatRequest]
+        [LeaveGroup                    0..=5   Service         SinceV1     Consumer    Cancel  Refused  LeaveGroupRequest]
+        [SyncGroup                     0..=5   Service         SinceV1     Consumer    Cancel  Refused  SyncGroupRequest]
+        [DescribeGroups                0..=6   Service         SinceV1     Sequential  Cancel  Allowed  DescribeGroupsRequest]
+        [ListGroups                    0..=5   Service         SinceV1     Sequential  Cancel  Allowed  ListGroupsRequest]
+        [SaslHandshake                 0..=1   Authentication  Absent      Sequential  Cancel  Refused  SaslHandshakeRequest]
+        [ApiVersions                   0..=4   Authentication  AtEnd       Sequential  Cancel  Refused  ApiVersionsRequest]
+        [CreateTopics                  2..=7   Service         SinceV2     Sequential  Finish  Refused  CreateTopicsRequest]
+        [DeleteTopics                  1..=6   Service         SinceV1     Sequential  Finish  Refused  DeleteTopicsRequest]
+        [DeleteRecords                 0..=2   Service         SinceV0     Sequential  Finish  Allowed  DeleteRecordsRequest]
+        [InitProducerId                0..=5   Service         SinceV0     Sequential  Finish  Refused  InitProducerIdRequest]
+        [OffsetForLeaderEpoch          2..=4   Service         SinceV2     Sequential  Cancel  Refused  OffsetForLeaderEpochRequest]
+        [DescribeAcls                  1..=3   Service         SinceV0     Sequential  Cancel  Refused  DescribeAclsRequest]
+        [CreateAcls                    1..=3   Service         SinceV0     Sequential  Finish  Refused  CreateAclsRequest]
+        [DeleteAcls                    1..=3   Service         SinceV0     Sequential  Finish  Refused  DeleteAclsRequest]
+        [DescribeConfigs               1..=4   Service         SinceV0     Sequential  Cancel  Refused  DescribeConfigsRequest]
+        [AlterConfigs                  0..=2   Service         SinceV0     Sequential  Finish  Refused  AlterConfigsRequest]
+        [SaslAuthenticate              0..=2   Authentication  Absent      Sequential  Cancel  Refused  SaslAuthenticateRequest]
+        [CreatePartitions              0..=3   Service         SinceV0     Sequential  Finish  Refused  CreatePartitionsRequest]
+        [DeleteGroups                  0..=2   Service         SinceV0     Sequential  Cancel  Allowed  DeleteGroupsRequest]
+        [IncrementalAlterConfigs       0..=1   Service         SinceV0     Sequential  Finish  Refused  IncrementalAlterConfigsRequest]
+        [OffsetDelete                  0..=0   Service         AfterError  Sequential  Cancel  Allowed  OffsetDeleteRequest]
+        [DescribeClientQuotas          0..=1   Service         SinceV0     Sequential  Cancel  Refused  DescribeClientQuotasRequest]
+        [AlterClientQuotas             0..=1   Service         SinceV0     Sequential  Finish  Refused  AlterClientQuotasRequest]
+        [DescribeUserScramCredentials  0..=0   Service         SinceV0     Sequential  Cancel  Refused  DescribeUserScramCredentialsRequest]
+        [AlterUserScramCredentials     0..=0   Service         SinceV0     Sequential  Finish  Refused  AlterUserScramCredentialsRequest]
+        [DescribeCluster               0..=2   Service         SinceV0     Sequential  Cancel  Refused  DescribeClusterRequest]
+        [DescribeTopicPartitions       0..=0   Service         SinceV0     Sequential  Cancel  Refused  DescribeTopicPartitionsRequest]
+        [DescribeLogDirs               1..=4   Service         SinceV0     Sequential  Cancel  Refused  DescribeLogDirsRequest]
+        [ElectLeaders                  0..=2   Service         SinceV0     Sequential  Finish  Refused  ElectLeadersRequest]
+        [ListConfigResources           0..=1   Service         SinceV0     Sequential  Cancel  Refused  ListConfigResourcesRequest]
+        [ListPartitionReassignments    0..=0   Service         SinceV0     Sequential  Cancel  Refused  ListPartitionReassignmentsRequest]
+        [AddPartitionsToTxn            0..=5   Service         SinceV0     Sequential  Cancel  Refused  AddPartitionsToTxnRequest]
+        [AddOffsetsToTxn               0..=4   Service         SinceV0     Sequential  Cancel  Refused  AddOffsetsToTxnRequest]
+        [EndTxn                        0..=5   Service         SinceV0     Sequential  Cancel  Refused  EndTxnRequest]
+        [WriteTxnMarkers               1..=1   Service         Absent      Sequential  Finish  Allowed  WriteTxnMarkersRequest]
+        [TxnOffsetCommit               0..=5   Service         SinceV0     Sequential  Finish  Refused  TxnOffsetCommitRequest]
+        [DescribeProducers             0..=0   Service         SinceV0     Sequential  Cancel  Allowed  DescribeProducersRequest]
+        [DescribeTransactions          0..=0   Service         SinceV0     Sequential  Cancel  Allowed  DescribeTransactionsRequest]
+        [ListTransactions              0..=2   Service         SinceV0     Sequential  Cancel  Allowed  ListTransactionsRequest]
+        [ConsumerGroupHeartbeat        0..=1   Service         SinceV0     Consumer    Cancel  Refused  ConsumerGroupHeartbeatRequest]
+        [ConsumerGroupDescribe         0..=1   Service         SinceV0     Sequential  Cancel  Allowed  ConsumerGroupDescribeRequest]
+        }
+    };
+}
+pub use for_each_api;
+
+macro_rules! define_apis {
+    ($([$key:ident $min:literal..=$max:literal $handler:ident $throttle_time:ident $pipelining:ident
+        $on_disconnect:ident $relay:ident $request:ident])*) => {
+        /// All APIs that are served.
+        pub const APIS: &[Api] = &[$(Api {
+            key: ApiKey::$key,
+            min: $min,
+            max: $max,
+            handler: Handler::$handler,
+            throttle_time: ThrottleTime::$throttle_time,
+            pipelining: Pipelining::$pipelining,
+            on_disconnect: OnDisconnect::$on_disconnect,
+            relay: Relay::$relay,
+        }),*];
+    };
+}
+for_each_api!(define_apis);
+
+/// One row of the table.
+#[derive(Clone, Copy, Debug)]
+pub struct Api {
+    pub key: ApiKey,
+    /// First version that is served.
+    pub min: i16,
+    /// Last version that is served.
+    pub max: i16,
+    pub handler: Handler,
+    pub throttle_time: ThrottleTime,
+    pub pipelining: Pipelining,
+    pub on_disconnect: OnDisconnect,
+    pub relay: Relay,
+}
+
+impl Api {
+    pub(super) fn find(code: i16) -> Option<&'static Self> {
+        APIS.iter().find(|api| api.key as i16 == code)
+    }
+
+    pub fn supports(&self, version: i16) -> bool {
+        (self.min..=self.max).contains(&version)
+    }
+}
+
+/// What handles the requests of an API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handler {
+    /// The connection's authentication. Only these requests are allowed before a client is authenticated.
+    Authentication,
+    /// The produce path, which appends before the response to an earlier request is ready.
+    Produce,
+    /// The fetch path, whose responses refer to records in files.
+    Fetch,
+    /// An implementation of `service::RequestHandler`.
+    Service,
+}
+
+/// Where a response has its throttle time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ThrottleTime {
+    /// Nowhere: clients are throttled without being told.
+    Absent,
+    /// Behind fields of variable length, where only the handler can set it.
+    AtEnd,
+    /// At the start, in all versions.
+    SinceV0,
+    /// At the start, since version 1.
+    SinceV1,
+    /// At the start, since version 2.
+    SinceV2,
+    /// At the start, since version 3.
+    SinceV3,
+    /// Behind the error code at the start.
+    AfterError,
+}
+
+/// Which requests of a connection are processed while earlier ones still wait for their responses. They start in order, and only
+/// requests of the same class overlap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pipelining {
+    /// The next batch is appended while earlier ones wait for the disk.
+    Produce,
+    /// Members of one group may share a connection: JoinGroup waits for the other members, whose requests follow.
+    Consumer,
+    /// A request starts when all earlier ones are answered, and the next one when it is answered itself.
+    Sequential,
+}
+
+/// What happens to a request whose client disconnects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnDisconnect {
+    /// The handler stops. Coordinators finish by themselves what they have started.
+    Cancel,
+    /// The handler finishes: it makes a change in several steps. Metadata may create topics.
+    Finish,
+}
+
+/// Whether a broker answers a request that an administrator has sent to another broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Relay {
+    /// Applications find the right broker themselves, and every broker answers the rest.
+    Refused,
+    /// Administrators ask for it, and only one broker knows the answer.
+    Allowed,
+}
+
+/// Decodes a frame from the network as the broker does.
+#[cfg(fuzzing)]
+pub fn fuzz_request(frame: &[u8]) {
+    let Ok(request) = super::EncodedRequest::parse(bytes::Bytes::copy_from_slice(frame)) else { return };
+    if !request.has_supported_version() {
+        return;
+    }
+    macro_rules! decode {
+        ($([$key:ident $min:literal..=$max:literal $handler:ident $throttle_time:ident $pipelining:ident
+            $on_disconnect:ident $relay:ident $request:ident])*) => {
+            match request.api.key {
+                $(ApiKey::$key => drop(request.decode::<kafka_protocol::messages::$request>()),)*
+                _ => {}
+            }
+        };
+    }
+    for_each_api!(decode);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema;
+
+    #[test]
+    fn every_served_version_has_a_schema() {
+        for api in APIS {
+            for version in api.min..=api.max {
+                let refused = schema::check(api.key as i16, version, &[]);
+                let unknown = matches!(refused, Err(schema::MalformedRequest::UnknownVersion { .. }));
+                assert!(!unknown || api.key == ApiKey::Produce && version < 3, "{:?} version {version}", api.key);
+            }
+        }
+    }
+}

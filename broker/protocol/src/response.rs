@@ -1,0 +1,66 @@
+//! Encoded responses: frames of bytes and file ranges, ready to be sent.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::protocol::{Encodable, HeaderVersion};
+use lockgate_common::limits;
+use lockgate_storage::store::ByteSource;
+
+use super::ProtocolError;
+
+/// A response frame in parts, with its length and header. Empty when the client wants no response.
+#[derive(Debug, Default)]
+pub struct EncodedResponse {
+    pub parts: Vec<ByteSource>,
+}
+
+impl EncodedResponse {
+    pub fn len(&self) -> usize {
+        self.parts.iter().map(ByteSource::len).sum()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
+    /// The message without its length and header; `None` when parts of it are ranges of files.
+    pub fn into_body(mut self, header_version: i16) -> Option<Bytes> {
+        match (self.parts.pop(), self.parts.is_empty()) {
+            (Some(ByteSource::Memory(frame)), true) => Some(frame.slice(start_frame(header_version, 0, 0).len()..)),
+            _ => None,
+        }
+    }
+}
+
+/// Encodes a whole response message.
+pub fn encode<R: Encodable + HeaderVersion>(
+    response: &R,
+    version: i16,
+    correlation_id: i32,
+) -> Result<EncodedResponse, ProtocolError> {
+    let to_error = |error: anyhow::Error| ProtocolError::Encode(error.to_string());
+    let size = response.compute_size(version).map_err(to_error)?;
+    if size > limits::RESPONSE_BYTES {
+        return Err(ProtocolError::Encode(format!("{size} bytes are more than {}", limits::RESPONSE_BYTES)));
+    }
+    let mut frame = start_frame(R::header_version(version), correlation_id, size);
+    response.encode(&mut frame, version).map_err(to_error)?;
+    Ok(EncodedResponse { parts: vec![ByteSource::Memory(finish_frame(frame, 0))] })
+}
+
+/// Starts a frame: room for the length, the correlation id, and empty tagged fields where the header has them.
+pub(super) fn start_frame(header_version: i16, correlation_id: i32, size_hint: usize) -> BytesMut {
+    let mut frame = BytesMut::with_capacity(size_hint + 9);
+    frame.put_i32(0);
+    frame.put_i32(correlation_id);
+    if header_version >= 1 {
+        frame.put_u8(0);
+    }
+    frame
+}
+
+/// Writes the frame's length, counting `following` bytes that are sent after it.
+pub(super) fn finish_frame(mut frame: BytesMut, following: usize) -> Bytes {
+    let length = (frame.len() - 4 + following) as u32;
+    frame[..4].copy_from_slice(&length.to_be_bytes());
+    frame.freeze()
+}

@@ -1,0 +1,306 @@
+//! Checks encoded requests against Kafka's message definitions before they are decoded.
+//!
+//! The decoder allocates as many elements as a request claims to have. Requests that pass this check have them. The check itself
+//! allocates nothing.
+
+use lockgate_common::limits::REQUEST_ELEMENTS;
+use thiserror::Error;
+
+use super::schema_table::request_schema;
+
+/// Last version of fields that still exist.
+pub(super) const LAST: i16 = i16::MAX;
+
+/// Bytes before the client id: key, version, correlation id.
+const FIXED_HEADER: usize = 8;
+
+/// Why a request is not decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum MalformedRequest {
+    #[error("request {key} version {version} is not known here")]
+    UnknownVersion { key: i16, version: i16 },
+    #[error("{field}: the request ends in the middle")]
+    Truncated { field: &'static str },
+    #[error("{field}: length {length} is not allowed")]
+    Length { field: &'static str, length: i64 },
+    #[error("{field}: {count} elements cannot fit into the {remaining} bytes that follow")]
+    Count { field: &'static str, count: u32, remaining: usize },
+    #[error("{field}: a number is encoded in more than its 32 bits")]
+    Varint { field: &'static str },
+    #[error("{field}: may not be null")]
+    Null { field: &'static str },
+    #[error("{field}: is not UTF-8")]
+    Text { field: &'static str },
+    #[error("tagged field {tag} is out of order or does not fill its size")]
+    Tag { tag: u32 },
+    #[error("the request holds more than {REQUEST_ELEMENTS} array elements and tagged fields")]
+    TooManyElements,
+    #[error("{0} bytes follow the end of the request")]
+    Trailing(usize),
+}
+
+/// The type of a field.
+#[derive(Clone, Copy)]
+pub(super) enum FieldType {
+    /// A number of bytes.
+    Fixed(usize),
+    Text,
+    Bytes,
+    Array(&'static FieldType),
+    Struct(&'static [Field]),
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Field {
+    name: &'static str,
+    kind: FieldType,
+    first: i16,
+    last: i16,
+    /// Versions in which the field may be null.
+    nullable: Option<(i16, i16)>,
+    tag: Option<u32>,
+}
+
+pub(super) const fn field(name: &'static str, kind: FieldType, first: i16, last: i16) -> Field {
+    Field { name, kind, first, last, nullable: None, tag: None }
+}
+
+impl Field {
+    pub(super) const fn nullable(mut self, first: i16, last: i16) -> Self {
+        self.nullable = Some((first, last));
+        self
+    }
+
+    pub(super) const fn tagged(mut self, tag: u32) -> Self {
+        self.tag = Some(tag);
+        self
+    }
+
+    fn in_version(&self, version: i16) -> bool {
+        self.first <= version && version <= self.last
+    }
+
+    fn may_be_null(&self, version: i16) -> bool {
+        self.nullable.is_some_and(|(first, last)| first <= version && version <= last)
+    }
+}
+
+/// The fields of one request type.
+pub(super) struct RequestSchema {
+    pub(super) first: i16,
+    pub(super) last: i16,
+    /// First version with compact lengths and tagged fields.
+    pub(super) flexible: i16,
+    pub(super) fields: &'static [Field],
+}
+
+/// Checks a request body before it is decoded.
+pub fn check(key: i16, version: i16, body: &[u8]) -> Result<(), MalformedRequest> {
+    let known = request_schema(key).filter(|schema| schema.first <= version && version <= schema.last);
+    let schema = known.ok_or(MalformedRequest::UnknownVersion { key, version })?;
+    let mut checker = SchemaChecker::new(body, version, version >= schema.flexible);
+    checker.check_fields(schema.fields)?;
+    match checker.rest.len() {
+        trailing if trailing <= MAX_TRAILING_BYTES => Ok(()),
+        trailing => Err(MalformedRequest::Trailing(trailing)),
+    }
+}
+
+/// Bytes that may follow the end of a request. Apache Kafka ignores all of them, and clients rely on it: librdkafka (as of 2.12)
+/// sends three after Metadata 13 for all topics and one after AlterUserScramCredentials. More are an error, because they
+/// show a mistake in the schema.
+pub const MAX_TRAILING_BYTES: usize = 4;
+
+/// Checks a request header before it is decoded, and returns its length. `frame` may have more bytes. Header version 0 has no
+/// client id, version 2 has tagged fields.
+pub fn check_header(header_version: i16, frame: &[u8]) -> Result<usize, MalformedRequest> {
+    let mut checker = SchemaChecker::new(frame, header_version, header_version >= 2);
+    checker.take_bytes("RequestHeader", FIXED_HEADER)?;
+    if header_version >= 1 {
+        // The client id is never compact, so that brokers can read it in versions that they do not know.
+        let length = i64::from(i16::from_be_bytes(checker.read_array("ClientId")?));
+        if length >= 0 {
+            checker.check_text("ClientId", length as usize)?;
+        } else if length != -1 {
+            return Err(MalformedRequest::Length { field: "ClientId", length });
+        }
+    }
+    if checker.flexible {
+        checker.check_tags(&[])?;
+    }
+    Ok(frame.len() - checker.rest.len())
+}
+
+struct SchemaChecker<'a> {
+    rest: &'a [u8],
+    version: i16,
+    flexible: bool,
+    elements_left: usize,
+}
+
+impl<'a> SchemaChecker<'a> {
+    fn new(rest: &'a [u8], version: i16, flexible: bool) -> Self {
+        Self { rest, version, flexible, elements_left: REQUEST_ELEMENTS }
+    }
+
+    fn check_fields(&mut self, fields: &'static [Field]) -> Result<(), MalformedRequest> {
+        let version = self.version;
+        for field in fields.iter().filter(|field| field.tag.is_none() && field.in_version(version)) {
+            self.check_value(field.name, field.kind, field.may_be_null(version))?;
+        }
+        if self.flexible { self.check_tags(fields) } else { Ok(()) }
+    }
+
+    fn check_value(&mut self, name: &'static str, kind: FieldType, nullable: bool) -> Result<(), MalformedRequest> {
+        match kind {
+            FieldType::Fixed(size) => self.take_bytes(name, size).map(drop),
+            FieldType::Text => match self.read_length(name, nullable, 2)? {
+                Some(length) => self.check_text(name, length as usize),
+                None => Ok(()),
+            },
+            FieldType::Bytes => match self.read_length(name, nullable, 4)? {
+                Some(length) => self.take_bytes(name, length as usize).map(drop),
+                None => Ok(()),
+            },
+            FieldType::Array(element) => match self.read_length(name, nullable, 4)? {
+                Some(count) => self.check_elements(name, *element, count),
+                None => Ok(()),
+            },
+            FieldType::Struct(fields) if nullable => match self.read_array::<1>(name)?[0] as i8 {
+                1 => self.check_fields(fields),
+                -1 => Ok(()),
+                marker => Err(MalformedRequest::Length { field: name, length: i64::from(marker) }),
+            },
+            FieldType::Struct(fields) => self.check_fields(fields),
+        }
+    }
+
+    fn check_elements(&mut self, name: &'static str, element: FieldType, count: u32) -> Result<(), MalformedRequest> {
+        let remaining = self.rest.len();
+        let min_size = self.min_size(element);
+        if u64::from(count) * min_size as u64 > remaining as u64 {
+            return Err(MalformedRequest::Count { field: name, count, remaining });
+        }
+        self.count_elements(count)?;
+        if let FieldType::Fixed(size) = element {
+            return self.take_bytes(name, count as usize * size).map(drop);
+        }
+        (0..count).try_for_each(|_| self.check_value(name, element, false))
+    }
+
+    /// The minimum encoded size of a value. An empty array is only its length, so elements do not count.
+    fn min_size(&self, kind: FieldType) -> usize {
+        match kind {
+            FieldType::Fixed(size) => size,
+            FieldType::Text => {
+                if self.flexible {
+                    1
+                } else {
+                    2
+                }
+            }
+            FieldType::Bytes | FieldType::Array(_) => {
+                if self.flexible {
+                    1
+                } else {
+                    4
+                }
+            }
+            FieldType::Struct(fields) => {
+                let present = fields.iter().filter(|field| field.tag.is_none() && field.in_version(self.version));
+                let size = |field: &Field| match field.kind {
+                    FieldType::Struct(_) if field.may_be_null(self.version) => 1,
+                    kind => self.min_size(kind),
+                };
+                present.map(size).sum::<usize>() + usize::from(self.flexible)
+            }
+        }
+    }
+
+    /// Known tagged fields must have exactly the size that they claim, because the decoder ignores it.
+    fn check_tags(&mut self, fields: &'static [Field]) -> Result<(), MalformedRequest> {
+        const NAME: &str = "tagged fields";
+        let count = self.read_varint(NAME)?;
+        self.count_elements(count)?;
+        let mut next = 0;
+        for _ in 0..count {
+            let tag = self.read_varint(NAME)?;
+            if u64::from(tag) < next {
+                return Err(MalformedRequest::Tag { tag });
+            }
+            next = u64::from(tag) + 1;
+            let size = self.read_varint(NAME)? as usize;
+            let value = self.take_bytes(NAME, size)?;
+            let known = fields.iter().find(|field| field.tag == Some(tag));
+            if let Some(field) = known {
+                if !field.in_version(self.version) {
+                    return Err(MalformedRequest::Tag { tag });
+                }
+                let behind = std::mem::replace(&mut self.rest, value);
+                self.check_value(field.name, field.kind, field.may_be_null(self.version))?;
+                if !std::mem::replace(&mut self.rest, behind).is_empty() {
+                    return Err(MalformedRequest::Tag { tag });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The length of a string, of bytes or of an array; `None` for null. `width` is its size in versions that are not flexible.
+    fn read_length(
+        &mut self,
+        name: &'static str,
+        nullable: bool,
+        width: usize,
+    ) -> Result<Option<u32>, MalformedRequest> {
+        let length = match (self.flexible, width) {
+            (true, _) => i64::from(self.read_varint(name)?) - 1,
+            (false, 2) => i64::from(i16::from_be_bytes(self.read_array(name)?)),
+            (false, _) => i64::from(i32::from_be_bytes(self.read_array(name)?)),
+        };
+        match u32::try_from(length) {
+            Ok(length) => Ok(Some(length)),
+            Err(_) if length == -1 && nullable => Ok(None),
+            Err(_) if length == -1 => Err(MalformedRequest::Null { field: name }),
+            Err(_) => Err(MalformedRequest::Length { field: name, length }),
+        }
+    }
+
+    fn count_elements(&mut self, elements: u32) -> Result<(), MalformedRequest> {
+        let left = self.elements_left.checked_sub(elements as usize);
+        self.elements_left = left.ok_or(MalformedRequest::TooManyElements)?;
+        Ok(())
+    }
+
+    fn read_varint(&mut self, field: &'static str) -> Result<u32, MalformedRequest> {
+        let mut value = 0u64;
+        for shift in [0, 7, 14, 21, 28] {
+            let byte = self.read_array::<1>(field)?[0];
+            value |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return u32::try_from(value).map_err(|_| MalformedRequest::Varint { field });
+            }
+        }
+        Err(MalformedRequest::Varint { field })
+    }
+
+    fn check_text(&mut self, field: &'static str, length: usize) -> Result<(), MalformedRequest> {
+        let bytes = self.take_bytes(field, length)?;
+        std::str::from_utf8(bytes).map(drop).map_err(|_| MalformedRequest::Text { field })
+    }
+
+    fn read_array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], MalformedRequest> {
+        let (head, rest) = self.rest.split_first_chunk().ok_or(MalformedRequest::Truncated { field })?;
+        self.rest = rest;
+        Ok(*head)
+    }
+
+    fn take_bytes(&mut self, field: &'static str, size: usize) -> Result<&'a [u8], MalformedRequest> {
+        let (head, rest) = self.rest.split_at_checked(size).ok_or(MalformedRequest::Truncated { field })?;
+        self.rest = rest;
+        Ok(head)
+    }
+}
+
+#[cfg(test)]
+mod tests;

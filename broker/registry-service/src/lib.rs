@@ -1,0 +1,222 @@
+//! The schema registry in a broker. [`lockgate_registry`] decides on requests; this connects it to clients, ACLs and the log.
+//!
+//! Each broker has a replica of `_schemas`, which catches up with the topic's leader before a request. A change is appended only
+//! if the topic still ends where the replica does. So two brokers cannot give one id to two schemas, and none of them is special.
+
+mod access;
+pub mod http;
+mod log;
+mod replica;
+mod validation;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use lockgate_auth::Session;
+use lockgate_registry::{ApiError, OwnerMark, RegistryRecord, Request, Response, SCHEMAS_TOPIC};
+use lockgate_service::Services;
+use lockgate_service::schemas::{SchemaBatch, SchemaLogRequest, SchemaLogResponse, SchemaRefusals, SchemaService};
+use lockgate_storage::log::LogError;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::{sleep, timeout};
+
+pub use access::SubjectAccess;
+pub use replica::{Position, Replica};
+
+/// How long a request waits for the topic's leader: longer than a failover.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// After this time without the leader, known schemas are served from the replica as it is.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Requests that are decided at the same time. Parsing must leave processors for records.
+const CONCURRENT_DECISIONS: usize = 4;
+
+pub struct SchemaRegistry {
+    pub replica: Arc<Replica>,
+    /// Changes at one broker wait for each other, instead of being decided again and again.
+    changing: Mutex<()>,
+    deciding: Arc<Semaphore>,
+}
+
+impl Default for SchemaRegistry {
+    fn default() -> Self {
+        let deciding = Arc::new(Semaphore::new(CONCURRENT_DECISIONS));
+        Self { replica: Arc::default(), changing: Mutex::default(), deciding }
+    }
+}
+
+impl SchemaService for SchemaRegistry {
+    fn respond_to_field<'a>(
+        &'a self,
+        services: &'a Services,
+        session: &'a Arc<Session>,
+        field: &'a [u8],
+    ) -> BoxFuture<'a, Bytes> {
+        respond_to_field(self, services, session, field).boxed()
+    }
+
+    fn validate<'a>(&'a self, services: &'a Services, batches: Vec<SchemaBatch>) -> BoxFuture<'a, SchemaRefusals> {
+        validation::refusals(&self.replica, services, batches).boxed()
+    }
+
+    fn answer_as_leader<'a>(
+        &'a self,
+        services: &'a Services,
+        request: SchemaLogRequest,
+    ) -> BoxFuture<'a, Result<SchemaLogResponse, LogError>> {
+        self.replica.log.answer(services, request).boxed()
+    }
+}
+
+/// The status and the body of the response to a request of the REST API.
+async fn respond(
+    registry: &SchemaRegistry,
+    services: &Services,
+    session: &Arc<Session>,
+    request: Result<Request, ApiError>,
+) -> (u16, String) {
+    let answer = async {
+        let mut exchange = Exchange {
+            registry,
+            services,
+            session,
+            request: Arc::new(request?),
+            obstacle: "it did not answer in time".to_owned(),
+        };
+        let answer = services.stopping.run_until_cancelled(timeout(REQUEST_TIMEOUT, exchange.answer())).await;
+        answer.ok_or_else(|| ApiError::store("the broker stops"))?.map_err(|_| ApiError::store(&exchange.obstacle))?
+    };
+    finish(services, answer.await)
+}
+
+fn finish(services: &Services, answer: Result<String, ApiError>) -> (u16, String) {
+    let (status, body) = match answer {
+        Ok(body) => (if body.is_empty() { 204 } else { 200 }, body),
+        Err(error) => (error.status(), serde_json::json!(error).to_string()),
+    };
+    services.metrics.count_registry_request(status);
+    (status, body)
+}
+
+async fn respond_to_field(
+    registry: &SchemaRegistry,
+    services: &Services,
+    session: &Arc<Session>,
+    field: &[u8],
+) -> Bytes {
+    let mut parts = field.splitn(3, |byte| *byte == b' ');
+    let [method, target, body] = [(); 3].map(|()| parts.next().unwrap_or_default());
+    let request = if !services.config.schema_registry.enabled {
+        Err(ApiError::new(501, "The schema registry is off; set `schema_registry.enabled = true` on all brokers."))
+    } else if body.len() > http::MAX_BODY_BYTES || target.len() > lockgate_common::limits::HTTP_HEADER_BYTES {
+        Err(http::body_too_large())
+    } else {
+        Request::new(&String::from_utf8_lossy(method), &String::from_utf8_lossy(target), body.to_vec())
+    };
+    let (status, body) = respond(registry, services, session, request).await;
+    [&status.to_be_bytes(), body.as_bytes()].concat().into()
+}
+
+/// One request on its way to a response.
+struct Exchange<'a> {
+    registry: &'a SchemaRegistry,
+    services: &'a Services,
+    session: &'a Arc<Session>,
+    request: Arc<Request>,
+    /// What the request waited for last.
+    obstacle: String,
+}
+
+impl Exchange<'_> {
+    async fn answer(&mut self) -> Result<String, ApiError> {
+        let registry = self.registry;
+        let mut turn = None;
+        loop {
+            let caught_up = match self.request.has_lasting_answer() && registry.replica.is_loaded() {
+                true => timeout(LEADER_TIMEOUT, registry.replica.catch_up(self.services))
+                    .await
+                    .unwrap_or(Err(self.obstacle.clone())),
+                false => registry.replica.catch_up(self.services).await,
+            };
+            if let Err(obstacle) = caught_up {
+                if let Some(body) = self.answer_without_leader().await {
+                    return Ok(body);
+                }
+                self.pause(obstacle).await;
+                continue;
+            }
+            let (response, position) = self.decide().await?;
+            if response.records.is_empty() && (position.is_own() || !self.request.is_take_over()) {
+                return Ok(response.body);
+            }
+            if turn.is_none() {
+                turn = Some(registry.changing.lock().await);
+            }
+            if registry.replica.position() == position && self.store(&response.records, position).await? {
+                self.services.clients.authorizer.audit().log_change(
+                    self.session,
+                    self.request.method(),
+                    self.request.target(),
+                );
+                return Ok(response.body);
+            }
+        }
+    }
+
+    async fn pause(&mut self, obstacle: String) {
+        self.obstacle = obstacle;
+        sleep(RETRY_PAUSE).await;
+    }
+
+    async fn answer_without_leader(&self) -> Option<String> {
+        // With an old catalog, the user may have lost its rights.
+        let is_usable = self.services.cluster.membership.has_current_catalog() && self.registry.replica.is_loaded();
+        if !is_usable || !self.request.has_lasting_answer() {
+            return None;
+        }
+        let (response, _) = self.decide().await.ok()?;
+        response.records.is_empty().then_some(response.body)
+    }
+
+    async fn decide(&self) -> Result<(Response, Position), ApiError> {
+        let permit = self.registry.deciding.clone().acquire_owned().await;
+        let (replica, request) = (self.registry.replica.clone(), self.request.clone());
+        let (access, cluster) = (self.services.access(self.session), self.services.cluster.id.clone());
+        let decided = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            replica.read(|state, position| Ok((state.answer(&request, &SubjectAccess(&access), &cluster)?, position)))
+        });
+        decided.await.unwrap_or_else(|_| Err(ApiError::new(500, "The request cannot be processed.")))
+    }
+
+    /// Appends the records at `position`. False if the request has to be decided again.
+    async fn store(&mut self, records: &[RegistryRecord], position: Position) -> Result<bool, ApiError> {
+        let Some(topic) = position.topic else {
+            if let Err(obstacle) = log::create_topic(self.services).await {
+                self.pause(obstacle).await;
+            }
+            return Ok(false);
+        };
+        if !position.is_own() && !self.request.is_take_over() {
+            let advice = "Stop that registry and any mirroring of the topic, then run `lockgate schema take-over`.";
+            return Err(ApiError::not_permitted(format!(
+                "Another registry has written to the topic {SCHEMAS_TOPIC}. {advice}"
+            )));
+        }
+        let mark = RegistryRecord::Owner(OwnerMark { lockgate_topic_id: topic, max_id: position.max_id });
+        let encoded = records.iter().chain([&mark]).map(RegistryRecord::encode);
+        let records = encoded.map(|(key, value)| (key.into(), value.map(Into::into))).collect();
+        let request = SchemaLogRequest { topic, offset: position.next_offset, records };
+        // After a failure the records may be stored or not. The same request finds out, and cannot store them twice.
+        while log::check_topic(self.services, &request)? {
+            match self.registry.replica.exchange(self.services, request.clone()).await {
+                Ok(outcome) => return Ok(outcome.is_stored),
+                Err(obstacle) => self.pause(obstacle).await,
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,127 @@
+//! Checks whether clients can accept the certificates of the listeners: those that the broker cannot renew by itself
+//! may have expired.
+
+use std::time::Duration;
+
+use lockgate_config::ListenerSettings;
+use lockgate_trust::EARLIEST_CLOCK_SECONDS;
+use time::OffsetDateTime;
+use tokio::time::Instant;
+
+use super::observer::ServerObserver;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between log messages about the same listener.
+const LOG_INTERVAL: Duration = Duration::from_secs(3_600);
+
+impl ServerObserver {
+    /// The reason, if clients can connect to no listener.
+    pub(super) fn certificate_problem(&self) -> Option<String> {
+        let listeners = &self.services.config.listeners;
+        let refused: Option<Vec<String>> = listeners.iter().map(|listener| self.refusal(listener)).collect();
+        refused?.into_iter().next()
+    }
+
+    /// Why clients refuse the certificate of a listener, if they do.
+    fn refusal(&self, listener: &ListenerSettings) -> Option<String> {
+        if !listener.protocol.tls() {
+            return None;
+        }
+        let now = self.services.clock.now_ms() / 1_000;
+        if let Some(path) = &listener.certificate_file {
+            let (_, tls) = self.tls.iter().find(|(name, _)| **name == *listener.name)?;
+            let until = tls.expires_at_ms() / 1_000;
+            return (until <= now).then(|| {
+                let path = path.display();
+                format!("clients refuse the certificate in {path}: it ended on {}; replace the file", date(until))
+            });
+        }
+        // The broker renews its own certificate. It cannot replace the authority, because clients trust only this
+        // one.
+        let (from, until) = self.trust.authority_validity();
+        (!(from..until).contains(&now)).then(|| {
+            format!(
+                "clients refuse the broker's certificate: the authority that signs it is valid from {} to {}, and this machine's clock \
+                 shows {}; set the clock, or if it is right, replace the authority: lockgate cluster rotate-ca begin (before it \
+                 request, if another PKI signs the authority), then switch and finish",
+                date(from),
+                date(until),
+                date(now)
+            )
+        })
+    }
+
+    /// Logs an invalid certificate immediately and then every hour.
+    pub(super) async fn watch_certificates(&self) {
+        let now = self.services.clock.now_ms() / 1_000;
+        if now < EARLIEST_CLOCK_SECONDS {
+            let clock = date(now);
+            tracing::warn!(clock, "system clock wrong: clients with a correct clock refuse the broker's certificate");
+        }
+        let mut logged = None;
+        loop {
+            let refused =
+                self.services.config.listeners.iter().find_map(|listener| Some((listener, self.refusal(listener)?)));
+            match refused {
+                Some((listener, reason)) if logged.is_none_or(|logged: Instant| logged.elapsed() >= LOG_INTERVAL) => {
+                    tracing::error!(listener = listener.name, reason, "listener certificate invalid");
+                    logged = Some(Instant::now());
+                }
+                Some(_) => {}
+                None => logged = None,
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+fn date(seconds: i64) -> String {
+    OffsetDateTime::from_unix_timestamp(seconds)
+        .map_or_else(|_| "a time beyond all dates".to_owned(), |at| at.date().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, SocketAddr};
+    use std::sync::Arc;
+
+    use lockgate_common::clock::ManualClock;
+    use lockgate_common::extensions::AuthorityStep;
+    use lockgate_config::{Config, HttpSettings, ListenerSettings};
+    use lockgate_storage::store::local::fs::RealFs;
+
+    use crate::{Components, Server};
+
+    const DAY_MS: i64 = 86_400_000;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn broker_with_expired_authority_is_not_ready_until_replaced() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let clock = Arc::new(ManualClock::at(1_800_000_000_000));
+        let config = Config {
+            data: folder.path().to_owned(),
+            reserve_bytes: 0,
+            listeners: vec![ListenerSettings {
+                bind: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+                ..ListenerSettings::default()
+            }],
+            http: HttpSettings { enabled: false, ..HttpSettings::default() },
+            ..Config::default()
+        };
+        let components = Components { clock: clock.clone(), file_system: Arc::new(RealFs), bucket: None };
+        let server = Server::start(config, components).await.unwrap_or_else(|error| panic!("{error:#}"));
+        server.ready().await;
+        clock.advance(11 * 365 * DAY_MS);
+        let reason = server.observer.not_ready().expect("the authority has ended");
+        assert!(reason.contains("to 2037-01-12") && reason.contains("shows 2038-01-12"), "{reason}");
+        for step in [AuthorityStep::Begin, AuthorityStep::Switch] {
+            clock.advance(DAY_MS);
+            server.trust().rotate_authority(step).await.expect("done");
+        }
+        assert_eq!(server.observer.not_ready(), None);
+        clock.advance(-20 * 365 * DAY_MS);
+        let reason = server.observer.not_ready().expect("there was no Lockgate then");
+        assert!(reason.contains("valid from 2026-09-01"), "{reason}");
+        server.stop().await.unwrap_or_else(|error| panic!("{error:#}"));
+    }
+}

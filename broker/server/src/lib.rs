@@ -1,0 +1,347 @@
+//! Starts and stops the broker. Owns the listeners and all background tasks.
+//!
+//! The order of both is an invariant: clients are served only after the catalog is complete, and storage closes after the
+//! last connection.
+
+mod certificates;
+#[cfg(test)]
+mod cluster_tests;
+mod connection_limiter;
+mod listener;
+mod metrics_targets;
+mod observer;
+mod operations;
+mod services;
+mod storage;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use lockgate_auth::quota::ConnectionRateLimiter;
+use lockgate_auth::token::TokenVerifier;
+use lockgate_bucket::Bucket;
+use lockgate_cluster::runtime::ClusterRuntime;
+use lockgate_common::clock::Clock;
+use lockgate_config::{Config, host_and_port};
+use lockgate_connection::MemoryBudget;
+use lockgate_console::Console;
+use lockgate_console::record_history;
+use lockgate_coordinator::runtime::{Coordinator, PartitionOwnership};
+use lockgate_metrics::Metrics;
+use lockgate_registry_service::SchemaRegistry;
+use lockgate_service::Services;
+use lockgate_storage::log::LogManager;
+use lockgate_storage::store::local;
+use lockgate_tls::{ListenerTls, ListenerTlsSettings};
+use lockgate_trust::ClusterTrust;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use connection_limiter::ConnectionLimiter;
+use listener::{BoundListener, ListenerApi, ListenerTask};
+use observer::{ServerObserver, StartStage};
+use storage::BrokerStorage;
+
+/// Parts of a broker that tests replace.
+pub struct Components {
+    pub clock: Arc<dyn Clock>,
+    pub file_system: Arc<dyn local::fs::FileSystem>,
+    /// By default the bucket in `cluster.url`.
+    pub bucket: Option<Bucket>,
+}
+
+/// A running broker.
+pub struct Server {
+    services: Arc<Services>,
+    schemas: Arc<SchemaRegistry>,
+    console: Arc<Console>,
+    logs: Arc<LogManager>,
+    trust: Arc<ClusterTrust>,
+    observer: Arc<ServerObserver>,
+    addresses: Vec<(Arc<str>, SocketAddr)>,
+    /// Stops the listeners, and closes connections after their pending responses.
+    accepting: CancellationToken,
+    connections: TaskTracker,
+    /// Stops background tasks such as retention, group timers and certificate renewal.
+    upkeep: CancellationToken,
+    tasks: TaskTracker,
+    /// `None` for a single broker.
+    cluster: Option<ClusterRuntime>,
+    grace: Duration,
+}
+
+/// A listener with its TLS configuration, which plaintext listeners do not have.
+type SecuredListener = (BoundListener, Option<Arc<ListenerTls>>);
+
+/// Interval between checks for readiness.
+const READY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Server {
+    /// Starts a broker. Returns when it accepts clients.
+    pub async fn start(config: Config, components: Components) -> anyhow::Result<Self> {
+        let config = Arc::new(config);
+        let clock = components.clock.clone();
+        let bound = listener::bind_all(&config.listeners)?;
+        let hosts = certificate_names(&config, &bound);
+        let registry = listener::bind_all(config.schema_registry.listener().as_slice())?;
+        let http = operations::bind(&config.http).await?;
+        let metrics = Arc::new(Metrics::new(clock.now_ms()));
+        let leave = CancellationToken::new();
+        let opening = storage::open(&config, components, &bound, metrics.clone(), leave.clone());
+        let storage = match &http {
+            // A bucket may not respond for long, which is no reason to replace the machine.
+            Some(http) if config.cluster.url.is_some() => {
+                operations::serve_health_during(http, &config.http, opening).await?
+            }
+            _ => opening.await?,
+        };
+        let listeners = secure_listeners(bound.into_iter().chain(registry).collect(), &storage.trust, &clock)?;
+        let http_tls = match http.is_some() && config.http.tls {
+            true => Some(ListenerTls::new(ListenerTlsSettings::default(), storage.trust.clone(), clock.clone())?),
+            false => None,
+        };
+        let tokens = match config.oauthbearer.jwks {
+            Some(_) => Some(TokenVerifier::open(&config.oauthbearer, clock.clone()).await.context("`oauthbearer`")?),
+            None => None,
+        };
+        let schemas = Arc::new(SchemaRegistry::default());
+        let console = Arc::new(Console::new(schemas.replica.clone()));
+        let services =
+            services::build(&config, &clock, &storage, metrics, tokens.clone(), schemas.clone(), console.clone());
+        let mut server = Self::new(services, schemas, console, storage, &listeners, http_tls.clone(), leave);
+        server.spawn_upkeep(tokens);
+        // Health checks have to succeed while the broker still waits for its cluster.
+        if let Some(http) = http {
+            server.serve_operations(http, http_tls, hosts).await?;
+        }
+        if let Some(cluster) = &server.cluster {
+            cluster.ready().await?;
+        }
+        server.serve_clients(listeners, &clock).await?;
+        Ok(server)
+    }
+
+    fn new(
+        services: Arc<Services>,
+        schemas: Arc<SchemaRegistry>,
+        console: Arc<Console>,
+        storage: BrokerStorage,
+        listeners: &[SecuredListener],
+        http_tls: Option<Arc<ListenerTls>>,
+        leave: CancellationToken,
+    ) -> Self {
+        let BrokerStorage { trust, store, logs, joined, .. } = storage;
+        let requests = joined.as_ref().map(|joined| joined.requests.clone());
+        let cluster = joined.map(|joined| joined.start(&services, leave));
+        let listener_tls = listeners.iter().filter_map(|(bound, tls)| Some((bound.name.clone(), tls.clone()?)));
+        let observer = ServerObserver {
+            schemas: schemas.replica.clone(),
+            services: services.clone(),
+            store,
+            requests,
+            tls: listener_tls.chain(http_tls.map(|tls| ("http".into(), tls))).collect(),
+            stage: watch::Sender::new(StartStage::Starting),
+            cluster: cluster.as_ref().map(|cluster| cluster.observer.clone()),
+            trust: trust.clone(),
+            host: listeners.first().map(|(bound, _)| bound.advertised.0.to_string()).unwrap_or_default(),
+        };
+        Self {
+            schemas,
+            console,
+            logs,
+            trust,
+            observer: Arc::new(observer),
+            addresses: listeners.iter().map(|(bound, _)| (bound.name.clone(), bound.address)).collect(),
+            accepting: services.stopping.clone(),
+            connections: TaskTracker::new(),
+            upkeep: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+            cluster,
+            grace: Duration::from_secs(services.config.limits.stop_seconds),
+            services,
+        }
+    }
+
+    /// Starts the background tasks that clients do not wait for.
+    fn spawn_upkeep(&self, tokens: Option<Arc<TokenVerifier>>) {
+        let services = &self.services;
+        let ownership = if self.cluster.is_some() { PartitionOwnership::Assigned } else { PartitionOwnership::All };
+        self.tasks.spawn(services.groups.clone().run(ownership, self.upkeep.clone()));
+        self.tasks.spawn(services.transactions.clone().run(ownership, self.upkeep.clone()));
+        if let Some(tokens) = tokens {
+            self.tasks.spawn(tokens.keys.clone().run(self.upkeep.clone()));
+        }
+        self.tasks.spawn(
+            services.clients.quotas.clone().follow_catalog(services.cluster.catalog.clone(), self.upkeep.clone()),
+        );
+        let interval = Duration::from_millis(services.config.maintenance_interval_ms);
+        self.tasks.spawn(self.logs.clone().run_maintenance(interval, self.upkeep.clone()));
+        for (_, tls) in &self.observer.tls {
+            self.tasks.spawn(tls.clone().watch(self.upkeep.clone()));
+        }
+        self.spawn_until_upkeep_ends(self.schemas.replica.clone().follow(services.clone()));
+        self.console.source.get_or_init(|| Arc::<ServerObserver>::downgrade(&self.observer));
+        self.spawn_until_upkeep_ends(record_history(self.console.clone(), services.clone()));
+        let observer = self.observer.clone();
+        self.spawn_until_upkeep_ends(async move { observer.watch_certificates().await });
+    }
+
+    fn spawn_until_upkeep_ends(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(self.upkeep.clone().run_until_cancelled_owned(task));
+    }
+
+    /// Starts the listeners, and publishes the addresses for the first connection of clients.
+    async fn serve_clients(&self, listeners: Vec<SecuredListener>, clock: &Arc<dyn Clock>) -> anyhow::Result<()> {
+        let limits = &self.services.config.limits;
+        let limiter = ConnectionLimiter::new(limits.connections, limits.connections_per_address);
+        let budget = MemoryBudget::new(limits.in_flight_bytes, limits.request_bytes);
+        let pace = ConnectionRateLimiter::new(limits.connection_creation_rate, clock.clone());
+        // The registry's listener follows those in `[[listeners]]`.
+        let kafka_listeners = self.services.config.listeners.len();
+        let bootstrap = listener::bootstrap_listeners(listeners[..kafka_listeners].iter().map(|(bound, _)| bound));
+        let bootstrap_addresses: Vec<_> = bootstrap.into_iter().map(BoundListener::advertised_text).collect();
+        for (index, (bound, tls)) in listeners.into_iter().enumerate() {
+            let task = ListenerTask {
+                api: if index < kafka_listeners {
+                    ListenerApi::Kafka
+                } else {
+                    ListenerApi::SchemaRegistry(self.schemas.clone())
+                },
+                paces: [pace.clone(), bound.pace(clock.clone())],
+                bound,
+                tls,
+                services: self.services.clone(),
+                limiter: limiter.clone(),
+                budget: budget.clone(),
+                stop: self.accepting.clone(),
+                connections: self.connections.clone(),
+            };
+            self.tasks.spawn(task.run());
+        }
+        let Some(cluster) = &self.cluster else {
+            self.trust.publish_bootstrap(&bootstrap_addresses).await?;
+            self.observer.stage.send_replace(StartStage::Started);
+            return Ok(());
+        };
+        // In a cluster, the controller publishes the addresses of all brokers.
+        let (startup_check, observer) = (cluster.startup_check.clone(), self.observer.clone());
+        self.spawn_until_upkeep_ends(async move {
+            let report = |missing| _ = observer.stage.send_replace(StartStage::WaitingFor(missing));
+            startup_check.wait_until_complete(report).await;
+            observer.stage.send_replace(StartStage::Started);
+        });
+        Ok(())
+    }
+
+    /// Names and bound addresses of the listeners.
+    pub fn addresses(&self) -> &[(Arc<str>, SocketAddr)] {
+        &self.addresses
+    }
+
+    pub fn services(&self) -> &Arc<Services> {
+        &self.services
+    }
+
+    /// The console's URL, if the operations listener serves it.
+    pub fn console_url(&self) -> Option<String> {
+        self.console.listener.get().map(|listener| format!("{}{}", listener.origin, lockgate_console::ROOT))
+    }
+
+    pub fn trust(&self) -> &ClusterTrust {
+        &self.trust
+    }
+
+    /// Reloads certificates. If a file is invalid, the current certificate stays in use.
+    pub fn reload(&self) {
+        for (listener, tls) in &self.observer.tls {
+            match tls.reload() {
+                Ok(()) => tracing::info!(%listener, "certificates reloaded"),
+                Err(error) => {
+                    tracing::error!(%listener, %error, "certificates not reloaded: the current ones stay in use");
+                }
+            }
+        }
+    }
+
+    /// Waits until the cluster has refused this broker permanently, and returns the reason.
+    pub async fn refused(&self) -> Arc<str> {
+        match &self.cluster {
+            Some(cluster) => cluster.refused().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Waits until the start is complete, so that clients can use the whole cluster.
+    pub async fn started(&self) {
+        let _ = self.observer.stage.subscribe().wait_for(|stage| *stage == StartStage::Started).await;
+    }
+
+    /// Why the broker is not ready, if so.
+    pub fn not_ready(&self) -> Option<String> {
+        self.observer.not_ready()
+    }
+
+    /// Waits until the broker is ready.
+    pub async fn ready(&self) {
+        while self.not_ready().is_some() {
+            tokio::time::sleep(READY_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Hands the shards over to other brokers within the time limit, and accepts none afterwards.
+    pub async fn hand_over(&self, time_limit: Duration) {
+        if let Some(cluster) = &self.cluster {
+            cluster.drain(time_limit).await;
+        }
+    }
+
+    /// Stops the broker: hands shards over, completes requests, and closes the storage. Each step is interrupted after the
+    /// grace period.
+    pub async fn stop(self) -> anyhow::Result<()> {
+        self.hand_over(self.grace).await;
+        self.accepting.cancel();
+        self.connections.close();
+        if tokio::time::timeout(self.grace, self.connections.wait()).await.is_err() {
+            tracing::warn!(left = self.connections.len(), "connections still open after the grace period");
+        }
+        let changes = &self.services.admin.running_changes;
+        changes.close();
+        if tokio::time::timeout(self.grace, changes.wait()).await.is_err() {
+            tracing::warn!(left = changes.len(), "catalog changes still running after the grace period");
+        }
+        self.upkeep.cancel();
+        self.tasks.close();
+        if tokio::time::timeout(self.grace, self.tasks.wait()).await.is_err() {
+            tracing::warn!(left = self.tasks.len(), "background tasks still running after the grace period");
+        }
+        if let Some(cluster) = self.cluster {
+            cluster.leave().await;
+        }
+        self.logs.close().await.context("closing the store")?;
+        Ok(())
+    }
+}
+
+fn secure_listeners(
+    bound: Vec<BoundListener>,
+    trust: &Arc<ClusterTrust>,
+    clock: &Arc<dyn Clock>,
+) -> anyhow::Result<Vec<SecuredListener>> {
+    let secure = |bound: BoundListener| {
+        let tls = bound.tls(trust, clock.clone())?;
+        Ok((bound, tls))
+    };
+    bound.into_iter().map(secure).collect()
+}
+
+/// Hosts for the broker's certificate: those of its listeners and, in a cluster, of the internal listener and the load
+/// balancer.
+fn certificate_names(config: &Config, bound: &[BoundListener]) -> Vec<String> {
+    let cluster = Some(&config.cluster).filter(|cluster| cluster.url.is_some());
+    let addresses = cluster.into_iter().flat_map(|cluster| cluster.advertised.iter().chain(&cluster.bootstrap_servers));
+    let hosts = addresses.filter_map(|address| Some(host_and_port(address).ok()?.0.to_owned()));
+    bound.iter().map(|bound| bound.host().to_owned()).chain(hosts).collect()
+}

@@ -1,0 +1,210 @@
+//! Collects the broker's state for metrics and for the readiness check, when they are requested.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockgate_catalog::CatalogImage;
+use lockgate_cluster::runtime::ClusterObserver;
+use lockgate_console::ConsoleSource;
+use lockgate_coordinator::group::CommittedOffset;
+use lockgate_coordinator::group::limits::MAX_GROUP_SERIES;
+use lockgate_coordinator::runtime::Coordinator;
+use lockgate_coordinator::txn::TransactionStatus;
+use lockgate_metrics::{ObservedGroup, ObservedRequests, ObservedState};
+use lockgate_registry_service::Replica;
+use lockgate_service::Services;
+use lockgate_storage::store::bucket::requests::{RequestCount, RequestKind, RequestStats};
+use lockgate_storage::store::{PartitionId, Store};
+use lockgate_tls::ListenerTls;
+use lockgate_trust::ClusterTrust;
+use tokio::sync::watch;
+
+use super::metrics_targets::{metrics_address, targets};
+
+/// A bucket counts as unavailable after this time without a response, and as too slow if a write waits for this time.
+const BUCKET_SILENCE_LIMIT: Duration = Duration::from_secs(10);
+
+/// Progress of the start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StartStage {
+    /// Clients are not served yet.
+    Starting,
+    /// Clients are served, but this is still missing.
+    WaitingFor(&'static str),
+    Started,
+}
+
+/// The parts of the broker that are observed.
+pub(super) struct ServerObserver {
+    pub(super) services: Arc<Services>,
+    pub(super) schemas: Arc<Replica>,
+    pub(super) store: Arc<dyn Store>,
+    /// RequestStats to the cluster's bucket.
+    pub(super) requests: Option<Arc<RequestStats>>,
+    /// By listener.
+    pub(super) tls: Vec<(Arc<str>, Arc<ListenerTls>)>,
+    pub(super) stage: watch::Sender<StartStage>,
+    /// `None` for a single broker.
+    pub(super) cluster: Option<ClusterObserver>,
+    pub(super) trust: Arc<ClusterTrust>,
+    /// The host that the first listener advertises.
+    pub(super) host: String,
+}
+
+impl ServerObserver {
+    /// All metrics in Prometheus' text format.
+    pub(super) fn text(&self) -> String {
+        self.services.metrics.text(&self.observe())
+    }
+
+    /// Why the broker is not ready, if so.
+    pub(super) fn not_ready(&self) -> Option<String> {
+        let unanswered = self.requests.as_ref().and_then(|requests| requests.unanswered_for());
+        // After a long wait a shard is released and its pending writes are gone. Then only the bucket's responses
+        // show the problem.
+        let undurable = self.cluster.as_ref().and_then(ClusterObserver::oldest_pending_write);
+        let refused = self.requests.as_ref().and_then(|requests| requests.writes_failing_for());
+        let starting = match *self.stage.borrow() {
+            StartStage::Starting => Some("clients are not served yet"),
+            StartStage::WaitingFor(missing) => Some(missing),
+            StartStage::Started => None,
+        };
+        let reasons = [
+            (self.services.stopping.is_cancelled(), "the broker stops"),
+            (unanswered.is_some_and(|waited| waited >= BUCKET_SILENCE_LIMIT), "the bucket does not answer"),
+            (
+                undurable.max(refused).is_some_and(|waited| waited >= BUCKET_SILENCE_LIMIT),
+                "writes wait for the bucket, which is slow or refuses them",
+            ),
+            (self.services.cluster.membership.is_draining(), "the broker hands its shards over, and takes none"),
+            (
+                self.cluster.as_ref().is_some_and(|cluster| !cluster.trusts_clock()),
+                "the machine's clock is wrong or was not compared yet, so that the broker takes no shards",
+            ),
+            (!self.services.cluster.membership.has_current_catalog(), "the cluster's controller was not heard lately"),
+            (starting.is_some(), starting.unwrap_or_default()),
+            (self.services.groups.is_loading(), "consumer groups are still being read from their log"),
+            (self.services.transactions.is_loading(), "transactions are still being read from their log"),
+        ];
+        let found = reasons.into_iter().find(|(holds, _)| *holds).map(|(_, reason)| reason.to_owned());
+        found.or_else(|| self.certificate_problem())
+    }
+
+    /// The metrics addresses of all brokers, for Prometheus.
+    pub(super) fn targets(&self) -> String {
+        let http = &self.services.config.http;
+        targets(&self.services.cluster.membership, http, metrics_address(http, &self.host))
+    }
+
+    /// Groups with their lag, and the number of omitted series.
+    fn single_groups(&self, image: &CatalogImage) -> (Vec<ObservedGroup>, usize) {
+        let (groups, omitted) = self.services.groups.series(image, MAX_GROUP_SERIES);
+        let observed = groups.into_iter().map(|group| ObservedGroup {
+            state: group.state.name(),
+            members: group.members,
+            lags: group.offsets.into_iter().filter_map(|offset| self.lag(offset)).collect(),
+            group: group.group,
+        });
+        (observed.collect(), omitted)
+    }
+
+    /// Counts up to the high watermark like Kafka's tools, since the group's isolation level is unknown. `None` if
+    /// the partition is not open and its leader has not reported the high watermark yet.
+    fn lag(&self, committed: CommittedOffset) -> Option<(Arc<str>, i32, i64)> {
+        let id = PartitionId { topic: committed.topic_id, index: committed.partition };
+        let readable = match self.services.cluster.logs.get(id) {
+            Ok(partition) => partition.bounds().readable(),
+            Err(_) => self.cluster.as_ref()?.readable(id)?,
+        };
+        let lag = committed.lag(&readable);
+        Some((committed.topic, committed.partition, lag))
+    }
+
+    fn observe(&self) -> ObservedState {
+        let image = self.services.cluster.catalog.image();
+        let sizes = self.services.cluster.logs.sizes();
+        let mut by_topic = HashMap::new();
+        for (id, bytes) in &sizes {
+            *by_topic.entry(id.topic).or_default() += bytes;
+        }
+        let bytes_of = |topic: &uuid::Uuid| by_topic.get(topic).copied().unwrap_or(0);
+        let counts = self.services.groups.counts();
+        let (single_groups, group_series_omitted) = self.single_groups(&image);
+        let space = self.store.space();
+        let quotas = &self.services.clients.quotas;
+        let transactions = self.services.transactions.counts();
+        let (denied_operations, authentication_failures) = self.services.clients.authorizer.audit().totals();
+        ObservedState {
+            topic_bytes: image
+                .topics
+                .values()
+                .map(|topic| (topic.name.as_str().to_owned(), bytes_of(&topic.id)))
+                .collect(),
+            partitions: sizes.len(),
+            partitions_offline: self.services.cluster.logs.offline_count(),
+            scrubbed: self.store.scrub_status(),
+            groups: counts.by_state.iter().map(|(state, count)| (state.name().to_owned(), *count)).collect(),
+            group_members: counts.members,
+            single_groups,
+            group_series_omitted,
+            group_memory: self.services.groups.memory_bytes(),
+            volume: (space.free, space.total),
+            volume_reserve: if self.cluster.is_some() { 0 } else { self.services.config.reserve_bytes },
+            certificates: self.certificates(),
+            throttled: quotas
+                .throttle_totals()
+                .map(|(key, total)| (key.name(), total.requests, total.milliseconds))
+                .collect(),
+            quota_clients: quotas.bucket_count(),
+            transactions: TransactionStatus::ALL
+                .map(|status| (status.name(), transactions.get(&status).copied().unwrap_or(0)))
+                .into(),
+            timed_out_transactions: self.services.transactions.timed_out_count(),
+            token_keys: self
+                .services
+                .clients
+                .authenticator
+                .tokens()
+                .and_then(|tokens| tokens.keys.read_ms())
+                .map(|at| at / 1000),
+            authentication_failures,
+            denied_operations,
+            catalog_version: image.version,
+            schemas: self.schemas.read(|state, _| state.counts()),
+            cluster: self.cluster.as_ref().map(ClusterObserver::observe).unwrap_or_default(),
+            authority_validity: self.trust.authority_validity(),
+            clock_ms: self.services.clock.now_ms(),
+            bucket_requests: self.requests.iter().flat_map(|requests| bucket_requests(requests)).collect(),
+        }
+    }
+
+    /// Expiry of the certificates for clients and for other brokers.
+    fn certificates(&self) -> Vec<(String, i64)> {
+        let listeners = self.tls.iter().map(|(name, tls)| (name.to_string(), tls.expires_at_ms() / 1000));
+        let peers =
+            self.cluster.iter().map(|cluster| ("cluster".to_owned(), cluster.certificate_expires_at_ms() / 1000));
+        listeners.chain(peers).collect()
+    }
+}
+
+impl ConsoleSource for ServerObserver {
+    fn services(&self) -> Arc<Services> {
+        self.services.clone()
+    }
+
+    fn state(&self) -> ObservedState {
+        self.observe()
+    }
+
+    fn groups(&self) -> Vec<ObservedGroup> {
+        self.single_groups(&self.services.cluster.catalog.image()).0
+    }
+}
+
+fn bucket_requests(requests: &RequestStats) -> [ObservedRequests; RequestKind::ALL.len()] {
+    RequestKind::ALL.map(|kind| {
+        let RequestCount { requests, failed, bytes, took } = requests.of(kind);
+        ObservedRequests { kind: kind.name(), requests, failed, bytes, took }
+    })
+}

@@ -1,0 +1,110 @@
+//! The HTTP listener for operations: health, metrics, and the list of metrics addresses.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use arc_swap::ArcSwap;
+use lockgate_config as config;
+use lockgate_console::listener::ConsoleListener;
+use lockgate_http::{ConsoleRoute, MetricsToken, OperationsListener, OperationsSources, TlsConfigSource};
+use lockgate_tls as tls;
+use lockgate_tls::ListenerTls;
+use lockgate_trust::ClusterTrust;
+
+use super::Server;
+
+/// Interval for reading the metrics token, which an operator may have replaced.
+const TOKEN_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) async fn bind(settings: &config::HttpSettings) -> anyhow::Result<Option<OperationsListener>> {
+    if !settings.enabled {
+        return Ok(None);
+    }
+    let bound = OperationsListener::bind(settings.bind).await;
+    let place = || format!("the operations listener (`http.bind`) cannot be bound to {}", settings.bind);
+    Ok(Some(bound.with_context(place)?))
+}
+
+/// Answers health checks while the broker opens its bucket.
+pub(super) async fn serve_health_during<T>(
+    http: &OperationsListener,
+    settings: &config::HttpSettings,
+    opening: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    let provisional = settings.tls.then(tls::provisional_config).transpose()?;
+    let tls = provisional.map(|config| -> TlsConfigSource { Arc::new(move || config.clone()) });
+    let operations = OperationsSources {
+        metrics: Box::new(String::new),
+        targets: Box::new(String::new),
+        not_ready: Box::new(|| Some("the bucket is looked at".to_owned())),
+        token: MetricsToken::Unknown,
+        console: None,
+    };
+    http.run_during(tls, operations, opening).await
+}
+
+impl Server {
+    /// Starts to serve health, metrics and the console. `hosts` are the names of this broker.
+    pub(super) async fn serve_operations(
+        &mut self,
+        http: OperationsListener,
+        tls: Option<Arc<ListenerTls>>,
+        hosts: Vec<String>,
+    ) -> anyhow::Result<()> {
+        let settings = &self.services.config.http;
+        let address = http.address()?;
+        let token = match &settings.token_file {
+            Some(path) => MetricsToken::in_file(path).context("`http.token_file`")?,
+            None if settings.bind.ip().is_loopback() => MetricsToken::None,
+            None => {
+                let token = Arc::new(ArcSwap::from_pointee(self.trust.metrics_token().await?));
+                self.spawn_until_upkeep_ends(refresh_token(self.trust.clone(), token.clone()));
+                MetricsToken::Shared(token)
+            }
+        };
+        let (metrics, targets, not_ready) = (self.observer.clone(), self.observer.clone(), self.observer.clone());
+        let operations = OperationsSources {
+            metrics: Box::new(move || metrics.text()),
+            targets: Box::new(move || targets.targets()),
+            not_ready: Box::new(move || not_ready.not_ready()),
+            token,
+            console: settings.serves_console().then(|| self.console_route(address, hosts)),
+        };
+        let tls = tls.map(|tls| -> TlsConfigSource { Arc::new(move || tls.config()) });
+        self.addresses.push(("http".into(), address));
+        self.tasks.spawn(http.run(tls, operations, self.upkeep.clone()));
+        Ok(())
+    }
+
+    fn console_route(&self, bound: SocketAddr, hosts: Vec<String>) -> ConsoleRoute {
+        let address = if bound.ip().is_unspecified() {
+            format!("{}:{}", self.observer.host, bound.port())
+        } else {
+            bound.to_string()
+        };
+        let (console, services) = (self.console.clone(), self.services.clone());
+        let listener = Arc::new(ConsoleListener::new(services.config.http.tls, &address, hosts));
+        console.listener.get_or_init(|| listener.clone());
+        Box::new(move |request, host| {
+            let (listener, console, services) = (listener.clone(), console.clone(), services.clone());
+            Box::pin(async move { listener.respond(&console, &services, request, host).await })
+        })
+    }
+}
+
+/// Follows the metrics token in the data folder or bucket. The last one stays valid while it cannot be read.
+async fn refresh_token(trust: Arc<ClusterTrust>, token: Arc<ArcSwap<String>>) {
+    loop {
+        tokio::time::sleep(TOKEN_REFRESH_INTERVAL).await;
+        match trust.metrics_token().await {
+            Ok(newest) if newest != **token.load() => {
+                tracing::info!("metrics token replaced");
+                token.store(Arc::new(newest));
+            }
+            Ok(_) => {}
+            Err(error) => tracing::debug!(%error, "metrics token not read"),
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Builds [`Services`], which request handlers use, from the broker's storage and configuration.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockgate_auth::Authorizer;
+use lockgate_auth::audit::AuditLog;
+use lockgate_auth::quota::ClientQuotas;
+use lockgate_auth::sasl::SaslAuthenticator;
+use lockgate_auth::token::TokenVerifier;
+use lockgate_cluster::runtime::JoinedCluster;
+use lockgate_common::clock::Clock;
+use lockgate_config as config;
+use lockgate_config::{Config, MigrationPolicy};
+use lockgate_coordinator::group;
+use lockgate_coordinator::runtime::StateTopicLog;
+use lockgate_coordinator::txn;
+use lockgate_metrics::Metrics;
+use lockgate_service::console::ConsoleService;
+use lockgate_service::schemas::SchemaService;
+use lockgate_service::{
+    AdminServices, ClientServices, ClusterControl, ClusterMarkerWriter, ClusterServices, LocalMarkerWriter,
+    ProducerIdAllocator, Services, SingleBrokerControl,
+};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::storage::BrokerStorage;
+
+pub(super) fn build(
+    config: &Arc<Config>,
+    clock: &Arc<dyn Clock>,
+    storage: &BrokerStorage,
+    metrics: Arc<Metrics>,
+    tokens: Option<Arc<TokenVerifier>>,
+    registry: Arc<dyn SchemaService>,
+    console: Arc<dyn ConsoleService>,
+) -> Arc<Services> {
+    let BrokerStorage { trust, catalog, logs, membership, joined, .. } = storage;
+    let state_log = |topic, partitions| {
+        Arc::new(StateTopicLog::new(topic, catalog.clone(), logs.clone(), membership.lease_check(), partitions))
+    };
+    let record_clock = joined.as_ref().map_or_else(|| clock.clone(), |joined| joined.record_clock.clone());
+    let offsets = state_log(group::OFFSETS_STATE_TOPIC, group::DEFAULT_PARTITIONS);
+    let groups = group::GroupCoordinator::new(group_settings(config), record_clock.clone(), offsets, catalog.clone());
+    let producer_ids = Arc::new(ProducerIdAllocator::new(catalog.clone()));
+    let cluster = ClusterServices {
+        id: trust.cluster_id().into(),
+        catalog: catalog.clone(),
+        membership: membership.clone(),
+        logs: logs.clone(),
+        peers: joined.as_ref().map(JoinedCluster::peer_client),
+    };
+    let markers = LocalMarkerWriter { cluster: cluster.clone(), groups: groups.clone() };
+    let transactions = txn::TransactionCoordinator::new(
+        transaction_settings(config),
+        record_clock,
+        state_log(txn::TRANSACTION_STATE_TOPIC, txn::DEFAULT_PARTITIONS),
+        Arc::new(ClusterMarkerWriter::new(markers)),
+        producer_ids.clone(),
+    );
+    let quotas = Arc::new(ClientQuotas::new(clock.clone()));
+    quotas.apply(&catalog.image());
+    Arc::new(Services {
+        config: config.clone(),
+        clock: clock.clone(),
+        metrics,
+        stopping: CancellationToken::new(),
+        cluster,
+        groups,
+        transactions,
+        producer_ids,
+        schemas: registry,
+        console,
+        clients: ClientServices {
+            authenticator: SaslAuthenticator::new(catalog.clone(), tokens),
+            authorizer: Authorizer::new(&config.super_users, Arc::new(AuditLog::new(clock.clone()))),
+            quotas,
+            fetch_sessions: Default::default(),
+        },
+        admin: AdminServices {
+            control: cluster_control(config, clock, storage),
+            topic_lock: Default::default(),
+            running_changes: TaskTracker::new(),
+        },
+    })
+}
+
+/// Answers requests of operators, for a cluster or a single broker.
+fn cluster_control(config: &Config, clock: &Arc<dyn Clock>, storage: &BrokerStorage) -> Arc<dyn ClusterControl> {
+    match &storage.joined {
+        Some(joined) => joined.admin(),
+        None => Arc::new(SingleBrokerControl {
+            id: config.node_id,
+            started_ms: clock.now_ms(),
+            clock: clock.clone(),
+            catalog: storage.catalog.clone(),
+            trust: storage.trust.clone(),
+        }),
+    }
+}
+
+fn group_settings(config: &Config) -> group::GroupCoordinatorSettings {
+    let groups = &config.groups;
+    group::GroupCoordinatorSettings {
+        initial_rebalance_delay: Duration::from_millis(groups.initial_rebalance_delay_ms),
+        min_session_timeout: Duration::from_millis(groups.min_session_timeout_ms),
+        max_session_timeout: Duration::from_millis(groups.max_session_timeout_ms),
+        max_size: groups.max_size,
+        consumer: consumer_settings(groups),
+        offsets_retention_ms: groups.offsets_retention_minutes.saturating_mul(60_000).min(i64::MAX as u64) as i64,
+        retention_check: Duration::from_millis(groups.offsets_retention_check_interval_ms),
+    }
+}
+
+fn consumer_settings(groups: &config::GroupSettings) -> group::ConsumerGroupSettings {
+    group::ConsumerGroupSettings {
+        session_timeout: Duration::from_millis(groups.consumer_session_timeout_ms),
+        heartbeat_interval: Duration::from_millis(groups.consumer_heartbeat_interval_ms),
+        max_size: groups.consumer_max_size,
+        // The config was refused if it had unknown names.
+        assignors: groups.consumer_assignors.iter().filter_map(|name| group::Assignor::parse(name)).collect(),
+        migration: match groups.consumer_migration_policy {
+            MigrationPolicy::Bidirectional => group::GroupMigrationPolicy::Bidirectional,
+            MigrationPolicy::Upgrade => group::GroupMigrationPolicy::Upgrade,
+            MigrationPolicy::Downgrade => group::GroupMigrationPolicy::Downgrade,
+            MigrationPolicy::Disabled => group::GroupMigrationPolicy::Disabled,
+        },
+        regex_refresh: Duration::from_millis(groups.consumer_regex_refresh_interval_ms),
+    }
+}
+
+fn transaction_settings(config: &Config) -> txn::TransactionCoordinatorSettings {
+    let transactions = &config.transactions;
+    txn::TransactionCoordinatorSettings {
+        max_timeout_ms: transactions.max_timeout_ms,
+        expiration_ms: transactions.id_expiration_ms,
+        ..txn::TransactionCoordinatorSettings::default()
+    }
+}

@@ -1,0 +1,175 @@
+//! Opens what a broker stores: certificate authority, catalog and partitions. A single broker has them in its data
+//! folder, a cluster in its bucket.
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use lockgate_bucket::{Bucket, ClusterUrl};
+use lockgate_catalog::topic_config::{TopicDefaults, log_config};
+use lockgate_catalog::{CATALOG_PARTITION, Catalog, CatalogImage, PartitionCatalogLog};
+use lockgate_cluster::runtime::{AdvertisedListeners, ClusterBootstrap, JoinedCluster};
+use lockgate_cluster_state::Address;
+use lockgate_cluster_state::view::Membership;
+use lockgate_common::clock::Clock;
+use lockgate_config::{Config, Durability};
+use lockgate_coordinator::group;
+use lockgate_coordinator::txn;
+use lockgate_metrics::Metrics;
+use lockgate_storage::log::{LogConfig, LogManager};
+use lockgate_storage::store::local::{self, LocalSettings, LocalStore};
+use lockgate_storage::store::{PartitionId, Store};
+use lockgate_trust as trust;
+use lockgate_trust::ClusterTrust;
+use tokio_util::sync::CancellationToken;
+
+use super::listener::{BoundListener, bootstrap_listeners};
+use super::metrics_targets::metrics_address;
+use super::{Components, certificate_names};
+
+/// Delay of the first check for damage, because the start needs the disk.
+const SCRUB_DELAY: Duration = Duration::from_secs(60);
+
+/// What a broker stores, opened.
+pub(super) struct BrokerStorage {
+    pub(super) trust: Arc<ClusterTrust>,
+    pub(super) store: Arc<dyn Store>,
+    pub(super) catalog: Arc<Catalog>,
+    pub(super) logs: Arc<LogManager>,
+    pub(super) membership: Arc<Membership>,
+    /// `None` for a single broker.
+    pub(super) joined: Option<JoinedCluster>,
+}
+
+/// Opens the data folder, or joins the cluster in `cluster.url`. `leave` ends the broker's part in the cluster.
+pub(super) async fn open(
+    config: &Config,
+    components: Components,
+    bound: &[BoundListener],
+    metrics: Arc<Metrics>,
+    leave: CancellationToken,
+) -> anyhow::Result<BrokerStorage> {
+    let Components { clock, file_system, bucket } = components;
+    let names = certificate_names(config, bound);
+    let Some(url) = &config.cluster.url else {
+        return BrokerStorage::open_data_folder(config, &names, clock, file_system, metrics).await;
+    };
+    let bucket = match bucket {
+        Some(bucket) => bucket,
+        None => {
+            let url: ClusterUrl = url.parse()?;
+            url.make_folder()?;
+            url.open().await?
+        }
+    };
+    BrokerStorage::join_cluster(bucket, config, bound, &names, clock, leave).await
+}
+
+impl BrokerStorage {
+    async fn open_data_folder(
+        config: &Config,
+        certificate_names: &[String],
+        clock: Arc<dyn Clock>,
+        file_system: Arc<dyn local::fs::FileSystem>,
+        metrics: Arc<Metrics>,
+    ) -> anyhow::Result<Self> {
+        let trust = Arc::new(trust::open_in_folder(&config.data, certificate_names, clock.clone()).await?);
+        let store = open_store(config, file_system, clock.clone(), metrics)?;
+        let (catalog, logs) = open_catalog(config, store.clone(), clock).await?;
+        trust.install_users(&catalog).await?;
+        let membership = Membership::single_broker(config.node_id);
+        Ok(Self { trust, store, catalog, logs, membership, joined: None })
+    }
+
+    /// The catalog and partitions become available after this broker is registered.
+    async fn join_cluster(
+        bucket: Bucket,
+        config: &Config,
+        bound: &[BoundListener],
+        certificate_names: &[String],
+        clock: Arc<dyn Clock>,
+        leave: CancellationToken,
+    ) -> anyhow::Result<Self> {
+        let bootstrap = ClusterBootstrap::open(bucket, config, certificate_names, clock).await?;
+        let trust = bootstrap.trust.clone();
+        let advertised = advertised_listeners(bound, metrics_address(&config.http, bootstrap.host()));
+        let joined = bootstrap.join(config, advertised, leave);
+        Ok(Self {
+            trust,
+            store: joined.store.clone(),
+            catalog: joined.catalog.clone(),
+            logs: joined.logs.clone(),
+            membership: joined.membership.clone(),
+            joined: Some(joined),
+        })
+    }
+}
+
+fn advertised_listeners(bound: &[BoundListener], metrics: Option<Address>) -> AdvertisedListeners {
+    let bootstrap = bootstrap_listeners(bound.iter());
+    AdvertisedListeners {
+        listeners: bound.iter().map(BoundListener::listener_address).collect(),
+        bootstrap_names: bootstrap.iter().map(|listener| listener.name.clone()).collect(),
+        bootstrap_addresses: bootstrap.into_iter().map(BoundListener::advertised_text).collect(),
+        metrics,
+    }
+}
+
+fn open_store(
+    config: &Config,
+    file_system: Arc<dyn local::fs::FileSystem>,
+    clock: Arc<dyn Clock>,
+    metrics: Arc<Metrics>,
+) -> anyhow::Result<Arc<dyn Store>> {
+    let durability = match config.durability {
+        Durability::Fsync => local::Durability::Fsync,
+        Durability::PageCache => local::Durability::PageCache,
+    };
+    let settings = LocalSettings { path: config.data.clone(), durability, reserve_bytes: config.reserve_bytes };
+    let store = LocalStore::open(settings, file_system, clock)?;
+    if let Some(pace) = NonZeroU64::new(config.scrub_bytes_per_second) {
+        store.start_scrubber(pace, SCRUB_DELAY).context("cannot start a thread")?;
+    }
+    store.observe_flushes(move |took| metrics.flush_seconds.observe(took.as_secs_f64()));
+    Ok(store)
+}
+
+/// Opens the catalog and all of its partitions.
+async fn open_catalog(
+    config: &Config,
+    store: Arc<dyn Store>,
+    clock: Arc<dyn Clock>,
+) -> anyhow::Result<(Arc<Catalog>, Arc<LogManager>)> {
+    // Partitions without a catalog come from an incomplete restore, not from a first start.
+    let first_start = store.list().await.context("listing the partitions")?.is_empty();
+    let logs = LogManager::new(store, clock.clone());
+    let opened = logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), first_start).await;
+    opened.with_context(|| {
+        format!("opening the catalog (partition {} in the data folder, which must be there)", CATALOG_PARTITION.topic)
+    })?;
+    let loaded = Catalog::load(Box::new(PartitionCatalogLog::new(logs.clone(), clock))).await;
+    let catalog = loaded.with_context(|| {
+        format!(
+            "reading the catalog in {} (restore the folder from a backup when it is damaged)",
+            config.data.display()
+        )
+    })?;
+    let known = known_partitions(&catalog.image(), config);
+    logs.load(known, &[CATALOG_PARTITION]).await.context("opening the partitions")?;
+    Ok((catalog, logs))
+}
+
+fn known_partitions(image: &CatalogImage, config: &Config) -> Vec<(PartitionId, Arc<LogConfig>)> {
+    let defaults = TopicDefaults { file: &config.topic_defaults, dynamic: &image.broker_configs };
+    let mut known = Vec::new();
+    for topic in image.topics.values() {
+        let settings = match topic.name.as_str() {
+            group::OFFSETS_TOPIC => Arc::new(group::OFFSETS_STATE_TOPIC.log_config()),
+            name if name == txn::TRANSACTION_STATE_TOPIC.name => Arc::new(txn::TRANSACTION_STATE_TOPIC.log_config()),
+            _ => Arc::new(log_config(&topic.configs, &defaults, false)),
+        };
+        known.extend((0..topic.partitions).map(|index| (PartitionId { topic: topic.id, index }, settings.clone())));
+    }
+    known
+}

@@ -1,0 +1,60 @@
+//! ApiVersions: the APIs and features of the broker, from their tables.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ApiVersionsResponse;
+use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_protocol::api::APIS;
+use lockgate_protocol::features::FEATURES;
+
+/// First version with features.
+const WITH_FEATURES: i16 = 3;
+/// First version in which a feature may have level 0.
+const LEVEL_ZERO: i16 = 4;
+/// Constant, because features do not change while the broker runs.
+const FEATURES_EPOCH: i64 = 0;
+
+/// `version` is that of the response: 0 if the version of the request is not supported.
+pub fn api_versions(version: i16, is_supported: bool) -> ApiVersionsResponse {
+    let apis = APIS.iter().map(|api| {
+        ApiVersion::default().with_api_key(api.key as i16).with_min_version(api.min).with_max_version(api.max)
+    });
+    let error_code = if is_supported { 0 } else { ResponseError::UnsupportedVersion.code() };
+    let response = ApiVersionsResponse::default().with_error_code(error_code).with_api_keys(apis.collect());
+    if version < WITH_FEATURES {
+        return response;
+    }
+    let min_level = if version < LEVEL_ZERO { 1 } else { 0 };
+    let supported = FEATURES.iter().map(|feature| {
+        let key = SupportedFeatureKey::default().with_name(StrBytes::from_static_str(feature.name));
+        key.with_min_version(feature.min.max(min_level)).with_max_version(feature.max)
+    });
+    let finalized = FEATURES.iter().map(|feature| {
+        let key = FinalizedFeatureKey::default().with_name(StrBytes::from_static_str(feature.name));
+        key.with_min_version_level(feature.max).with_max_version_level(feature.max)
+    });
+    response
+        .with_supported_features(supported.collect())
+        .with_finalized_features_epoch(FEATURES_EPOCH)
+        .with_finalized_features(finalized.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kafka_protocol::messages::ApiVersionsRequest;
+    use kafka_protocol::protocol::{Encodable, Message};
+
+    use super::*;
+
+    #[test]
+    fn api_versions_response_fits_every_version() {
+        let versions = ApiVersionsRequest::VERSIONS;
+        for version in versions.min..=versions.max {
+            let response = api_versions(version, true);
+            response.encode(&mut BytesMut::new(), version).expect("an answer");
+            assert_eq!(response.finalized_features.is_empty(), version < WITH_FEATURES);
+            assert!(response.supported_features.iter().all(|feature| version >= LEVEL_ZERO || feature.min_version > 0));
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Which broker leads a partition or coordinates a group or transaction: this one, another one, or none at the moment.
+//!
+//! Partitions are read and coordinators answer under a lease. Without it another broker may have taken over, and this one would
+//! tell clients an old state.
+
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use lockgate_catalog::{Catalog, Topic};
+use lockgate_cluster_state::Address;
+use lockgate_cluster_state::view::{Leader, Membership, Node};
+use lockgate_coordinator::group;
+use lockgate_coordinator::runtime::partition_for;
+use lockgate_coordinator::txn;
+use lockgate_storage::log::{LogError, LogManager, Partition};
+use lockgate_storage::store::PartitionId;
+
+use super::{PeerBrokers, RequestContext};
+
+/// The cluster as this broker knows it, and the logs of the partitions that this broker leads.
+#[derive(Clone)]
+pub struct ClusterServices {
+    pub id: Arc<str>,
+    pub catalog: Arc<Catalog>,
+    pub membership: Arc<Membership>,
+    pub logs: Arc<LogManager>,
+    /// None for a single broker.
+    pub peers: Option<Arc<dyn PeerBrokers>>,
+}
+
+/// The key that FindCoordinator looks up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CoordinatorKey<'a> {
+    Group(&'a str),
+    TransactionalId(&'a str),
+}
+
+impl CoordinatorKey<'_> {
+    /// The internal topic with the coordinator's state, and the name that selects its partition.
+    fn state_topic(&self) -> (&'static str, &str) {
+        match self {
+            CoordinatorKey::Group(group) => (group::OFFSETS_TOPIC, group),
+            CoordinatorKey::TransactionalId(id) => (txn::TRANSACTION_STATE_TOPIC.name, id),
+        }
+    }
+}
+
+/// Where brokers reach the leader of a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LeaderLocation {
+    ThisBroker,
+    Peer(Address),
+    /// There is no leader now, or its address is not known.
+    Unavailable,
+}
+
+impl ClusterServices {
+    /// A partition that the catalog has and this broker leads. Check the lease before telling what was read from it, see
+    /// [`Self::check_lease`].
+    pub fn partition(&self, topic: &Topic, index: i32) -> Result<Arc<Partition>, LogError> {
+        // LogManager may have partitions that are being created, or were left by a change that failed.
+        if !(0..topic.partitions).contains(&index) {
+            return Err(LogError::UnknownPartition);
+        }
+        match self.logs.get(PartitionId { topic: topic.id, index }) {
+            Err(LogError::UnknownPartition) if !self.membership.is_single_broker() => Err(LogError::NotLeader),
+            found => found,
+        }
+    }
+
+    /// Whether this broker still leads a partition, so that clients may be told what was read from it, errors included.
+    pub fn check_lease(&self, topic: &Topic, index: i32) -> Result<(), LogError> {
+        if self.membership.is_single_broker() {
+            return Ok(());
+        }
+        let leased = topic.shard(index).is_some_and(|shard| self.membership.may_read(shard));
+        if leased { Ok(()) } else { Err(LogError::NotLeader) }
+    }
+
+    pub fn leader_of(&self, topic: &Topic, index: i32) -> Option<Leader> {
+        let epoch = self.partition(topic, index).ok().map(|partition| partition.leader_epoch());
+        self.membership.leader_of(topic.shard(index), epoch)
+    }
+
+    pub fn leader_location(&self, topic: &Topic, index: i32) -> LeaderLocation {
+        match self.leader_of(topic, index) {
+            Some(leader) if leader.id == self.membership.id() => LeaderLocation::ThisBroker,
+            Some(leader) => {
+                self.membership.address(leader.id).map_or(LeaderLocation::Unavailable, LeaderLocation::Peer)
+            }
+            None => LeaderLocation::Unavailable,
+        }
+    }
+
+    /// The leader that a response names along with NOT_LEADER_OR_FOLLOWER. In a cluster never this broker; a single broker opens
+    /// the partition again.
+    pub(super) fn leader_hint(&self, topic: &Topic, index: i32) -> Option<Leader> {
+        if self.membership.is_single_broker() {
+            return Some(Leader { id: self.membership.id(), epoch: -1 });
+        }
+        self.leader_of(topic, index).filter(|leader| leader.id != self.membership.id())
+    }
+
+    /// The addresses of brokers for clients of this listener, each broker once.
+    pub(super) fn leader_nodes(&self, context: &RequestContext, mut ids: Vec<i32>) -> Vec<Node> {
+        ids.sort_unstable();
+        ids.dedup();
+        let node = |id| self.membership.node(id, &context.listener, &context.advertised);
+        ids.into_iter().filter_map(node).collect()
+    }
+
+    pub(super) fn coordinator_of(&self, key: CoordinatorKey<'_>) -> Option<Leader> {
+        if self.membership.is_single_broker() {
+            return Some(Leader { id: self.membership.id(), epoch: 0 });
+        }
+        let (topic, index) = self.state_partition(key)?;
+        self.leader_of(&topic, index)
+    }
+
+    pub(super) fn coordinator_location(&self, key: CoordinatorKey<'_>) -> LeaderLocation {
+        if self.membership.is_single_broker() {
+            return LeaderLocation::ThisBroker;
+        }
+        match self.state_partition(key) {
+            Some((topic, index)) => self.leader_location(&topic, index),
+            None => LeaderLocation::Unavailable,
+        }
+    }
+
+    fn state_partition(&self, key: CoordinatorKey<'_>) -> Option<(Arc<Topic>, i32)> {
+        let (topic, name) = key.state_topic();
+        let topic = self.catalog.image().topic(topic).cloned()?;
+        let index = partition_for(name, topic.partitions);
+        Some((topic, index))
+    }
+
+    /// Whether partitions of a coordinator's topic are moving between brokers: they have no leader, or this broker is still
+    /// opening them. No broker lists their groups or transactions now.
+    pub(super) fn has_moving_partitions(&self, topic: &str) -> bool {
+        if self.membership.is_single_broker() {
+            return false;
+        }
+        let image = self.catalog.image();
+        let Some(topic) = image.topic(topic) else { return false };
+        let leader = |index| topic.shard(index).and_then(|shard| self.membership.leader(shard));
+        let is_led_by_peer = |index| leader(index).is_some_and(|leader| leader.id != self.membership.id());
+        (0..topic.partitions).any(|index| !is_led_by_peer(index) && self.partition(topic, index).is_err())
+    }
+
+    /// Whether this broker is the coordinator, under a lease.
+    pub(super) fn check_coordinator(&self, key: CoordinatorKey<'_>) -> Result<(), ResponseError> {
+        if self.membership.is_single_broker() {
+            return Ok(());
+        }
+        let (topic, index) = self.state_partition(key).ok_or(ResponseError::CoordinatorNotAvailable)?;
+        self.check_lease(&topic, index).map_err(|_| ResponseError::NotCoordinator)
+    }
+
+    /// The result of a coordinator of this broker, if this broker is the coordinator before and after.
+    pub(super) async fn as_coordinator<T, E: From<ResponseError>>(
+        &self,
+        key: CoordinatorKey<'_>,
+        result: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        self.check_coordinator(key)?;
+        let result = result.await;
+        self.check_coordinator(key)?;
+        result
+    }
+
+    /// [`Self::as_coordinator`] for calls that do not wait.
+    pub(super) fn as_coordinator_sync<T, E: From<ResponseError>>(
+        &self,
+        key: CoordinatorKey<'_>,
+        result: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.check_coordinator(key)?;
+        let result = result();
+        self.check_coordinator(key)?;
+        result
+    }
+}

@@ -1,0 +1,177 @@
+//! Administration that Kafka has no requests for: the status of brokers and shards, draining a broker, and rotating secrets.
+//!
+//! Commands and responses are tagged fields of DescribeCluster and ElectLeaders.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, ready};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::{DescribeClusterResponse, ElectLeadersRequest, ElectLeadersResponse};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_catalog::Catalog;
+use lockgate_cluster_state::BrokerId;
+use lockgate_common::clock::Clock;
+use lockgate_common::extensions::{BrokerStatus, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, ROTATION_TAG, Rotation};
+use lockgate_trust::{ClusterTrust, TrustError};
+use serde::Serialize;
+
+const TAG: i32 = LOCKGATE_TAG;
+const ROTATE_TAG: i32 = ROTATION_TAG;
+
+/// Why a command failed: a code for programs, and a sentence for operators.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ControlError {
+    pub code: ResponseError,
+    pub reason: String,
+}
+
+/// Commands about the cluster. Every broker accepts them.
+pub trait ClusterControl: Send + Sync + 'static {
+    /// A [`ClusterStatus`] as JSON.
+    fn status(&self) -> BoxFuture<'_, Result<Bytes, ControlError>>;
+    /// Drains a broker: it releases its shards and gets none. With `false` it gets shards again.
+    fn drain(&self, broker: BrokerId, drain: bool) -> BoxFuture<'_, Result<(), ControlError>>;
+    /// Declares the broker at an address lost, with the writes that only its memory had.
+    fn forget_broker(&self, address: &str) -> BoxFuture<'_, Result<(), ControlError>>;
+    /// Rotates a secret, or does one step of a rotation. Returns the result as JSON, if there is any.
+    fn rotate(&self, rotation: Rotation) -> BoxFuture<'_, Result<Bytes, ControlError>>;
+}
+
+/// Adds the result of a command to the response, or its error.
+pub(super) fn with_result(
+    response: DescribeClusterResponse,
+    result: Result<Bytes, ControlError>,
+) -> DescribeClusterResponse {
+    match result {
+        Ok(field) => response.with_unknown_tagged_field(TAG, field),
+        Err(ControlError { code, reason }) => {
+            response.with_error_code(code.code()).with_error_message(Some(StrBytes::from_string(reason)))
+        }
+    }
+}
+
+/// Executes the command in the request's tagged fields; `None` without one, when the request is about partitions. The same field
+/// of the response has the command's result, or the reason for its error.
+pub(super) async fn execute_cluster_command(
+    control: &dyn ClusterControl,
+    request: &ElectLeadersRequest,
+) -> Option<ElectLeadersResponse> {
+    let fields = &request.unknown_tagged_fields;
+    let result = match (fields.get(&TAG), fields.get(&ROTATE_TAG), fields.get(&FORGET_TAG)) {
+        (Some(field), _, _) => drain(control, field).await.map(|()| Bytes::new()),
+        (None, None, Some(field)) => match std::str::from_utf8(field) {
+            Ok(address) => control.forget_broker(address).await.map(|()| Bytes::new()),
+            Err(_) => Err(invalid(format!("tagged field {FORGET_TAG} has to be a broker's address"))),
+        },
+        (None, Some(field), _) => match serde_json::from_slice(field) {
+            Ok(rotation) => control.rotate(rotation).await,
+            Err(error) => {
+                Err(invalid(format!("tagged field {ROTATE_TAG} names nothing that can be replaced: {error}")))
+            }
+        },
+        (None, None, None) => return None,
+    };
+    let (code, field) = match result {
+        Ok(field) => (0, field),
+        Err(error) => (error.code.code(), error.reason.into()),
+    };
+    Some(ElectLeadersResponse::default().with_error_code(code).with_unknown_tagged_field(TAG, field))
+}
+
+async fn drain(control: &dyn ClusterControl, field: &[u8]) -> Result<(), ControlError> {
+    match *field {
+        [a, b, c, d, drain @ (0 | 1)] => control.drain(BrokerId::from_be_bytes([a, b, c, d]), drain == 1).await,
+        _ => Err(invalid(format!(
+            "tagged field {TAG} has to be a broker's id (4 bytes), and 1 to drain it or 0 to resume it"
+        ))),
+    }
+}
+
+fn invalid(reason: String) -> ControlError {
+    ControlError { code: ResponseError::InvalidRequest, reason }
+}
+
+/// Rotates a secret that all brokers share. Any of them can do it.
+pub async fn rotate_secret(trust: &ClusterTrust, catalog: &Catalog, rotation: Rotation) -> Result<Bytes, ControlError> {
+    let result = match rotation {
+        Rotation::Authority(step) => trust.rotate_authority(step).await.map(|progress| to_json(&progress)),
+        Rotation::AuthorityRequest => trust.request_authority_certificate().await.map(|request| to_json(&request)),
+        Rotation::AuthorityCertificate(text) => {
+            trust.begin_with_certificate(&text).await.map(|progress| to_json(&progress))
+        }
+        Rotation::Password(user) => trust.rotate_password(&user, catalog).await.map(|()| Bytes::new()),
+    };
+    result.map_err(|error| {
+        let code = match &error {
+            TrustError::Refused(_) => ResponseError::PolicyViolation,
+            TrustError::Catalog(error) => error.code(),
+            _ => ResponseError::UnknownServerError,
+        };
+        ControlError { code, reason: error.to_string() }
+    })
+}
+
+fn to_json(result: &impl Serialize) -> Bytes {
+    serde_json::to_vec(result).expect("plain texts and numbers always become JSON").into()
+}
+
+/// Commands of a single broker.
+pub struct SingleBrokerControl {
+    pub id: BrokerId,
+    pub started_ms: i64,
+    pub clock: Arc<dyn Clock>,
+    pub catalog: Arc<Catalog>,
+    pub trust: Arc<ClusterTrust>,
+}
+
+impl ClusterControl for SingleBrokerControl {
+    fn status(&self) -> BoxFuture<'_, Result<Bytes, ControlError>> {
+        let catalog_version = self.catalog.image().version;
+        let up_ms = self.clock.now_ms().saturating_sub(self.started_ms);
+        let broker = BrokerStatus {
+            id: self.id,
+            zone: String::new(),
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+            address: None,
+            incarnation: None,
+            up_seconds: u64::try_from(up_ms).unwrap_or(0) / 1_000,
+            draining: false,
+            catalog_version,
+            clock_ahead_ms: 0,
+        };
+        let status = ClusterStatus {
+            cluster_id: self.trust.cluster_id().to_owned(),
+            controller: Some(self.id),
+            balanced: true,
+            catalog_version,
+            active_versions: None,
+            brokers: vec![broker],
+            shards: Vec::new(),
+        };
+        ready(encode_status(&status)).boxed()
+    }
+
+    fn drain(&self, _: BrokerId, _: bool) -> BoxFuture<'_, Result<(), ControlError>> {
+        let reason = "this broker is its whole cluster: nobody else can take its partitions".to_owned();
+        ready(Err(ControlError { code: ResponseError::InvalidRequest, reason })).boxed()
+    }
+
+    fn forget_broker(&self, _: &str) -> BoxFuture<'_, Result<(), ControlError>> {
+        ready(Err(invalid("this broker is its whole cluster".to_owned()))).boxed()
+    }
+
+    fn rotate(&self, rotation: Rotation) -> BoxFuture<'_, Result<Bytes, ControlError>> {
+        rotate_secret(&self.trust, &self.catalog, rotation).boxed()
+    }
+}
+
+/// The status as JSON.
+pub fn encode_status(status: &ClusterStatus) -> Result<Bytes, ControlError> {
+    let failed = |error: serde_json::Error| ControlError {
+        code: ResponseError::UnknownServerError,
+        reason: format!("the status cannot be written: {error}"),
+    };
+    serde_json::to_vec(status).map(Bytes::from).map_err(failed)
+}

@@ -1,0 +1,311 @@
+//! Configs of topics, brokers and consumer groups: finds resources, and validates and applies changes.
+
+use std::collections::{BTreeMap, HashSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::protocol::StrBytes;
+use lockgate_catalog::topic_config::{self, ConfigDefinition, ConfigType, TopicDefaults, log_config};
+use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic, TopicName, group_config};
+use lockgate_config::Config;
+use lockgate_config::kafka_configs;
+use lockgate_coordinator::group::limits::MAX_NAME_BYTES;
+
+use super::{Services, topics};
+
+/// Kafka's codes of the resource types that have configs.
+pub(super) const TOPIC: i8 = 2;
+pub(super) const BROKER: i8 = 4;
+pub(super) const GROUP: i8 = 32;
+
+/// Why configs are not described or changed.
+pub(super) type ConfigsError = (ResponseError, String);
+
+/// An existing resource with configs.
+pub(super) enum Resource {
+    Topic(Arc<Topic>),
+    /// This broker.
+    Broker,
+    /// The defaults of all brokers.
+    BrokerDefaults,
+    /// A consumer group, which does not have to exist yet.
+    Group(String),
+}
+
+/// Finds a resource by its type code and name.
+pub(super) fn find_resource(
+    image: &CatalogImage,
+    node_id: i32,
+    kind: i8,
+    name: &str,
+) -> Result<Resource, ConfigsError> {
+    match kind {
+        TOPIC => {
+            let name =
+                TopicName::parse(name).map_err(|error| (ResponseError::InvalidTopicException, error.to_string()))?;
+            let unknown = || format!("The topic '{name}' does not exist.");
+            let topic =
+                image.topic(name.as_str()).ok_or_else(|| (ResponseError::UnknownTopicOrPartition, unknown()))?;
+            Ok(Resource::Topic(topic.clone()))
+        }
+        BROKER if name.is_empty() => Ok(Resource::BrokerDefaults),
+        BROKER => match name.parse::<i32>() {
+            Ok(id) if id == node_id => Ok(Resource::Broker),
+            Ok(id) => {
+                let message = format!("Unexpected broker id, expected {node_id} or empty string, but received {id}");
+                Err((ResponseError::InvalidRequest, message))
+            }
+            Err(_) => Err((ResponseError::InvalidRequest, format!("Broker id must be an integer, but it is: {name}"))),
+        },
+        GROUP if name.is_empty() => {
+            Err((ResponseError::InvalidRequest, "Default group resources are not allowed.".to_owned()))
+        }
+        GROUP if name.len() > MAX_NAME_BYTES => {
+            Err((ResponseError::InvalidRequest, format!("A group's name has at most {MAX_NAME_BYTES} bytes")))
+        }
+        GROUP => Ok(Resource::Group(name.to_owned())),
+        kind => Err((ResponseError::InvalidRequest, format!("Resources of type {kind} have no configs here"))),
+    }
+}
+
+/// A change of one config.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ConfigEdit {
+    Set(String),
+    Delete,
+    Append(String),
+    Subtract(String),
+}
+
+/// The changes of one resource.
+pub(super) struct ConfigAlteration {
+    pub(super) resource_type: i8,
+    pub(super) resource_name: StrBytes,
+    /// Or the error of the request itself.
+    pub(super) edits: Result<Vec<(String, ConfigEdit)>, ConfigsError>,
+    /// Other configs return to their defaults.
+    pub(super) replace: bool,
+}
+
+/// Makes all alterations in one catalog change. An error of one resource does not affect the others. Results are in the order of the
+/// alterations.
+pub(super) async fn alter(
+    services: &Services,
+    mut alterations: Vec<ConfigAlteration>,
+    validate_only: bool,
+) -> Vec<Result<(), ConfigsError>> {
+    refuse_duplicates(&mut alterations);
+    let changed = services.cluster.catalog.change(|image| {
+        let mut records = Vec::new();
+        let decide_change = |alteration: &ConfigAlteration| {
+            records.extend(decide_change(image, &services.config, services.cluster.membership.id(), alteration)?);
+            Ok(())
+        };
+        let results: Vec<_> = alterations.iter().map(decide_change).collect();
+        if validate_only {
+            records.clear();
+        }
+        Ok::<_, Infallible>((records, results))
+    });
+    let results: Vec<Result<(), ConfigsError>> = match changed.await {
+        Ok(results) => results,
+        Err(ChangeError::Catalog(error)) => {
+            let failed = || Err((error.code(), error.to_string()));
+            return alterations.iter().map(|_| failed()).collect();
+        }
+    };
+    if !validate_only {
+        let successful = alterations.iter().zip(&results).filter(|(_, result)| result.is_ok());
+        successful.for_each(|(alteration, _)| configure_logs(services, alteration));
+    }
+    results
+}
+
+fn refuse_duplicates(alterations: &mut [ConfigAlteration]) {
+    let mut seen = HashSet::new();
+    let mut duplicates = HashSet::new();
+    for alteration in alterations.iter() {
+        let resource = (alteration.resource_type, alteration.resource_name.clone());
+        if !seen.insert(resource.clone()) {
+            duplicates.insert(resource);
+        }
+    }
+    for alteration in alterations {
+        if duplicates.contains(&(alteration.resource_type, alteration.resource_name.clone())) {
+            let message = "Each resource must appear at most once.".to_owned();
+            alteration.edits = Err((ResponseError::InvalidRequest, message));
+        }
+    }
+}
+
+/// The catalog records of an alteration.
+fn decide_change(
+    image: &CatalogImage,
+    config: &Config,
+    node_id: i32,
+    alteration: &ConfigAlteration,
+) -> Result<Vec<CatalogRecord>, ConfigsError> {
+    let edits = alteration.edits.as_deref().map_err(Clone::clone)?;
+    let defaults = TopicDefaults { file: &config.topic_defaults, dynamic: &image.broker_configs };
+    if alteration.resource_type == TOPIC && alteration.resource_name.is_empty() {
+        return Err((ResponseError::InvalidRequest, "Default topic resources are not allowed.".to_owned()));
+    }
+    match find_resource(image, node_id, alteration.resource_type, &alteration.resource_name)? {
+        Resource::Topic(topic) if topics::is_internal(topic.name.as_str()) => {
+            let message = format!("topic '{}' is kept by the broker itself, with fixed configs", topic.name);
+            Err((ResponseError::InvalidRequest, message))
+        }
+        Resource::Topic(topic) => {
+            let known = |name: &str| {
+                topic_config::find(name)
+                    .map(|known| (known, known.name))
+                    .ok_or_else(|| invalid(format!("Unknown topic config name: {name}")))
+            };
+            let current = if alteration.replace { &BTreeMap::new() } else { &topic.configs };
+            let in_effect = |config: &ConfigDefinition| {
+                topic.configs.get(config.name).map_or_else(|| defaults.value_of(config), String::as_str)
+            };
+            let configs = apply_edits(current, edits, known, in_effect, ResponseError::InvalidConfig)?;
+            topic_config::validate_together(&configs, &defaults).map_err(invalid)?;
+            let changed = configs != topic.configs;
+            Ok(changed.then(|| CatalogRecord::Topic(Topic { configs, ..Topic::clone(&topic) })).into_iter().collect())
+        }
+        Resource::Broker => {
+            let message = "these configs hold for the whole cluster: change them with an empty broker name".to_owned();
+            Err((ResponseError::InvalidRequest, message))
+        }
+        Resource::BrokerDefaults => {
+            let current = if alteration.replace { &BTreeMap::new() } else { &*image.broker_configs };
+            let in_effect = |config: &ConfigDefinition| defaults.value_of(config);
+            let configs = apply_edits(current, edits, dynamic, in_effect, ResponseError::InvalidRequest)?;
+            let next = TopicDefaults { dynamic: &configs, ..defaults };
+            topic_config::validate_together(&BTreeMap::new(), &next).map_err(invalid)?;
+            let record = |name, value| CatalogRecord::BrokerConfig { name, value };
+            Ok(changed_records(&image.broker_configs, &configs, record))
+        }
+        Resource::Group(group) => {
+            let none = BTreeMap::new();
+            let own = image.group_configs.get(&group).unwrap_or(&none);
+            let known = |name: &str| {
+                let config = group_config::find(name).map(|config| (config, config.name));
+                config.ok_or_else(|| invalid(format!("Unknown group config name: {name}")))
+            };
+            let current = if alteration.replace { &none } else { own };
+            let configs = apply_edits(current, edits, known, |config| config.default, ResponseError::InvalidConfig)?;
+            let (defaults, session_timeouts) = (config.groups.consumer_times(), config.groups.session_timeouts());
+            group_config::validate_together(&configs, defaults, session_timeouts).map_err(invalid)?;
+            let record = |name, value| CatalogRecord::GroupConfig { group: group.clone(), name, value };
+            Ok(changed_records(own, &configs, record))
+        }
+    }
+}
+
+fn invalid(message: String) -> ConfigsError {
+    (ResponseError::InvalidConfig, message)
+}
+
+/// The topic config for which a broker config is the default.
+fn dynamic(name: &str) -> Result<(&'static ConfigDefinition, &'static str), ConfigsError> {
+    if kafka_configs::is_fixed(name) {
+        return Err((ResponseError::InvalidRequest, format!("Cannot update these configs dynamically: {name}")));
+    }
+    let config = topic_config::find_by_broker_name(name);
+    config
+        .map(|config| (config, config.broker_name))
+        .ok_or_else(|| invalid(format!("Unknown broker config name: {name}")))
+}
+
+/// The catalog records that change one set of configs to another.
+fn changed_records(
+    old: &BTreeMap<String, String>,
+    new: &BTreeMap<String, String>,
+    record: impl Fn(String, Option<String>) -> CatalogRecord,
+) -> Vec<CatalogRecord> {
+    let deleted = old.keys().filter(|name| !new.contains_key(*name)).map(|name| (name, None));
+    let set = new.iter().filter(|(name, value)| old.get(*name) != Some(value)).map(|(name, value)| (name, Some(value)));
+    deleted.chain(set).map(|(name, value)| record(name.clone(), value.cloned())).collect()
+}
+
+/// Applies edits to a set of configs. `known` finds a config and its name in this set, `in_effect` returns the value that list items are
+/// appended to, and `bad_value` is the error for invalid values.
+fn apply_edits<'a>(
+    current: &BTreeMap<String, String>,
+    edits: &[(String, ConfigEdit)],
+    known: impl Fn(&str) -> Result<(&'static ConfigDefinition, &'static str), ConfigsError>,
+    in_effect: impl Fn(&ConfigDefinition) -> &'a str,
+    bad_value: ResponseError,
+) -> Result<BTreeMap<String, String>, ConfigsError> {
+    let mut configs = current.clone();
+    for (at, (name, edit)) in edits.iter().enumerate() {
+        if edits[..at].iter().any(|(earlier, _)| earlier == name) {
+            return Err((ResponseError::InvalidRequest, format!("Error due to duplicate config keys: {name}")));
+        }
+        let (config, own_name) = match known(name) {
+            // An unknown config cannot have been set.
+            Err((ResponseError::InvalidConfig, _)) if *edit == ConfigEdit::Delete => continue,
+            known => known?,
+        };
+        let value = match edit {
+            ConfigEdit::Delete => {
+                configs.remove(own_name);
+                continue;
+            }
+            ConfigEdit::Set(value) => topic_config::normalize(config.kind, value),
+            ConfigEdit::Append(_) | ConfigEdit::Subtract(_) if config.kind != ConfigType::List => {
+                let verb = if matches!(edit, ConfigEdit::Append(_)) { "append" } else { "subtract" };
+                return Err(invalid(format!("Config value {verb} is not allowed for config key: {name}")));
+            }
+            ConfigEdit::Append(more) => {
+                let mut items: Vec<_> = topic_config::list_items(in_effect(config)).collect();
+                for item in topic_config::list_items(more) {
+                    if !items.contains(&item) {
+                        items.push(item);
+                    }
+                }
+                items.join(",")
+            }
+            ConfigEdit::Subtract(less) => {
+                let less: Vec<_> = topic_config::list_items(less).collect();
+                let left = topic_config::list_items(in_effect(config)).filter(|item| !less.contains(item));
+                left.collect::<Vec<_>>().join(",")
+            }
+        };
+        topic_config::check_value(name, config.kind, config.valid, &value).map_err(|why| (bad_value, why))?;
+        configs.insert(own_name.to_owned(), value);
+    }
+    Ok(configs)
+}
+
+/// Applies the changed configs to open partitions.
+fn configure_logs(services: &Services, alteration: &ConfigAlteration) {
+    let image = services.cluster.catalog.image();
+    match alteration.resource_type {
+        TOPIC => {
+            let topic = image.topic(&alteration.resource_name);
+            topic.into_iter().for_each(|topic| configure_topic_logs(services, topic.clone()));
+        }
+        BROKER => image.topics.values().for_each(|topic| configure_topic_logs(services, topic.clone())),
+        // Coordinators read group configs from the catalog.
+        _ => {}
+    }
+}
+
+/// Repeats while the catalog changes, so that of two concurrent changes the log gets the later one last.
+fn configure_topic_logs(services: &Services, topic: Arc<Topic>) {
+    loop {
+        let image = services.cluster.catalog.image();
+        let Some(topic) = image.topic(topic.name.as_str()).filter(|now| now.id == topic.id) else { return };
+        if topics::is_internal(topic.name.as_str()) {
+            return;
+        }
+        let defaults = services.topic_defaults(&image);
+        services.cluster.logs.configure(topic.id, Arc::new(log_config(&topic.configs, &defaults, false)));
+        if services.cluster.catalog.image().version == image.version {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

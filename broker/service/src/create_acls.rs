@@ -1,0 +1,249 @@
+//! CreateAcls: creates all valid bindings of a request in one catalog change.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::create_acls_response::AclCreationResult;
+use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
+use lockgate_auth::acl::WILDCARD;
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::acl::{
+    AclBinding, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, SUBJECT_ACLS_VERSION,
+};
+use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError};
+
+use super::{RequestContext, RequestHandler, Services};
+
+/// Maximum length of resource and principal names (octets).
+const MAX_NAME: usize = 1024;
+/// Maximum number of bindings in the cluster: all are in memory, with an index.
+const MAX_BINDINGS: usize = 200_000;
+/// Twice the time of a failover.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(12);
+const VERSION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+type AclError = (ResponseError, String);
+
+impl RequestHandler for CreateAclsRequest {
+    async fn handle(
+        services: &Services,
+        _context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> CreateAclsResponse {
+        let (request, (), _access) = request.into_parts();
+        if request.creations.iter().any(|creation| creation.resource_type == ResourceType::Subject.code()) {
+            wait_for_subject_acls(services).await;
+        }
+        let bindings: Vec<_> =
+            request.creations.iter().map(|creation| storable(services, binding(creation)?)).collect();
+        let valid: Vec<_> = bindings.iter().filter_map(|binding| binding.as_ref().ok()).cloned().collect();
+        let created = services.cluster.catalog.change(|image| new_acl_records(image, &valid)).await;
+        let failure = created.err().map(|error| match error {
+            ChangeError::Refused(invalid) => invalid,
+            ChangeError::Catalog(error) => (error.code(), error.to_string()),
+        });
+        let results = bindings.into_iter().map(|binding| match (binding, &failure) {
+            (Err(invalid), _) => creation_result(Some(invalid)),
+            (Ok(_), failure) => creation_result(failure.clone()),
+        });
+        CreateAclsResponse::default().with_results(results.collect())
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _context: &RequestContext) -> CreateAclsResponse {
+        let refused = AclCreationResult::default()
+            .with_error_code(refusal.0.code())
+            .with_error_message(Some(refusal.0.to_string().into()));
+        CreateAclsResponse::default().with_results(vec![refused; request.creations.len()])
+    }
+}
+
+/// Brokers of earlier releases cannot read ACLs of subjects.
+fn supports_subject_acls(services: &Services) -> bool {
+    services.cluster.membership.view().is_none_or(|view| view.versions.catalog >= SUBJECT_ACLS_VERSION)
+}
+
+/// A new controller raises versions only when all brokers have had the time to register.
+async fn wait_for_subject_acls(services: &Services) {
+    let raised = async {
+        while services.config.schema_registry.enabled && !supports_subject_acls(services) {
+            tokio::time::sleep(VERSION_CHECK_INTERVAL).await;
+        }
+    };
+    let _ = tokio::time::timeout(VERSION_TIMEOUT, raised).await;
+}
+
+fn storable(services: &Services, binding: AclBinding) -> Result<AclBinding, AclError> {
+    match binding.resource_type == ResourceType::Subject && !supports_subject_acls(services) {
+        true => Err((
+            ResponseError::InvalidRequest,
+            "ACLs of subjects need `schema_registry.enabled` on all brokers.".to_owned(),
+        )),
+        false => Ok(binding),
+    }
+}
+
+fn new_acl_records(image: &CatalogImage, bindings: &[AclBinding]) -> Result<(Vec<CatalogRecord>, ()), AclError> {
+    let new: Vec<_> =
+        bindings.iter().filter(|binding| !image.acls.contains(*binding)).cloned().map(CatalogRecord::Acl).collect();
+    if image.acls.len() + new.len() > MAX_BINDINGS {
+        let message = format!("The cluster holds {} ACLs already; {MAX_BINDINGS} is the limit.", image.acls.len());
+        return Err((ResponseError::PolicyViolation, message));
+    }
+    Ok((new, ()))
+}
+
+fn creation_result(invalid: Option<AclError>) -> AclCreationResult {
+    match invalid {
+        None => AclCreationResult::default().with_error_message(None),
+        Some((error, message)) => {
+            AclCreationResult::default().with_error_code(error.code()).with_error_message(Some(message.into()))
+        }
+    }
+}
+
+/// The binding, if it can have an effect.
+fn binding(creation: &AclCreation) -> Result<AclBinding, AclError> {
+    let invalid = |message: String| (ResponseError::InvalidRequest, message);
+    let code = |what: &str, code: i8| invalid(format!("Invalid {what} {code}."));
+    let binding = AclBinding {
+        resource_type: ResourceType::from_code(creation.resource_type)
+            .ok_or_else(|| code("resource type", creation.resource_type))?,
+        pattern_type: PatternType::from_code(creation.resource_pattern_type)
+            .ok_or_else(|| code("pattern type", creation.resource_pattern_type))?,
+        resource_name: creation.resource_name.to_string(),
+        principal: creation.principal.to_string(),
+        host: creation.host.to_string(),
+        operation: Operation::from_code(creation.operation).ok_or_else(|| code("operation", creation.operation))?,
+        permission: Permission::from_code(creation.permission_type)
+            .ok_or_else(|| code("permission type", creation.permission_type))?,
+    };
+    check_resource(&binding).and_then(|()| check_principal(&binding.principal)).map_err(invalid)?;
+    if binding.host != WILDCARD && binding.host.parse::<IpAddr>().is_err() {
+        return Err(invalid(format!("The host `{}` is neither an IP address nor *.", binding.host)));
+    }
+    Ok(binding)
+}
+
+fn check_resource(binding: &AclBinding) -> Result<(), String> {
+    let name = &binding.resource_name;
+    if name.is_empty() {
+        return Err("Resource name should not be empty.".to_owned());
+    }
+    if name.len() > MAX_NAME {
+        return Err(format!("The resource name is longer than {MAX_NAME} octets."));
+    }
+    let is_wildcard = binding.pattern_type == PatternType::Literal && name == WILDCARD;
+    if binding.resource_type == ResourceType::Cluster && name != CLUSTER_NAME && !is_wildcard {
+        return Err(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}."));
+    }
+    match supported_operations(binding.resource_type).contains(&binding.operation) {
+        true => Ok(()),
+        false => Err(format!("The operation {:?} does not exist on {:?}.", binding.operation, binding.resource_type)),
+    }
+}
+
+/// `User` is the only type of principal in Kafka without plugins.
+fn check_principal(principal: &str) -> Result<(), String> {
+    match principal.split_once(':') {
+        None => Err(format!(
+            "Could not parse principal from `{principal}` (no colon is present separating the principal type from the \
+             principal name)."
+        )),
+        Some(("User", name)) if !name.is_empty() && principal.len() <= MAX_NAME => Ok(()),
+        Some(("User", _)) => Err(format!("A principal's name has 1 to {MAX_NAME} octets.")),
+        Some((kind, _)) => Err(format!("The principal type `{kind}` does not exist here; it is `User`.")),
+    }
+}
+
+/// The operations of a resource type (Kafka's `AclEntry.supportedOperations`).
+fn supported_operations(resource: ResourceType) -> &'static [Operation] {
+    use Operation::*;
+    match resource {
+        ResourceType::Topic => &[All, Read, Write, Create, Describe, Delete, Alter, DescribeConfigs, AlterConfigs],
+        ResourceType::Group => &[All, Read, Describe, Delete, DescribeConfigs, AlterConfigs],
+        ResourceType::Cluster => {
+            &[All, Create, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite, Alter, Describe]
+        }
+        ResourceType::TransactionalId => &[All, Describe, Write, TwoPhaseCommit],
+        ResourceType::DelegationToken => &[All, Describe],
+        ResourceType::User => &[All, CreateTokens, DescribeTokens],
+        ResourceType::Subject => &[All, Read, Write, Describe, Delete, AlterConfigs],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn creation() -> AclCreation {
+        AclCreation::default()
+            .with_resource_type(ResourceType::Topic.code())
+            .with_resource_pattern_type(PatternType::Prefixed.code())
+            .with_resource_name("orders".into())
+            .with_principal("User:alice".into())
+            .with_host("10.0.0.1".into())
+            .with_operation(Operation::Read.code())
+            .with_permission_type(Permission::Allow.code())
+    }
+
+    #[test]
+    fn valid_acl_creation_becomes_binding() {
+        let created = binding(&creation()).expect("valid");
+        let expected = AclBinding {
+            resource_type: ResourceType::Topic,
+            pattern_type: PatternType::Prefixed,
+            resource_name: "orders".to_owned(),
+            principal: "User:alice".to_owned(),
+            host: "10.0.0.1".to_owned(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        };
+        assert_eq!(created, expected);
+    }
+
+    #[test]
+    fn acls_without_effect_are_refused() {
+        let cases = [
+            (creation().with_resource_type(1), "resource type 1"),
+            (creation().with_resource_pattern_type(2), "pattern type 2"),
+            (creation().with_operation(1), "operation 1"),
+            (creation().with_permission_type(1), "permission type 1"),
+            (creation().with_resource_name("".into()), "should not be empty"),
+            (creation().with_resource_name("x".repeat(MAX_NAME + 1).into()), "longer than"),
+            (creation().with_principal("alice".into()), "no colon"),
+            (creation().with_principal("User:".into()), "1 to"),
+            (creation().with_principal("Group:ops".into()), "`Group`"),
+            (creation().with_host("broker.example.com".into()), "neither an IP address"),
+            (creation().with_operation(Operation::ClusterAction.code()), "does not exist on Topic"),
+            (creation().with_resource_type(ResourceType::Cluster.code()).with_operation(7), "kafka-cluster"),
+        ];
+        for (creation, part) in cases {
+            let (error, message) = binding(&creation).expect_err(part);
+            assert_eq!(error, ResponseError::InvalidRequest);
+            assert!(message.contains(part), "{message}");
+        }
+    }
+
+    #[test]
+    fn cluster_acls_have_fixed_name_and_operations() {
+        let cluster = creation()
+            .with_resource_type(ResourceType::Cluster.code())
+            .with_resource_pattern_type(PatternType::Literal.code())
+            .with_resource_name(CLUSTER_NAME.into())
+            .with_operation(Operation::IdempotentWrite.code());
+        assert!(binding(&cluster).is_ok());
+        assert!(binding(&cluster.with_operation(Operation::Read.code())).is_err());
+    }
+
+    #[test]
+    fn creating_existing_acl_changes_nothing() {
+        let created = binding(&creation()).expect("valid");
+        let mut image = CatalogImage::default();
+        let (records, ()) = new_acl_records(&image, std::slice::from_ref(&created)).expect("there is room");
+        assert_eq!(records, [CatalogRecord::Acl(created.clone())]);
+        records.iter().for_each(|record| image.apply(record));
+        assert_eq!(new_acl_records(&image, &[created]).expect("there is room").0, []);
+    }
+}

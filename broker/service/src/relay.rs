@@ -1,0 +1,89 @@
+//! Administrators may send a request that only one broker can answer to any broker, for example through a load balancer. The broker
+//! relays it to the right one.
+//!
+//! Such a request is in a tagged field of DescribeCluster: the broker's id (4 bytes), the API key and version (2 bytes each), and the
+//! body. The same field of the response has the body of the response. Applications ask the right broker themselves.
+
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::DescribeClusterRequest;
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::Session;
+use lockgate_common::extensions::RELAY_TAG;
+use lockgate_common::limits;
+use lockgate_protocol::EncodedRequest;
+use lockgate_protocol::api::{APIS, Relay};
+
+use super::cluster_control::ControlError;
+use super::console::QUERY_API_KEY;
+use super::dispatch::dispatch;
+use super::{RequestContext, Services};
+
+const TAG: i32 = RELAY_TAG;
+
+/// A request that a client has sent to another broker.
+#[derive(Clone, Debug)]
+pub struct RelayedRequest {
+    /// The client's session at that broker.
+    pub session: Session,
+    /// A number, because the other broker may have another release with more APIs.
+    pub api_key: i16,
+    pub version: i16,
+    pub body: Bytes,
+}
+
+/// The tagged field with the request to relay.
+pub(super) fn relay_field(request: &DescribeClusterRequest) -> Option<Bytes> {
+    request.unknown_tagged_fields.get(&TAG).cloned()
+}
+
+impl Services {
+    /// Has the broker in the field answer the request, which may be this one. Returns the body of its response.
+    pub(super) async fn relay(&self, context: &RequestContext, mut field: Bytes) -> Result<Bytes, ControlError> {
+        let short = |_| invalid(format!("tagged field {TAG} is too short for a broker's id and a request"));
+        let broker = field.try_get_i32().map_err(short)?;
+        let api_key = field.try_get_i16().map_err(short)?;
+        let version = field.try_get_i16().map_err(short)?;
+        // The session needs room in the message, too.
+        if field.len() > limits::PEER_REQUEST_BYTES / 2 {
+            return Err(invalid(format!("a request of {} bytes is too large for another broker", field.len())));
+        }
+        let Some((peers, address)) = self.cluster.peers.as_ref().zip(self.cluster.membership.address(broker)) else {
+            return Err(invalid(format!("there is no broker {broker} to ask")));
+        };
+        let request = RelayedRequest { session: Session::clone(&context.session), api_key, version, body: field };
+        let response = peers.answer(address, request).await;
+        response.map_err(|reason| ControlError { code: ResponseError::BrokerNotAvailable, reason })
+    }
+
+    /// Answers a request that came to another broker as if its client were connected to this one. Returns the body of the
+    /// response, or why there is none.
+    pub async fn answer_relayed(self: Arc<Self>, request: RelayedRequest) -> Result<Bytes, String> {
+        if request.api_key == QUERY_API_KEY {
+            return self.console.clone().answer_query(&self, request).await;
+        }
+        let RelayedRequest { session, api_key, version, body } = request;
+        let known = APIS.iter().find(|api| api.key as i16 == api_key && api.relay == Relay::Allowed);
+        let Some(api) = known.filter(|api| api.supports(version)) else {
+            return Err(format!("requests {api_key} in version {version} are not answered for other brokers"));
+        };
+        let request = EncodedRequest { api, version, correlation_id: 0, client_id: None, body };
+        let context = RequestContext {
+            version,
+            client_id: None,
+            listener: session.listener.clone(),
+            session: Arc::new(session),
+            // Responses to these requests have no addresses of brokers.
+            advertised: (StrBytes::default(), 0),
+        };
+        let throttled = dispatch(self, context, request, None::<()>).await.map_err(|error| error.to_string())?;
+        let header_version = api.key.response_header_version(version);
+        throttled.response.into_body(header_version).ok_or_else(|| "the answer is in files".to_owned())
+    }
+}
+
+fn invalid(reason: String) -> ControlError {
+    ControlError { code: ResponseError::InvalidRequest, reason }
+}

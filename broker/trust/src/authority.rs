@@ -1,0 +1,203 @@
+//! The cluster's certificate authority. It signs certificates of brokers only: listeners do not accept it for client
+//! certificates.
+//!
+//! Its own certificate is self-signed, or signed by the PKI of a company, whose clients then trust the brokers without
+//! knowing this authority.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use lockgate_common::pem;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, SanType,
+};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use time::{Duration, OffsetDateTime};
+use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::x509::X509Name;
+
+/// Validity of an authority from its creation.
+const AUTHORITY_LIFE: Duration = Duration::days(3650);
+/// 2026-09-01 (seconds since 1970). Lockgate did not exist before, so a clock with an earlier time is wrong.
+pub const EARLIEST_CLOCK_SECONDS: i64 = 1_788_220_800;
+/// Brokers' certificates are valid from this time before their creation: the clocks of clients may be behind, or the
+/// broker's clock may have been set to the time of another time zone.
+const BACKDATE: Duration = Duration::days(1);
+/// Brokers' certificates are short-lived, because there is no revocation. Brokers renew them automatically.
+pub const CERTIFICATE_LIFE: Duration = Duration::days(7);
+/// Time from the creation of a certificate to its renewal.
+const RENEWAL_MS: i64 = CERTIFICATE_LIFE.whole_milliseconds() as i64 / 3 * 2;
+
+/// Common name of an authority, followed by the cluster id.
+const NAME: &str = "Lockgate CA ";
+const CLUSTER_ID_LENGTH: usize = 22;
+
+pub(super) struct ClusterAuthority {
+    issuer: Issuer<'static, KeyPair>,
+    /// The authority's certificate, followed by its issuers up to the root. Alone if it is self-signed.
+    path: Vec<CertificateDer<'static>>,
+}
+
+/// A broker's certificate with its private key.
+pub struct IssuedCertificate {
+    pub certificate: CertificateDer<'static>,
+    pub key: PrivateKeyDer<'static>,
+    /// Certificates between this one and the root, which clients have to get with it.
+    pub intermediates: Vec<CertificateDer<'static>>,
+    /// From the certificate's start to its renewal (milliseconds since 1970). A certificate that was created while the
+    /// clock was ahead also has to be replaced, since it is not valid yet.
+    pub use_ms: Range<i64>,
+    /// The authority's certificate. The broker also renews its certificate when the authority changes.
+    pub signer: CertificateDer<'static>,
+}
+
+/// Whether this is the common name of an authority that signs brokers' certificates, in any cluster.
+pub(super) fn is_authority_name(common_name: &str) -> bool {
+    let is_letter = |letter: u8| letter.is_ascii_alphanumeric() || b"-_".contains(&letter);
+    common_name.strip_prefix(NAME).is_some_and(|id| id.len() == CLUSTER_ID_LENGTH && id.bytes().all(is_letter))
+}
+
+/// Whether a certificate that clients trust is that of a cluster's authority, and not of an issuer of one: issuers sign
+/// authorities, which path length 0 forbids.
+pub(super) fn is_cluster_authority(certificate: &CertificateDer<'_>) -> bool {
+    match X509Certificate::from_der(certificate) {
+        Ok((_, parsed)) => {
+            matches!(parsed.basic_constraints(), Ok(Some(found)) if found.value.path_len_constraint == Some(0))
+        }
+        // A damaged certificate is reported where it is used.
+        Err(_) => true,
+    }
+}
+
+pub(super) fn common_name<'a>(name: &'a X509Name<'_>) -> Option<&'a str> {
+    name.iter_common_name().next()?.as_str().ok()
+}
+
+impl ClusterAuthority {
+    /// Creates an authority, as one PEM text: key and certificate are stored together, or not at all.
+    pub(super) fn generate(cluster_id: &str, now_ms: i64) -> Result<String, rcgen::Error> {
+        let key = KeyPair::generate()?;
+        // A machine may start its first broker before its clock is set, and clients keep the authority. So it has to be
+        // valid both at the wrong time and at the right one.
+        let (now, earliest) = (x509_time(now_ms), x509_time(EARLIEST_CLOCK_SECONDS * 1_000));
+        let mut params = authority_params(cluster_id);
+        params.not_before = earliest.min(now - BACKDATE);
+        params.not_after = earliest.max(now) + AUTHORITY_LIFE;
+        let certificate = params.self_signed(&key)?;
+        Ok(format!("{}{}", key.serialize_pem(), certificate.pem()))
+    }
+
+    /// Reads the key, the certificate, and its issuers if there are any. No error quotes the text, which is secret.
+    pub(super) fn read(text: &str) -> Result<Self, String> {
+        let key = pem::private_key(text).map_err(|error| error.to_string())?;
+        let path = pem::certificates(text).map_err(|error| error.to_string())?;
+        let key = KeyPair::try_from(&key).map_err(|error| format!("its private key cannot be used: {error}"))?;
+        let issuer = Issuer::from_ca_cert_der(&path[0], key)
+            .map_err(|error| format!("its certificate cannot be used: {error}"))?;
+        Ok(Self { issuer, path })
+    }
+
+    /// The authority with the same key and other certificates, as one PEM text.
+    pub(super) fn text_with(&self, path: &[CertificateDer<'_>]) -> String {
+        self.issuer.key().serialize_pem() + &pem::certificate_text(path)
+    }
+
+    /// A certificate signing request for the authority, as PEM text.
+    pub(super) fn request(&self, cluster_id: &str) -> Result<String, rcgen::Error> {
+        authority_params(cluster_id).serialize_request(self.issuer.key())?.pem()
+    }
+
+    pub(super) fn certificate(&self) -> &CertificateDer<'static> {
+        &self.path[0]
+    }
+
+    /// The authority's certificate, followed by its issuers up to the root.
+    pub(super) fn path(&self) -> &[CertificateDer<'static>] {
+        &self.path
+    }
+
+    /// Start and end of the time in which the authority's certificate and all of its issuers are valid (seconds since
+    /// 1970).
+    pub(super) fn validity(&self) -> (i64, i64) {
+        let validities = self.path.iter().map(|certificate| {
+            X509Certificate::from_der(certificate).map_or((0, 0), |(_, parsed)| {
+                let validity = parsed.validity();
+                (validity.not_before.timestamp(), validity.not_after.timestamp())
+            })
+        });
+        validities.fold((i64::MIN, i64::MAX), |(from, until), (start, end)| (from.max(start), until.min(end)))
+    }
+
+    /// The id of the authority's cluster.
+    pub(super) fn cluster_id(&self) -> Option<String> {
+        let (_, parsed) = X509Certificate::from_der(self.certificate()).ok()?;
+        common_name(parsed.subject())?.strip_prefix(NAME).map(str::to_owned)
+    }
+
+    /// Creates a server certificate for these host names and addresses, with a new key. It ends with the authority at the
+    /// latest. Once that has ended, it is as long as usual: clients refuse it, but the command line, which replaces the
+    /// authority, does not check when that ends.
+    pub(super) fn issue_server_certificate(
+        &self,
+        names: &BTreeSet<String>,
+        now_ms: i64,
+    ) -> Result<IssuedCertificate, rcgen::Error> {
+        let params = CertificateParams::new(names.iter().cloned().collect::<Vec<_>>())?;
+        let left = Duration::milliseconds(self.validity().1.saturating_mul(1_000).saturating_sub(now_ms));
+        let life = if left.is_positive() { left.min(CERTIFICATE_LIFE) } else { CERTIFICATE_LIFE };
+        self.sign(params, vec![ExtendedKeyUsagePurpose::ServerAuth], now_ms, life)
+    }
+
+    /// Creates a certificate for both ends of connections between brokers, with a new key. It contains this URI and no
+    /// host names. Brokers trust the authority itself, also after its end, so the certificate may outlive it.
+    pub(super) fn issue_broker_certificate(&self, uri: &str, now_ms: i64) -> Result<IssuedCertificate, rcgen::Error> {
+        let mut params = CertificateParams::default();
+        params.subject_alt_names = vec![SanType::URI(uri.try_into()?)];
+        let purposes = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        self.sign(params, purposes, now_ms, CERTIFICATE_LIFE)
+    }
+
+    fn sign(
+        &self,
+        mut params: CertificateParams,
+        purposes: Vec<ExtendedKeyUsagePurpose>,
+        now_ms: i64,
+        life: Duration,
+    ) -> Result<IssuedCertificate, rcgen::Error> {
+        let key = KeyPair::generate()?;
+        let now = x509_time(now_ms);
+        params.distinguished_name = distinguished_name("Lockgate broker");
+        params.not_before = now - BACKDATE;
+        params.not_after = now + life;
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = purposes;
+        let certificate = params.signed_by(&key, &self.issuer)?.der().clone();
+        let start_ms = now_ms.saturating_sub(BACKDATE.whole_milliseconds() as i64);
+        let use_ms = start_ms..now_ms.saturating_add(RENEWAL_MS.min(life.whole_milliseconds() as i64));
+        let intermediates = self.path[..self.path.len() - 1].to_vec();
+        Ok(IssuedCertificate { certificate, key: key.into(), intermediates, use_ms, signer: self.path[0].clone() })
+    }
+}
+
+/// What the authority's certificate says apart from its validity. It is the same with any issuer.
+fn authority_params(cluster_id: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = distinguished_name(&format!("{NAME}{cluster_id}"));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
+}
+
+fn distinguished_name(common_name: &str) -> DistinguishedName {
+    let mut name = DistinguishedName::new();
+    name.push(DnType::CommonName, common_name);
+    name
+}
+
+/// The clock's time, or the epoch if X.509 cannot express it. Clients then report that the certificate is not valid.
+fn x509_time(now_ms: i64) -> OffsetDateTime {
+    let now = OffsetDateTime::from_unix_timestamp_nanos(i128::from(now_ms) * 1_000_000);
+    now.ok().filter(|now| (1970..9000).contains(&now.year())).unwrap_or(OffsetDateTime::UNIX_EPOCH + Duration::days(1))
+}

@@ -1,0 +1,95 @@
+//! What a certificate says about its holder: whether that is an authority, what for, and whose key signed it.
+
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
+use x509_parser::asn1_rs::Any;
+use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate, X509Version};
+use x509_parser::x509::X509Name;
+
+use super::BROKER_SCHEME;
+use super::authority::is_authority_name;
+
+/// A certificate with the questions that rustls does not answer about one.
+pub struct ParsedCertificate<'a>(pub X509Certificate<'a>);
+
+pub fn parse_certificate<'a>(certificate: &'a CertificateDer<'_>) -> Result<ParsedCertificate<'a>, String> {
+    match X509Certificate::from_der(certificate) {
+        Ok(([], parsed)) => Ok(ParsedCertificate(parsed)),
+        _ => Err("a certificate in it cannot be read".to_owned()),
+    }
+}
+
+impl<'a> ParsedCertificate<'a> {
+    /// Whether the certificate is marked as an authority. Before version 3 there is no such mark, so all of them count
+    /// as authorities.
+    pub fn is_authority(&self) -> bool {
+        match self.0.version() {
+            X509Version::V3 => matches!(self.0.basic_constraints(), Ok(Some(found)) if found.value.ca),
+            _ => true,
+        }
+    }
+
+    /// Whether a listed certificate may sign others. Some authorities lack the mark, so only those marked as no
+    /// authority are excluded.
+    pub fn may_sign(&self) -> bool {
+        self.is_authority() || matches!(self.0.basic_constraints(), Ok(None))
+    }
+
+    pub fn is_valid_at(&self, now: UnixTime) -> bool {
+        let (validity, now) = (self.0.validity(), i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
+        (validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&now)
+    }
+
+    /// Whether the key usage allows client authentication, and there are no unknown critical extensions.
+    pub fn is_for_clients(&self) -> bool {
+        self.0.extensions().iter().all(|extension| match extension.parsed_extension() {
+            ParsedExtension::ExtendedKeyUsage(usage) => usage.client_auth || usage.any,
+            ParsedExtension::KeyUsage(usage) => usage.digital_signature(),
+            ParsedExtension::BasicConstraints(_) | ParsedExtension::SubjectAlternativeName(_) => true,
+            _ => !extension.critical,
+        })
+    }
+
+    /// Whether the certificate is that of a broker, was signed by the authority of a cluster's brokers, or is that
+    /// authority's own.
+    pub fn belongs_to_brokers(&self) -> bool {
+        let names = self.0.subject_alternative_name().ok().flatten().map(|names| &names.value.general_names);
+        let mut names = names.into_iter().flatten();
+        let is_authority =
+            |name: &X509Name<'_>| name.iter_common_name().any(|part| part.as_str().is_ok_and(is_authority_name));
+        names.any(|name| matches!(name, GeneralName::URI(uri) if uri.starts_with(BROKER_SCHEME)))
+            || is_authority(self.0.issuer())
+            || is_authority(self.0.subject())
+    }
+
+    /// Whether the signer's key signed this certificate. `None` if a part cannot be parsed.
+    pub fn is_signed_by(&self, signer: &ParsedCertificate<'_>, known: &WebPkiSupportedAlgorithms) -> Option<bool> {
+        let [_, algorithm, _] = elements(self.0.as_raw())?[..] else { return None };
+        let (signature, signed) = (&self.0.signature_value, &self.0.tbs_certificate);
+        if signature.unused_bits != 0 || signed.signature != self.0.signature_algorithm {
+            return None;
+        }
+        let mut fitting = known.all.iter().filter(|known| known.signature_alg_id().as_ref() == algorithm);
+        Some(fitting.any(|algorithm| signer.has_signed(*algorithm, signed.as_ref(), &signature.data)))
+    }
+
+    /// Whether the certificate's key made the signature, with an algorithm for this type of key.
+    pub fn has_signed(&self, algorithm: &dyn SignatureVerificationAlgorithm, message: &[u8], signature: &[u8]) -> bool {
+        let key = self.0.public_key();
+        let kind = elements(key.raw).and_then(|elements| elements.first().copied());
+        kind == Some(algorithm.public_key_alg_id().as_ref())
+            && algorithm.verify_signature(&key.subject_public_key.data, message, signature).is_ok()
+    }
+}
+
+/// The contents of the elements of a DER sequence.
+fn elements(der: &[u8]) -> Option<Vec<&[u8]>> {
+    let (_, sequence) = Any::from_der(der).ok()?;
+    let (mut rest, mut elements) = (sequence.data, Vec::new());
+    while !rest.is_empty() {
+        let (after, element) = Any::from_der(rest).ok()?;
+        elements.push(element.data);
+        rest = after;
+    }
+    Some(elements)
+}

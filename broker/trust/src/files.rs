@@ -1,0 +1,185 @@
+//! The trust files in a folder. Each file is either complete or missing, even after a crash.
+
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use lockgate_common::text;
+
+use super::TrustError;
+
+const TEMPORARY: &str = ".tmp";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FileAccess {
+    Public,
+    Secret,
+}
+
+impl FileAccess {
+    fn file_mode(self) -> u32 {
+        match self {
+            FileAccess::Public => 0o644,
+            FileAccess::Secret => 0o600,
+        }
+    }
+
+    fn folder_mode(self) -> u32 {
+        match self {
+            FileAccess::Public => 0o755,
+            FileAccess::Secret => 0o700,
+        }
+    }
+}
+
+/// The folder with the trust files.
+#[derive(Debug)]
+pub(super) struct TrustFolder {
+    root: PathBuf,
+    #[cfg(test)]
+    pub(super) steps_left: Option<std::sync::atomic::AtomicUsize>,
+}
+
+impl TrustFolder {
+    pub(super) fn new(root: &Path) -> Self {
+        Self {
+            root: root.to_owned(),
+            #[cfg(test)]
+            steps_left: None,
+        }
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.root.join(name)
+    }
+
+    /// Creates the folder if it is missing, and deletes temporary files of interrupted writes.
+    pub(super) fn prepare_folder(&self, name: &str, access: FileAccess) -> Result<(), TrustError> {
+        let path = self.path(name);
+        let prepare = || -> io::Result<()> {
+            self.step()?;
+            DirBuilder::new().recursive(true).mode(access.folder_mode()).create(&path)?;
+            self.step()?;
+            sync_parent_folder(&path)?;
+            for entry in fs::read_dir(&path)? {
+                let entry = entry?;
+                let name = entry.file_name();
+                let name = name.to_string_lossy();
+                if name.starts_with('.') && name.ends_with(TEMPORARY) {
+                    fs::remove_file(entry.path())?;
+                }
+            }
+            Ok(())
+        };
+        prepare().map_err(|error| self.folder_error(&path, &error))?;
+        self.warn_if_open(&path, access);
+        Ok(())
+    }
+
+    /// Packages create the data folder for the service's user. Otherwise the error says how to create it.
+    fn folder_error(&self, path: &Path, error: &io::Error) -> TrustError {
+        let (path, root) = (path.display(), self.root.display());
+        let hint = match error.kind() {
+            io::ErrorKind::PermissionDenied => {
+                format!(", or give {root} to this user: sudo install -d -o \"$(id -un)\" {root}")
+            }
+            _ => String::new(),
+        };
+        TrustError::Refused(format!(
+            "the folder {path} cannot be made: {error}; name another data folder (--data){hint}"
+        ))
+    }
+
+    /// The file's text. `None` if the file is missing.
+    pub(super) fn read(&self, name: &str, access: FileAccess) -> Result<Option<String>, TrustError> {
+        let path = self.path(name);
+        match text::read(&path) {
+            Ok(content) => {
+                self.warn_if_open(&path, access);
+                Ok(Some(content))
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(source) => Err(TrustError::io("read", &path, source)),
+        }
+    }
+
+    /// Writes the file if it is missing. Returns the text that is there afterwards.
+    pub(super) fn create(&self, name: &str, access: FileAccess, content: &str) -> Result<String, TrustError> {
+        let path = self.path(name);
+        let created = self.write_temporary(&path, access, content).and_then(|temporary| {
+            self.step()?;
+            // Unlike a rename, a link never replaces a file that another process has created.
+            let linked = match fs::hard_link(&temporary, &path) {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+                linked => linked,
+            };
+            self.step()?;
+            fs::remove_file(&temporary)?;
+            linked?;
+            self.sync_parent(&path)
+        });
+        created.map_err(|source| TrustError::io("write", &path, source))?;
+        self.read(name, access)?.ok_or_else(|| {
+            TrustError::io("read", &path, io::Error::new(io::ErrorKind::NotFound, "it vanished after it was written"))
+        })
+    }
+
+    /// Replaces the file.
+    pub(super) fn replace(&self, name: &str, access: FileAccess, content: &str) -> Result<(), TrustError> {
+        let path = self.path(name);
+        let replaced = self.write_temporary(&path, access, content).and_then(|temporary| {
+            self.step()?;
+            fs::rename(&temporary, &path)?;
+            self.sync_parent(&path)
+        });
+        replaced.map_err(|source| TrustError::io("write", &path, source))
+    }
+
+    fn write_temporary(&self, path: &Path, access: FileAccess, content: &str) -> io::Result<PathBuf> {
+        self.step()?;
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let temporary = path.with_file_name(format!(".{name}.{:016x}{TEMPORARY}", rand::random::<u64>()));
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(access.file_mode()).open(&temporary)?;
+        // The umask must not keep other users from reading public files.
+        file.set_permissions(Permissions::from_mode(access.file_mode()))?;
+        self.step()?;
+        file.write_all(content.as_bytes())?;
+        file.sync_all()?;
+        Ok(temporary)
+    }
+
+    fn sync_parent(&self, path: &Path) -> io::Result<()> {
+        self.step()?;
+        sync_parent_folder(path)
+    }
+
+    fn warn_if_open(&self, path: &Path, access: FileAccess) {
+        let open = fs::metadata(path).is_ok_and(|found| found.permissions().mode() & 0o007 != 0);
+        if access == FileAccess::Secret && open {
+            tracing::warn!(path = %path.display(), "secret is readable for all users of this machine: remove their permissions (chmod o-rwx)");
+        }
+    }
+
+    /// Tests interrupt writes at these points.
+    fn step(&self) -> io::Result<()> {
+        #[cfg(test)]
+        if let Some(left) = &self.steps_left {
+            use std::sync::atomic::Ordering;
+            if left.load(Ordering::Relaxed) == 0 {
+                return Err(io::Error::other("interrupted"));
+            }
+            left.fetch_sub(1, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+/// Makes a directory entry durable. The parent of a relative name is the working directory.
+fn sync_parent_folder(path: &Path) -> io::Result<()> {
+    match path.parent() {
+        Some(parent) if parent.as_os_str().is_empty() => File::open(".")?.sync_all(),
+        Some(parent) => File::open(parent)?.sync_all(),
+        None => Ok(()),
+    }
+}

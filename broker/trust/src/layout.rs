@@ -1,0 +1,116 @@
+//! Storage of the trust files: a local folder or the cluster's bucket. In both, a file appears complete, and only one
+//! process creates it.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use lockgate_bucket::Bucket;
+
+use super::TrustError;
+use super::files::{FileAccess, TrustFolder};
+use super::objects::TrustBucket;
+
+pub(super) enum TrustStorage {
+    Folder(Arc<TrustFolder>),
+    Bucket(TrustBucket),
+}
+
+impl TrustStorage {
+    pub(super) fn folder(path: &Path) -> Self {
+        Self::Folder(Arc::new(TrustFolder::new(path)))
+    }
+
+    pub(super) fn bucket(bucket: &Bucket) -> Self {
+        Self::Bucket(TrustBucket::new(bucket.clone()))
+    }
+
+    /// Creates missing folders. A bucket has none.
+    pub(super) async fn prepare(&self) -> Result<(), TrustError> {
+        let Self::Folder(files) = self else { return Ok(()) };
+        run_blocking(files, |files| {
+            files.prepare_folder("", FileAccess::Public)?;
+            files.prepare_folder("public", FileAccess::Public)?;
+            files.prepare_folder("admin", FileAccess::Secret)?;
+            files.prepare_folder("private", FileAccess::Secret)
+        })
+        .await
+    }
+
+    /// The file's text. `None` if the file is missing.
+    pub(super) async fn read(&self, name: &str, access: FileAccess) -> Result<Option<String>, TrustError> {
+        match self {
+            Self::Folder(files) => {
+                let name = name.to_owned();
+                run_blocking(files, move |files| files.read(&name, access)).await
+            }
+            Self::Bucket(objects) => objects.read(name).await,
+        }
+    }
+
+    /// Writes the file if it is missing. Returns the text that is there afterwards.
+    pub(super) async fn create(&self, name: &str, access: FileAccess, content: String) -> Result<String, TrustError> {
+        match self {
+            Self::Folder(files) => {
+                let name = name.to_owned();
+                run_blocking(files, move |files| files.create(&name, access, &content)).await
+            }
+            Self::Bucket(objects) => objects.create(name, content).await,
+        }
+    }
+
+    /// Replaces the file, unless it has this text already.
+    pub(super) async fn replace(&self, name: &str, access: FileAccess, content: String) -> Result<(), TrustError> {
+        self.update(name, access, move |found| Ok((found != Some(&*content)).then(|| content.clone()))).await
+    }
+
+    /// Replaces the file with the result of `change`, unless that is `None`. In a bucket `change` is called again if
+    /// another broker has changed the file in between, so it has to check whether there is still something to do.
+    pub(super) async fn update(
+        &self,
+        name: &str,
+        access: FileAccess,
+        change: impl Fn(Option<&str>) -> Result<Option<String>, TrustError> + Send + 'static,
+    ) -> Result<(), TrustError> {
+        match self {
+            Self::Folder(files) => {
+                let name = name.to_owned();
+                let update = move |files: &TrustFolder| match change(files.read(&name, access)?.as_deref())? {
+                    Some(content) => files.replace(&name, access, &content),
+                    None => Ok(()),
+                };
+                run_blocking(files, update).await
+            }
+            Self::Bucket(objects) => objects.update(name, change).await,
+        }
+    }
+
+    /// The file's path. `None` in a bucket.
+    pub(super) fn path(&self, name: &str) -> Option<PathBuf> {
+        match self {
+            Self::Folder(files) => Some(files.path(name)),
+            Self::Bucket(_) => None,
+        }
+    }
+
+    /// The file's path or URL, for messages.
+    pub(super) fn place(&self, name: &str) -> String {
+        match self {
+            Self::Folder(files) => files.path(name).display().to_string(),
+            Self::Bucket(objects) => objects.place(name),
+        }
+    }
+}
+
+async fn run_blocking<T: Send + 'static>(
+    files: &Arc<TrustFolder>,
+    action: impl FnOnce(&TrustFolder) -> Result<T, TrustError> + Send + 'static,
+) -> Result<T, TrustError> {
+    let files = files.clone();
+    match tokio::task::spawn_blocking(move || action(&files)).await {
+        Ok(done) => done,
+        Err(error) => match error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            Err(_) => Err(TrustError::Stopping),
+        },
+    }
+}

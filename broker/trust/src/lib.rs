@@ -1,0 +1,499 @@
+//! The cluster's identity, certificate authority and first users. They are created at the first start, in the data
+//! folder of a single broker or in the bucket of a cluster:
+//!
+//! | file | holds |
+//! | --- | --- |
+//! | `public/cluster.json` | cluster id and bootstrap addresses |
+//! | `public/ca.pem` | the authorities that clients trust, with their issuers if another PKI has signed them |
+//! | `private/ca.pem` | key, certificate and issuers of the authority, and those of the next one if it exists |
+//! | `admin/admin.json`, `admin/terraform.json` | credentials of the first two users |
+//! | `admin/metrics.token` | token for reading metrics from other machines; in a bucket only |
+//! | `admin/client.properties` | a complete client config; in a folder only |
+//!
+//! A file is only created if it is missing, and appears complete. So an interrupted first start continues where it
+//! stopped, and brokers that start at the same time use the same files.
+
+mod authority;
+mod authority_file;
+pub mod certificate;
+mod files;
+mod layout;
+mod objects;
+mod rotation;
+mod signed_authority;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use arc_swap::ArcSwap;
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use lockgate_auth::sasl::DEFAULT_ITERATIONS;
+use lockgate_bucket::Bucket;
+use lockgate_catalog::{
+    Catalog, CatalogError, CatalogImage, CatalogRecord, ChangeError, ScramCredential, ScramMechanism,
+};
+use lockgate_common::clock::Clock;
+pub use lockgate_common::names::FIRST_USERS;
+use lockgate_common::pem::certificate_text;
+use rand::Rng;
+use rand::distr::Alphanumeric;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+use uuid::Uuid;
+
+pub use authority::{CERTIFICATE_LIFE, EARLIEST_CLOCK_SECONDS, IssuedCertificate};
+use authority::{ClusterAuthority, is_cluster_authority};
+use authority_file::AuthorityFile;
+use files::FileAccess;
+use layout::TrustStorage;
+
+const CLUSTER: &str = "public/cluster.json";
+const CA_BUNDLE: &str = "public/ca.pem";
+const AUTHORITY: &str = "private/ca.pem";
+const CLIENT_PROPERTIES: &str = "admin/client.properties";
+const METRICS_TOKEN: &str = "admin/metrics.token";
+const PASSWORD_CHARACTERS: usize = 32;
+
+/// Scheme of the URIs in the certificates with which brokers connect to each other.
+const BROKER_SCHEME: &str = "lockgate://";
+
+#[derive(Debug, Error)]
+pub enum TrustError {
+    #[error("cannot {action} {path}: {source}")]
+    Io { action: &'static str, path: PathBuf, source: io::Error },
+    #[error("cannot {action} {path}: {reason}")]
+    Store { action: &'static str, path: String, reason: String },
+    #[error("{path} is damaged: {reason}; restore it from a backup")]
+    Damaged { path: String, reason: String },
+    #[error("a certificate cannot be made: {0}")]
+    Certificate(#[from] rcgen::Error),
+    #[error("the first users cannot be stored: {0}")]
+    Catalog(CatalogError),
+    #[error("{0}")]
+    Refused(String),
+    #[error("the process is stopping")]
+    Stopping,
+}
+
+impl TrustError {
+    fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
+        Self::Io { action, path: path.to_owned(), source }
+    }
+}
+
+/// `public/cluster.json`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct ClusterDescription {
+    cluster_id: String,
+    #[serde(default)]
+    bootstrap_servers: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredPassword {
+    password: String,
+}
+
+/// `admin/<user>.json`. While a password is replaced, `next` is the new one; clients try both.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct AdminCredential {
+    username: String,
+    mechanism: ScramMechanism,
+    current: StoredPassword,
+    #[serde(default)]
+    next: Option<StoredPassword>,
+    /// The catalog does not have this password yet, because the file is new or replaces a lost one.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pending: bool,
+}
+
+fn is_false(value: &bool) -> bool {
+    !value
+}
+
+/// Access to the trust files. One per broker.
+pub struct ClusterTrust {
+    layout: TrustStorage,
+    clock: Arc<dyn Clock>,
+    cluster_id: String,
+    /// The authority that signs. Another broker may replace it, see [`Self::refresh_authority`].
+    authority: ArcSwap<ClusterAuthority>,
+    names: BTreeSet<String>,
+    is_first_start: AtomicBool,
+    /// First users whose credential was [`AdminCredential::pending`] at the start.
+    pending: Vec<&'static str>,
+    /// Locked while an authority or a password is replaced.
+    rotating: tokio::sync::Mutex<()>,
+}
+
+/// Reads the trust files in the data folder, and creates missing ones. `names` are the host names and addresses of this
+/// broker for its certificate, in addition to the local ones.
+pub async fn open_in_folder(data: &Path, names: &[String], clock: Arc<dyn Clock>) -> Result<ClusterTrust, TrustError> {
+    open_layout(TrustStorage::folder(data), names, clock).await
+}
+
+/// Like [`open_in_folder`], in the cluster's bucket.
+pub async fn open_in_bucket(
+    bucket: &Bucket,
+    names: &[String],
+    clock: Arc<dyn Clock>,
+) -> Result<ClusterTrust, TrustError> {
+    open_layout(TrustStorage::bucket(bucket), names, clock).await
+}
+
+async fn open_layout(
+    layout: TrustStorage,
+    names: &[String],
+    clock: Arc<dyn Clock>,
+) -> Result<ClusterTrust, TrustError> {
+    layout.prepare().await?;
+    // The client config is written last. Without it, no first start was completed.
+    let folder = matches!(layout, TrustStorage::Folder(_));
+    let unfinished = folder && layout.read(CLIENT_PROPERTIES, FileAccess::Secret).await?.is_none();
+    let cluster = read_or_create_description(&layout).await?;
+    let authority = read_or_create_authority(&layout, &cluster.cluster_id, clock.now_ms()).await?;
+    let mut pending = Vec::new();
+    for user in FIRST_USERS {
+        if read_or_create_user(&layout, user).await?.pending {
+            pending.push(user);
+        }
+    }
+    let is_first_start = match &layout {
+        TrustStorage::Folder(_) => unfinished,
+        TrustStorage::Bucket(objects) => objects.created(),
+    };
+    Ok(ClusterTrust {
+        layout,
+        clock,
+        cluster_id: cluster.cluster_id,
+        authority: ArcSwap::from_pointee(authority),
+        names: certificate_names(names),
+        is_first_start: AtomicBool::new(is_first_start),
+        pending,
+        rotating: tokio::sync::Mutex::default(),
+    })
+}
+
+async fn read_or_create_description(layout: &TrustStorage) -> Result<ClusterDescription, TrustError> {
+    if let Some(found) = layout.read(CLUSTER, FileAccess::Public).await? {
+        return parse_json(layout, CLUSTER, &found);
+    }
+    // The authority is created second and contains the cluster id. If it exists, the description was lost.
+    let existing_id = match layout.read(AUTHORITY, FileAccess::Secret).await? {
+        Some(found) => AuthorityFile::read(&found).signing(&layout.place(AUTHORITY))?.cluster_id(),
+        None => None,
+    };
+    let cluster =
+        ClusterDescription { cluster_id: existing_id.unwrap_or_else(new_cluster_id), bootstrap_servers: Vec::new() };
+    parse_json(layout, CLUSTER, &layout.create(CLUSTER, FileAccess::Public, to_json(&cluster)).await?)
+}
+
+/// A random UUID as 22 characters, like Kafka's cluster ids. As in Kafka it never begins with a dash, which a command
+/// line would take for an option.
+fn new_cluster_id() -> String {
+    loop {
+        let id = BASE64_URL_SAFE_NO_PAD.encode(Uuid::new_v4().as_bytes());
+        if !id.starts_with('-') {
+            return id;
+        }
+    }
+}
+
+async fn read_or_create_authority(
+    layout: &TrustStorage,
+    cluster_id: &str,
+    now_ms: i64,
+) -> Result<ClusterAuthority, TrustError> {
+    let pem = match layout.read(AUTHORITY, FileAccess::Secret).await? {
+        Some(found) => found,
+        None => create_authority(layout, cluster_id, now_ms).await?,
+    };
+    let authority = AuthorityFile::read(&pem).signing(&layout.place(AUTHORITY))?;
+    let bundle = match layout.read(CA_BUNDLE, FileAccess::Public).await? {
+        Some(found) => found,
+        None => layout.create(CA_BUNDLE, FileAccess::Public, certificate_text(authority.path())).await?,
+    };
+    if corrected_bundle(&bundle, authority.path()).is_some() {
+        let path = authority.path().to_vec();
+        let correct = move |found: Option<&str>| Ok(corrected_bundle(found.unwrap_or_default(), &path));
+        layout.update(CA_BUNDLE, FileAccess::Public, correct).await?;
+    }
+    Ok(authority)
+}
+
+/// The bundle with an authority and its issuers, unless it has them. During a rotation it also contains another
+/// authority, which stays.
+fn corrected_bundle(bundle: &str, path: &[CertificateDer<'static>]) -> Option<String> {
+    let mut trusted: Vec<_> = CertificateDer::pem_slice_iter(bundle.as_bytes()).filter_map(Result::ok).collect();
+    if !trusted.contains(&path[0]) {
+        return Some(certificate_text(path));
+    }
+    // A broker of a release that does not know issuers leaves them out when it finishes a rotation.
+    let missing: Vec<_> = path.iter().filter(|issuer| !trusted.contains(issuer)).cloned().collect();
+    trusted.extend_from_slice(&missing);
+    (!missing.is_empty()).then(|| certificate_text(&trusted))
+}
+
+/// Refuses to replace a lost authority, since clients would not trust the new one.
+async fn create_authority(layout: &TrustStorage, cluster_id: &str, now_ms: i64) -> Result<String, TrustError> {
+    if layout.read(CA_BUNDLE, FileAccess::Public).await?.is_some() {
+        // Another broker may have created both files in the meantime.
+        return layout.read(AUTHORITY, FileAccess::Secret).await?.ok_or_else(|| {
+            TrustError::Refused(format!(
+                "{} is gone, and clients trust no other authority: restore it, or delete {} too, and there will be a new one",
+                layout.place(AUTHORITY),
+                layout.place(CA_BUNDLE),
+            ))
+        });
+    }
+    layout.create(AUTHORITY, FileAccess::Secret, ClusterAuthority::generate(cluster_id, now_ms)?).await
+}
+
+fn credential_file(user: &str) -> String {
+    format!("admin/{user}.json")
+}
+
+fn new_password() -> StoredPassword {
+    StoredPassword {
+        password: rand::rng().sample_iter(Alphanumeric).take(PASSWORD_CHARACTERS).map(char::from).collect(),
+    }
+}
+
+async fn read_or_create_user(layout: &TrustStorage, user: &str) -> Result<AdminCredential, TrustError> {
+    let name = credential_file(user);
+    if let Some(found) = layout.read(&name, FileAccess::Secret).await? {
+        return parse_json(layout, &name, &found);
+    }
+    let credential = AdminCredential {
+        username: user.to_owned(),
+        mechanism: ScramMechanism::Sha512,
+        current: new_password(),
+        next: None,
+        pending: true,
+    };
+    parse_json(layout, &name, &layout.create(&name, FileAccess::Secret, to_json(&credential)).await?)
+}
+
+/// The local names, this machine's host name, and `more`, without names that a certificate cannot contain.
+fn certificate_names(more: &[String]) -> BTreeSet<String> {
+    let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
+    let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let names = local.into_iter().chain([hostname]).chain(more.iter().cloned());
+    names
+        .map(|name| name.trim().trim_start_matches('[').trim_end_matches(']').to_owned())
+        .filter(|name| fits_certificate(name))
+        .collect()
+}
+
+fn fits_certificate(name: &str) -> bool {
+    match name.parse::<IpAddr>() {
+        Ok(address) => !address.is_unspecified(),
+        Err(_) => {
+            !name.is_empty()
+                && name.len() <= 253
+                && name.bytes().all(|octet| octet.is_ascii_alphanumeric() || b"-_.".contains(&octet))
+        }
+    }
+}
+
+impl ClusterTrust {
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    /// Whether this is the first start, or continues an interrupted one. In a bucket: whether this process has created
+    /// any of the files.
+    pub fn is_first_start(&self) -> bool {
+        self.is_first_start.load(Ordering::Relaxed)
+    }
+
+    /// The certificate of the authority that signs now.
+    pub fn authority_certificate(&self) -> CertificateDer<'static> {
+        self.authority.load().certificate().clone()
+    }
+
+    /// Start and end of the time in which that authority and all of its issuers are valid (seconds since 1970).
+    pub fn authority_validity(&self) -> (i64, i64) {
+        self.authority.load().validity()
+    }
+
+    /// Path of the client config that [`Self::publish_bootstrap`] writes. There is none in a bucket, because it
+    /// contains the path of the authority's file.
+    pub fn client_properties(&self) -> Option<PathBuf> {
+        self.layout.path(CLIENT_PROPERTIES)
+    }
+
+    /// Creates a server certificate for this broker's listeners.
+    pub fn issue_server_certificate(&self) -> Result<IssuedCertificate, TrustError> {
+        Ok(self.authority.load().issue_server_certificate(&self.names, self.clock.now_ms())?)
+    }
+
+    /// Creates the certificate with which the process with this incarnation connects to other brokers of the cluster.
+    pub fn issue_broker_certificate(&self, incarnation: Uuid) -> Result<IssuedCertificate, TrustError> {
+        let uri = format!("{}{incarnation}", self.broker_uri_prefix());
+        Ok(self.authority.load().issue_broker_certificate(&uri, self.clock.now_ms())?)
+    }
+
+    /// The URI in the certificates of this cluster's brokers, without the incarnation at its end.
+    pub fn broker_uri_prefix(&self) -> String {
+        format!("{BROKER_SCHEME}{}/broker/", self.cluster_id)
+    }
+
+    /// The token for reading metrics of all brokers. Created if it is missing.
+    pub async fn metrics_token(&self) -> Result<String, TrustError> {
+        match self.layout.read(METRICS_TOKEN, FileAccess::Secret).await? {
+            Some(found) => Ok(found),
+            None => self.layout.create(METRICS_TOKEN, FileAccess::Secret, new_password().password).await,
+        }
+    }
+
+    /// The authorities in the current bundle: two during a rotation. Not their issuers: brokers must not trust other
+    /// certificates of the PKI that signed an authority.
+    pub async fn trusted_authorities(&self) -> Result<Vec<CertificateDer<'static>>, TrustError> {
+        let mut trusted = self.trusted_certificates().await?;
+        trusted.retain(is_cluster_authority);
+        Ok(trusted)
+    }
+
+    /// All certificates in the current bundle, which clients trust.
+    async fn trusted_certificates(&self) -> Result<Vec<CertificateDer<'static>>, TrustError> {
+        let bundle = self.layout.read(CA_BUNDLE, FileAccess::Public).await?.unwrap_or_default();
+        CertificateDer::pem_slice_iter(bundle.as_bytes()).collect::<Result<_, _>>().map_err(|error| {
+            TrustError::Damaged { path: self.layout.place(CA_BUNDLE), reason: format!("it is not PEM: {error}") }
+        })
+    }
+
+    /// Adds missing first users to the catalog, and the new passwords of users whose file was lost. Does not overwrite
+    /// other passwords.
+    pub async fn install_users(&self, catalog: &Catalog) -> Result<(), TrustError> {
+        let image = catalog.image();
+        let mut outdated = Vec::new();
+        for user in FIRST_USERS {
+            let missing = !image.users.contains_key(user);
+            if missing || self.pending.contains(&user) {
+                // Another broker may have done this in the meantime.
+                let credential = read_or_create_user(&self.layout, user).await?;
+                if missing || credential.pending {
+                    outdated.push(credential);
+                }
+            }
+        }
+        if outdated.is_empty() {
+            return Ok(());
+        }
+        let pending: Vec<String> =
+            outdated.iter().filter(|user| user.pending).map(|user| user.username.clone()).collect();
+        let is_outdated = |image: &CatalogImage, user: &str| {
+            !image.users.contains_key(user) || pending.iter().any(|name| name == user)
+        };
+        set_passwords(catalog, outdated, is_outdated).await?;
+        for user in &pending {
+            self.change_credential(&credential_file(user), |found| {
+                found.pending.then_some(AdminCredential { pending: false, ..found })
+            })
+            .await?;
+            if image.users.contains_key(&**user) {
+                self.is_first_start.store(false, Ordering::Relaxed);
+                tracing::warn!(user, "password replaced, because its file was missing");
+            }
+        }
+        Ok(())
+    }
+
+    /// The published bootstrap addresses.
+    pub async fn published_bootstrap(&self) -> Result<Vec<String>, TrustError> {
+        let Some(text) = self.layout.read(CLUSTER, FileAccess::Public).await? else { return Ok(Vec::new()) };
+        Ok(parse_json::<ClusterDescription>(&self.layout, CLUSTER, &text)?.bootstrap_servers)
+    }
+
+    /// Publishes the bootstrap addresses (`host:port`), in a folder also in the client config. Unchanged files are not
+    /// written. In a cluster only the controller does this.
+    pub async fn publish_bootstrap(&self, addresses: &[String]) -> Result<(), TrustError> {
+        let cluster = ClusterDescription { cluster_id: self.cluster_id.clone(), bootstrap_servers: addresses.to_vec() };
+        self.layout.replace(CLUSTER, FileAccess::Public, to_json(&cluster)).await?;
+        let Some(bundle) = self.layout.path(CA_BUNDLE) else { return Ok(()) };
+        let config = client_config(&read_or_create_user(&self.layout, FIRST_USERS[0]).await?, addresses, bundle);
+        self.layout.replace(CLIENT_PROPERTIES, FileAccess::Secret, config).await
+    }
+}
+
+/// The client config in librdkafka's format (`kcat -F`).
+fn client_config(user: &AdminCredential, addresses: &[String], bundle: PathBuf) -> String {
+    let bundle = std::path::absolute(&bundle).unwrap_or(bundle);
+    format!(
+        "bootstrap.servers={}\nsecurity.protocol=SASL_SSL\nssl.ca.location={}\nsasl.mechanism=SCRAM-SHA-512\n\
+         sasl.username={}\nsasl.password={}\n",
+        addresses.join(","),
+        bundle.display(),
+        user.username,
+        user.current.password,
+    )
+}
+
+/// Writes the users' current passwords to the catalog, if `is_outdated` still holds for them.
+async fn set_passwords(
+    catalog: &Catalog,
+    users: Vec<AdminCredential>,
+    is_outdated: impl Fn(&CatalogImage, &str) -> bool,
+) -> Result<(), TrustError> {
+    let derived = tokio::task::spawn_blocking(move || derive_credentials(&users))
+        .await
+        .map_err(|error| TrustError::Catalog(CatalogError::Log(error.to_string().into())))?;
+    let changed = catalog.change::<(), Infallible>(|image| {
+        let is_needed = |record: &&CatalogRecord| {
+            matches!(record, CatalogRecord::UserCredential { user, .. } if is_outdated(image, user))
+        };
+        Ok((derived.iter().filter(is_needed).cloned().collect(), ()))
+    });
+    changed.await.map_err(|error| match error {
+        ChangeError::Catalog(error) => TrustError::Catalog(error),
+        ChangeError::Refused(never) => match never {},
+    })
+}
+
+/// Derives credentials for both mechanisms, since clients differ. Each has its own thread, because the start waits for
+/// them. The passwords are random and long, so a low iteration count is enough.
+fn derive_credentials(users: &[AdminCredential]) -> Vec<CatalogRecord> {
+    let derive = |user: &AdminCredential, mechanism| CatalogRecord::UserCredential {
+        user: user.username.clone(),
+        mechanism,
+        credential: ScramCredential::from_password(mechanism, &user.current.password, DEFAULT_ITERATIONS),
+    };
+    std::thread::scope(|scope| {
+        let each = |user| [ScramMechanism::Sha256, ScramMechanism::Sha512].map(|mechanism| (user, mechanism));
+        let work = |(user, mechanism)| scope.spawn(move || derive(user, mechanism));
+        let running: Vec<_> = users.iter().flat_map(each).map(work).collect();
+        running.into_iter().map(|thread| thread.join().expect("hashing does not panic")).collect()
+    })
+}
+
+fn parse_json<T: serde::de::DeserializeOwned>(layout: &TrustStorage, name: &str, text: &str) -> Result<T, TrustError> {
+    parse_json_at(&layout.place(name), text)
+}
+
+/// The error contains the position but not the text, which may be a password.
+fn parse_json_at<T: serde::de::DeserializeOwned>(place: &str, text: &str) -> Result<T, TrustError> {
+    serde_json::from_str(text).map_err(|error| {
+        let reason = format!("line {} column {} is not what belongs there", error.line(), error.column());
+        TrustError::Damaged { path: place.to_owned(), reason }
+    })
+}
+
+fn to_json<T: Serialize>(value: &T) -> String {
+    let mut text = serde_json::to_string_pretty(value).expect("plain structs of strings always become JSON");
+    text.push('\n');
+    text
+}
+
+#[cfg(test)]
+mod tests;

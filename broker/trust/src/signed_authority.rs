@@ -1,0 +1,174 @@
+//! Checks the certificate that another PKI has made for the next authority, before anything depends on it: with a wrong
+//! one, clients could no longer connect, or brokers no longer reach each other.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use lockgate_common::crypto;
+use rustls::RootCertStore;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::ParsedCertificate as ServerCertificate;
+
+use super::BROKER_SCHEME;
+use super::authority::{ClusterAuthority, common_name};
+use super::certificate::{ParsedCertificate, parse_certificate};
+
+const HOW_TO_ORDER: &str =
+    "put the certificate for the request first, and behind each certificate that of its issuer, up to the root";
+const HOW_TO_SIGN: &str = "sign the request as a subordinate authority with path length 0. OpenSSL: basicConstraints=critical,CA:TRUE,pathlen:0 and \
+     keyUsage=critical,keyCertSign,cRLSign in -extfile; AWS Private CA: the template SubordinateCACertificate_PathLen0/V1; Vault: \
+     max_path_length=0";
+
+/// `certificates`: the one for the request, followed by its issuers up to the root. `names`: of this broker, for a trial.
+pub(super) fn check(
+    requested: &ClusterAuthority,
+    certificates: &[CertificateDer<'static>],
+    names: &BTreeSet<String>,
+    now_ms: i64,
+) -> Result<(), String> {
+    let path = certificates.iter().map(parse_certificate).collect::<Result<Vec<_>, _>>()?;
+    let now = UnixTime::since_unix_epoch(Duration::from_millis(u64::try_from(now_ms).unwrap_or(0)));
+    check_authority(&parse_certificate(requested.certificate())?, &path)?;
+    let algorithms = crypto::provider().signature_verification_algorithms;
+    check_issuers(&path, &algorithms)?;
+    if let Some(invalid) = path.iter().find(|one| !one.is_valid_at(now)) {
+        let validity = invalid.0.validity();
+        return Err(format!(
+            "{} is valid from {} to {}, and the broker's clock shows another time; renew the certificate, or set the clock",
+            name(invalid),
+            validity.not_before,
+            validity.not_after
+        ));
+    }
+    let authority = ClusterAuthority::read(&requested.text_with(certificates))?;
+    try_certificates(&authority, names, now_ms, now, &algorithms)
+}
+
+/// The certificate has to be for the requested authority, and allow it to sign certificates of brokers only.
+fn check_authority(requested: &ParsedCertificate<'_>, path: &[ParsedCertificate<'_>]) -> Result<(), String> {
+    let has_key = |one: &ParsedCertificate<'_>| one.0.public_key().raw == requested.0.public_key().raw;
+    let first = &path[0];
+    if !has_key(first) {
+        return Err(match path.iter().any(has_key) {
+            true => {
+                format!(
+                    "the chain begins with {}, which is not the certificate for the request: {HOW_TO_ORDER}",
+                    name(first)
+                )
+            }
+            false => format!(
+                "{} has another key than the request: have the output of `lockgate cluster rotate-ca request` signed, and \
+                 {HOW_TO_ORDER}",
+                name(first)
+            ),
+        });
+    }
+    let wanted = common_name(requested.0.subject()).unwrap_or_default();
+    if common_name(first.0.subject()) != Some(wanted) {
+        return Err(format!(
+            "the certificate is for {}, and the request for CN={wanted}: keep the name of the request (Vault: \
+             use_csr_values=true)",
+            name(first)
+        ));
+    }
+    let constraints = first.0.basic_constraints().ok().flatten().map(|found| found.value);
+    let usage = first.0.key_usage().ok().flatten().map(|found| found.value);
+    let fault = if !constraints.is_some_and(|found| found.ca) {
+        "is not that of an authority"
+    } else if constraints.is_some_and(|found| found.path_len_constraint != Some(0)) {
+        "does not have path length 0, so the cluster could create further authorities"
+    } else if !usage.is_some_and(|found| found.key_cert_sign()) {
+        "lacks the key usage keyCertSign"
+    } else {
+        return Ok(());
+    };
+    Err(format!("the certificate {} {fault}: {HOW_TO_SIGN}", name(first)))
+}
+
+/// Each certificate has to be signed by the next one, and the last one by itself.
+fn check_issuers(path: &[ParsedCertificate<'_>], algorithms: &WebPkiSupportedAlgorithms) -> Result<(), String> {
+    let is_signed = |one: &ParsedCertificate<'_>, by: &ParsedCertificate<'_>| {
+        one.0.issuer().as_raw() == by.0.subject().as_raw() && one.is_signed_by(by, algorithms) == Some(true)
+    };
+    for (place, one) in path.iter().enumerate() {
+        let issuer = one.0.issuer().to_string();
+        match path.get(place + 1) {
+            None if is_signed(one, one) => {}
+            None if path.iter().any(|other| is_signed(one, other)) => {
+                return Err(format!("the issuer of {} is not behind it: {HOW_TO_ORDER}", name(one)));
+            }
+            None => {
+                return Err(format!(
+                    "the chain ends with {}, and the certificate of its issuer {issuer:?} is missing: append it, and further issuers up to \
+                     the root, which is self-signed",
+                    name(one)
+                ));
+            }
+            Some(_) if is_signed(one, one) => {
+                return Err(format!("{} is a root, and has certificates behind it: {HOW_TO_ORDER}", name(one)));
+            }
+            Some(next) if !is_signed(one, next) && one.0.issuer().as_raw() == next.0.subject().as_raw() => {
+                return Err(format!(
+                    "{} was not signed by the key of {}, which is behind it: replace that by another certificate of the same name",
+                    name(one),
+                    name(next)
+                ));
+            }
+            Some(next) if !is_signed(one, next) => {
+                return Err(format!(
+                    "{} was issued by {issuer:?}, and not by {}, which is behind it: {HOW_TO_ORDER}",
+                    name(one),
+                    name(next)
+                ));
+            }
+            Some(next) => {
+                let constraints = next.0.basic_constraints().ok().flatten().map(|found| found.value);
+                let limit = constraints.and_then(|found| found.path_len_constraint);
+                if !next.is_authority() || limit.is_some_and(|limit| (limit as usize) < place + 1) {
+                    return Err(format!(
+                        "{} may not sign an authority, or not at this depth: have the request signed by an authority with a larger \
+                         path length",
+                        name(next)
+                    ));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Creates a certificate of each kind, and verifies it like a client and like another broker.
+fn try_certificates(
+    authority: &ClusterAuthority,
+    names: &BTreeSet<String>,
+    now_ms: i64,
+    now: UnixTime,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<(), String> {
+    let verify =
+        |certificate: &CertificateDer<'_>, root: Option<&CertificateDer<'static>>, between: &[CertificateDer<'_>]| {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(root.cloned());
+            let certificate = ServerCertificate::try_from(certificate)?;
+            verify_server_cert_signed_by_trust_anchor(&certificate, &roots, between, now, algorithms.all)
+        };
+    let for_clients = authority.issue_server_certificate(names, now_ms).map_err(|error| error.to_string())?;
+    verify(&for_clients.certificate, authority.path().last(), &for_clients.intermediates).map_err(|error| {
+        let names = names.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+        format!(
+            "clients would refuse this broker's certificate ({error}): have the request signed without limits for purposes and \
+             names, or allow serverAuth and the names {names}"
+        )
+    })?;
+    let uri = format!("{BROKER_SCHEME}trial");
+    let for_brokers = authority.issue_broker_certificate(&uri, now_ms).map_err(|error| error.to_string())?;
+    verify(&for_brokers.certificate, Some(authority.certificate()), &[]).map_err(|error| {
+        format!("other brokers would refuse this broker's certificate ({error}): have the request signed without limits for URIs")
+    })
+}
+
+fn name(certificate: &ParsedCertificate<'_>) -> String {
+    format!("{:?}", certificate.0.subject().to_string())
+}

@@ -1,0 +1,178 @@
+//! Credentials for S3, looked for where the AWS command looks, in the same order.
+
+use std::time::Duration;
+
+use chrono::DateTime;
+use futures_util::FutureExt;
+use object_store::StaticCredentialProvider;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
+use serde::Deserialize;
+
+use super::command::{self, CommandError};
+use super::profile::{CredentialSource, Profile};
+use super::renewing::{NewCredential, RenewingProvider, lifetime_until};
+use super::{CredentialSearch, Variables, metadata};
+use crate::setup_error;
+use lockgate_common::Secret;
+
+const ADVICE: &str = "log in as for the aws command, or choose a profile with AWS_PROFILE";
+const ACCESS_KEY: &str = "AWS_ACCESS_KEY_ID";
+const WEB_IDENTITY: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
+const CONTAINER: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
+const CONTAINER_FULL: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
+const CONTAINER_TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
+
+/// Adds the credentials that the builder does not find by itself.
+pub(crate) async fn with_credentials(
+    builder: AmazonS3Builder,
+    variables: &Variables,
+) -> Result<AmazonS3Builder, String> {
+    if builder.get_config_value(&AmazonS3ConfigKey::SkipSignature).as_deref() == Some("true") {
+        return Ok(builder);
+    }
+    let mut search = CredentialSearch::default();
+    if variables.has(ACCESS_KEY) || variables.has("AWS_SECRET_ACCESS_KEY") {
+        return Ok(builder);
+    }
+    search.skip(ACCESS_KEY, "not set");
+    if variables.has(WEB_IDENTITY) && variables.has("AWS_ROLE_ARN") {
+        return Ok(builder);
+    }
+    search.skip(WEB_IDENTITY, "not set");
+    match Profile::read(variables)? {
+        Some(profile) => match profile_credentials(&profile, variables, &search).await? {
+            Some(provider) => return Ok(builder.with_credentials(provider)),
+            None => search.skip(&format!("the profile {:?}", profile.name), "it says nothing about credentials"),
+        },
+        None => search.skip("~/.aws/config and ~/.aws/credentials", "no default profile"),
+    }
+    if variables.has(CONTAINER) || variables.has(CONTAINER_FULL) && variables.has(CONTAINER_TOKEN) {
+        return Ok(builder);
+    }
+    if variables.has(CONTAINER_FULL) {
+        let provider =
+            fetch_by_command(None, variables).await.map_err(|reason| search.failed_at(CONTAINER_FULL, &reason))?;
+        return Ok(builder.with_credentials(provider));
+    }
+    search.skip(CONTAINER, "not set");
+    with_instance_credentials(builder, variables, search).await
+}
+
+async fn with_instance_credentials(
+    builder: AmazonS3Builder,
+    variables: &Variables,
+    mut search: CredentialSearch,
+) -> Result<AmazonS3Builder, String> {
+    let off = "AWS_EC2_METADATA_DISABLED";
+    if variables.get(off).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+        search.skip(metadata::PLACE, "switched off by AWS_EC2_METADATA_DISABLED");
+        return Err(search.exhausted(ADVICE));
+    }
+    let configured = builder.get_config_value(&AmazonS3ConfigKey::MetadataEndpoint);
+    let endpoint = configured.or_else(|| variables.get("AWS_EC2_METADATA_SERVICE_ENDPOINT").map(str::to_owned));
+    let builder = match &endpoint {
+        Some(endpoint) => builder.with_metadata_endpoint(endpoint.trim_end_matches('/')),
+        None => builder,
+    };
+    let store = builder.clone().build().map_err(setup_error)?;
+    let provider = metadata::instance_identity(endpoint.as_deref(), store.credentials(), search, ADVICE).await?;
+    Ok(builder.with_credentials(provider))
+}
+
+type Provider = object_store::aws::AwsCredentialProvider;
+
+async fn profile_credentials(
+    profile: &Profile,
+    variables: &Variables,
+    search: &CredentialSearch,
+) -> Result<Option<Provider>, String> {
+    let found = match profile.credential_source() {
+        CredentialSource::None => return Ok(None),
+        CredentialSource::Keys { id, secret, token } => {
+            let token = token.map(str::to_owned);
+            let credential = AwsCredential { key_id: id.to_owned(), secret_key: secret.to_owned(), token };
+            return Ok(Some(std::sync::Arc::new(StaticCredentialProvider::new(credential))));
+        }
+        CredentialSource::Process(line) => fetch_by_process(line, variables).await,
+        CredentialSource::Command => fetch_by_command(Some(&profile.name), variables).await,
+    };
+    found.map(Some).map_err(|reason| search.failed_at(&format!("the AWS profile {:?}", profile.name), &reason))
+}
+
+/// Runs a program of the user's own, which prints the same JSON as the AWS command.
+async fn fetch_by_process(line: &str, variables: &Variables) -> Result<Provider, String> {
+    let (line, variables) = (line.to_owned(), variables.clone());
+    let fetch = move || {
+        let (line, variables) = (line.clone(), variables.clone());
+        async move {
+            let output = command::run_shell(&variables, &line).await.map_err(|error| match error {
+                CommandError::NotInstalled => "there is no sh to run its credential_process".to_owned(),
+                CommandError::Failed(reason) => {
+                    format!("its credential_process gives none: {reason}; run it to see why")
+                }
+            })?;
+            parse_printed(&output)
+                .map_err(|reason| format!("what its credential_process prints cannot be used: {reason}"))
+        }
+        .boxed()
+    };
+    Ok(RenewingProvider::start(Box::new(fetch)).await?)
+}
+
+/// Runs the AWS command, which knows single sign-on, assumed roles and the service of containers.
+async fn fetch_by_command(profile: Option<&str>, variables: &Variables) -> Result<Provider, String> {
+    let (profile, variables) = (profile.map(str::to_owned), variables.clone());
+    let fetch = move || {
+        let (profile, variables) = (profile.clone(), variables.clone());
+        async move {
+            let mut args = vec!["configure", "export-credentials", "--format", "process"];
+            args.extend(profile.iter().flat_map(|name| ["--profile", name]));
+            let output = command::query(&variables, "aws", &args).await.map_err(|error| match error {
+                CommandError::NotInstalled => "they need the aws command, which is not installed".to_owned(),
+                CommandError::Failed(reason) if reason.contains("Invalid choice") => {
+                    "they need version 2 of the aws command, and an older one is installed".to_owned()
+                }
+                CommandError::Failed(reason) => format!("`aws {}` says: {reason}", args.join(" ")),
+            })?;
+            parse_printed(&output).map_err(|reason| format!("what the aws command prints cannot be used: {reason}"))
+        }
+        .boxed()
+    };
+    Ok(RenewingProvider::start(Box::new(fetch)).await?)
+}
+
+/// What a `credential_process` prints.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct PrintedCredential {
+    version: u32,
+    access_key_id: String,
+    secret_access_key: Secret,
+    session_token: Option<Secret>,
+    /// As in 2026-01-31T12:00:00Z.
+    expiration: Option<String>,
+}
+
+/// No error repeats the text.
+fn parse_printed(output: &str) -> Result<NewCredential<AwsCredential>, String> {
+    let printed: PrintedCredential = serde_json::from_str(output)
+        .map_err(|error| format!("line {}, column {} is not what belongs there", error.line(), error.column()))?;
+    if printed.version != 1 {
+        return Err(format!("its version is {}, and 1 is known", printed.version));
+    }
+    let lifetime = match printed.expiration.as_deref().filter(|text| !text.is_empty()).map(DateTime::parse_from_rfc3339)
+    {
+        None => None,
+        Some(Ok(end)) => Some(lifetime_until(end.into())),
+        Some(Err(_)) => return Err("its Expiration is no time as in 2026-01-31T12:00:00Z".to_owned()),
+    };
+    if lifetime == Some(Duration::ZERO) {
+        return Err("they have expired; log in again".to_owned());
+    }
+    let credential = AwsCredential {
+        key_id: printed.access_key_id,
+        secret_key: printed.secret_access_key.expose().to_owned(),
+        token: printed.session_token.map(|token| token.expose().to_owned()),
+    };
+    Ok(NewCredential { credential, lifetime })
+}

@@ -1,0 +1,88 @@
+//! Credentials for Azure Blob Storage: the environment with workload identity, the az command, the machine's identity.
+
+use std::time::{Duration, SystemTime};
+
+use futures_util::FutureExt;
+use object_store::azure::{AzureConfigKey, AzureCredential, MicrosoftAzureBuilder};
+use serde::Deserialize;
+
+use super::command::{self, CommandError};
+use super::renewing::{NewCredential, RenewingProvider, lifetime_until};
+use super::{CredentialSearch, Variables, metadata};
+use crate::setup_error;
+use lockgate_common::Secret;
+
+const ADVICE: &str = "log in with `az login`";
+const COMMAND_ARGS: [&str; 6] =
+    ["account", "get-access-token", "--resource", "https://storage.azure.com/", "--output", "json"];
+/// The variable that Azure's own libraries use.
+const METADATA_HOST: &str = "AZURE_POD_IDENTITY_AUTHORITY_HOST";
+/// Old versions of the az command tell the end of a token in local time only. No token is valid for less.
+const SHORTEST_LIFETIME: Duration = Duration::from_secs(300);
+
+/// Adds the credentials that the builder does not find by itself.
+pub(crate) async fn with_credentials(
+    builder: MicrosoftAzureBuilder,
+    variables: &Variables,
+) -> Result<MicrosoftAzureBuilder, String> {
+    if is_complete(&builder) {
+        return Ok(builder);
+    }
+    if let Some(endpoint) = variables.get("IDENTITY_ENDPOINT") {
+        return Ok(builder.with_msi_endpoint(endpoint));
+    }
+    let mut search = CredentialSearch::default();
+    search.skip("AZURE_… variables", "no key, token, secret or federated token");
+    let asked = variables.clone();
+    let fetch = move || {
+        let variables = asked.clone();
+        async move { fetch_by_command(&variables).await }.boxed()
+    };
+    match RenewingProvider::start(Box::new(fetch)).await {
+        Ok(provider) => return Ok(builder.with_credentials(provider)),
+        // On a machine of Azure the command may be installed without a login.
+        Err(reason) => search.skip("the az command", &reason),
+    }
+    let host = variables.get(METADATA_HOST);
+    let builder = match host {
+        Some(host) => {
+            builder.with_msi_endpoint(format!("{}/metadata/identity/oauth2/token", host.trim_end_matches('/')))
+        }
+        None => builder,
+    };
+    let store = builder.clone().build().map_err(setup_error)?;
+    let provider = metadata::instance_identity(host, store.credentials(), search, ADVICE).await?;
+    Ok(builder.with_credentials(provider))
+}
+
+/// Whether the environment has credentials.
+fn is_complete(builder: &MicrosoftAzureBuilder) -> bool {
+    use AzureConfigKey as Key;
+    let given = [Key::AccessKey, Key::Token, Key::SasKey, Key::ClientSecret, Key::FederatedTokenFile];
+    let chosen = [Key::CredentialType, Key::MsiEndpoint, Key::FabricTokenServiceUrl];
+    let switched = [Key::SkipSignature, Key::UseEmulator, Key::UseAzureCli];
+    given.iter().chain(&chosen).any(|key| builder.get_config_value(key).is_some())
+        || switched.iter().any(|key| builder.get_config_value(key).as_deref() == Some("true"))
+}
+
+#[derive(Deserialize)]
+struct PrintedCredential {
+    #[serde(rename = "accessToken")]
+    access_token: Secret,
+    /// Seconds since 1970.
+    expires_on: Option<u64>,
+}
+
+async fn fetch_by_command(variables: &Variables) -> Result<NewCredential<AzureCredential>, String> {
+    let output = command::query(variables, "az", &COMMAND_ARGS).await.map_err(|error| match error {
+        CommandError::NotInstalled => "not installed".to_owned(),
+        CommandError::Failed(reason) => reason,
+    })?;
+    let printed: PrintedCredential = serde_json::from_str(&output).map_err(|error| {
+        format!("line {}, column {} of its answer is not what belongs there", error.line(), error.column())
+    })?;
+    let lifetime =
+        printed.expires_on.map(|seconds| lifetime_until(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)));
+    let credential = AzureCredential::BearerToken(printed.access_token.expose().to_owned());
+    Ok(NewCredential { credential, lifetime: Some(lifetime.unwrap_or(SHORTEST_LIFETIME)) })
+}

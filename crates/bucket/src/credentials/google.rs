@@ -1,0 +1,115 @@
+//! Credentials for Google Cloud Storage: application-default credentials, or the machine's identity.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use lockgate_common::{pem, text};
+use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder, GoogleConfigKey};
+use serde::Deserialize;
+
+use super::command::{self, CommandError};
+use super::renewing::{NewCredential, RenewingProvider};
+use super::{CredentialSearch, Variables, metadata};
+use crate::setup_error;
+
+const ADVICE: &str = "log in with `gcloud auth application-default login`";
+const COMMAND_ARGS: [&str; 3] = ["auth", "application-default", "print-access-token"];
+/// The gcloud command does not tell how long its token is valid. It is an hour, of which a part may have passed.
+const LIFETIME: Duration = Duration::from_secs(600);
+
+/// Adds the credentials that the builder does not find by itself.
+pub(crate) async fn with_credentials(
+    builder: GoogleCloudStorageBuilder,
+    variables: &Variables,
+) -> Result<GoogleCloudStorageBuilder, String> {
+    if is_complete(&builder) {
+        return Ok(builder);
+    }
+    let mut search = CredentialSearch::default();
+    let named = variables.get("GOOGLE_APPLICATION_CREDENTIALS").map(PathBuf::from);
+    let usual = || match variables.get("CLOUDSDK_CONFIG") {
+        Some(folder) => Some(Path::new(folder).join("application_default_credentials.json")),
+        None => variables.at_home(".config/gcloud/application_default_credentials.json"),
+    };
+    match named.clone().or_else(usual).filter(|path| named.is_some() || path.exists()) {
+        Some(path) => return with_credentials_file(builder, &path, variables).await,
+        None => search.skip("application-default credentials", "there are none"),
+    }
+    let host =
+        ["GCE_METADATA_HOST", "GCE_METADATA_ROOT", "GCE_METADATA_IP"].iter().find_map(|name| variables.get(name));
+    let store = builder.clone().build().map_err(setup_error)?;
+    let provider = metadata::instance_identity(host, store.credentials(), search, ADVICE).await?;
+    Ok(builder.with_credentials(provider))
+}
+
+/// Whether the environment has credentials.
+fn is_complete(builder: &GoogleCloudStorageBuilder) -> bool {
+    let given = [GoogleConfigKey::ServiceAccount, GoogleConfigKey::ServiceAccountKey, GoogleConfigKey::BearerToken];
+    given.iter().any(|key| builder.get_config_value(key).is_some())
+        || builder.get_config_value(&GoogleConfigKey::SkipSignature).as_deref() == Some("true")
+}
+
+/// The file of a service account, which `GOOGLE_SERVICE_ACCOUNT` names.
+pub(crate) fn with_account_file(
+    builder: GoogleCloudStorageBuilder,
+    path: &Path,
+) -> Result<GoogleCloudStorageBuilder, String> {
+    let text = text::read(path)
+        .map_err(|error| format!("the key of the service account in {} cannot be read: {error}", path.display()))?;
+    Ok(builder.with_service_account_key(normalized_account(&text)?))
+}
+
+/// The JSON of a service account with its private key as regular PEM: object_store's errors would quote a damaged one.
+pub(crate) fn normalized_account(json: &str) -> Result<String, String> {
+    let unusable = |reason: String| format!("the key of the Google service account cannot be used: {reason}");
+    let mut account: serde_json::Map<String, serde_json::Value> = serde_json::from_str(json)
+        .map_err(|error| unusable(format!("it is not the JSON that Google gives out (line {})", error.line())))?;
+    // Emulators take any key, also none.
+    let unsigned = account.get("disable_oauth").and_then(serde_json::Value::as_bool) == Some(true);
+    if let (false, Some(serde_json::Value::String(key))) = (unsigned, account.get_mut("private_key")) {
+        let parsed = pem::private_key(key).map_err(|error| unusable(error.to_string()))?;
+        *key = pem::private_key_text(&parsed);
+    }
+    serde_json::to_string(&account).map_err(|error| unusable(error.to_string()))
+}
+
+async fn with_credentials_file(
+    builder: GoogleCloudStorageBuilder,
+    path: &Path,
+    variables: &Variables,
+) -> Result<GoogleCloudStorageBuilder, String> {
+    #[derive(Deserialize)]
+    struct CredentialType {
+        r#type: String,
+    }
+    let place = format!("the application-default credentials in {}", path.display());
+    let text = text::read(path).map_err(|error| format!("{place} cannot be read: {error}"))?;
+    let CredentialType { r#type: kind } = serde_json::from_str(&text)
+        .map_err(|error| format!("{place} cannot be used: line {} is not what belongs there", error.line()))?;
+    match &*kind {
+        "service_account" => return Ok(builder.with_service_account_key(normalized_account(&text)?)),
+        "authorized_user" => return Ok(builder.with_application_credentials(path.display().to_string())),
+        _ => {}
+    }
+    // Federation of workload identities, or another service account's identity.
+    let variables = variables.clone();
+    let fetch = move || {
+        let variables = variables.clone();
+        async move { fetch_by_command(&variables).await }.boxed()
+    };
+    let provider = RenewingProvider::start(Box::new(fetch)).await;
+    let provider = provider.map_err(|reason| format!("{place} ({kind}) cannot be used: {reason}"))?;
+    Ok(builder.with_credentials(provider))
+}
+
+async fn fetch_by_command(variables: &Variables) -> Result<NewCredential<GcpCredential>, String> {
+    let output = command::query(variables, "gcloud", &COMMAND_ARGS).await.map_err(|error| match error {
+        CommandError::NotInstalled => "they need the gcloud command, which is not installed".to_owned(),
+        CommandError::Failed(reason) => format!("`gcloud {}` says: {reason}", COMMAND_ARGS.join(" ")),
+    })?;
+    match output.trim() {
+        "" => Err("the gcloud command prints no token".to_owned()),
+        token => Ok(NewCredential { credential: GcpCredential { bearer: token.to_owned() }, lifetime: Some(LIFETIME) }),
+    }
+}

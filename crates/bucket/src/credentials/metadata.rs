@@ -1,0 +1,55 @@
+//! The metadata service of a cloud's instance, which gives credentials of the instance's identity.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::CredentialProvider;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::CredentialSearch;
+use crate::read::reason;
+
+/// What errors call it.
+pub(super) const PLACE: &str = "the instance's metadata service";
+/// The same on all three clouds.
+const ADDRESS: &str = "169.254.169.254:80";
+/// The service is near, or there is none.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+type Provider<C> = Arc<dyn CredentialProvider<Credential = C>>;
+
+/// The last place of a search. `endpoint` is another address or URL than the usual one, and `provider` sends its requests there.
+/// Fetches a credential, so that a machine without an identity gets an error that says so.
+pub(super) async fn instance_identity<C>(
+    endpoint: Option<&str>,
+    provider: &Provider<C>,
+    mut search: CredentialSearch,
+    advice: &str,
+) -> Result<Provider<C>, String> {
+    let why = match is_reachable(endpoint).await {
+        false => "no answer within 1 s".to_owned(),
+        true => match provider.get_credential().await {
+            Ok(_) => return Ok(provider.clone()),
+            Err(error) => reason(&error),
+        },
+    };
+    search.skip(PLACE, &why);
+    Err(search.exhausted(advice))
+}
+
+/// On machines without the service, object_store would try for many seconds.
+async fn is_reachable(endpoint: Option<&str>) -> bool {
+    let address = endpoint.map_or_else(|| ADDRESS.to_owned(), socket_address);
+    matches!(timeout(TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
+}
+
+fn socket_address(endpoint: &str) -> String {
+    let host = endpoint.split_once("://").map_or(endpoint, |(_, rest)| rest);
+    let host = host.split('/').next().unwrap_or_default();
+    // A port follows the last colon, unless that belongs to an IPv6 address.
+    match host.rsplit_once(':') {
+        Some((_, port)) if port.parse::<u16>().is_ok() && !host.ends_with(']') => host.to_owned(),
+        _ => format!("{host}:80"),
+    }
+}

@@ -1,0 +1,222 @@
+//! Sends object_store's requests through the HTTP client that the rest of Lockgate uses (reqwest on rustls and ring).
+//! object_store's own connector would bring a second reqwest with a second crypto library.
+
+use std::error::Error;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::body::{Frame, SizeHint};
+use object_store::ClientOptions;
+use object_store::client::{
+    ClientConfigKey, HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
+    HttpService,
+};
+use reqwest::{Body, Client, ClientBuilder, Method, Request, StatusCode, Url, redirect};
+use rustls::{ClientConfig, RootCertStore};
+use tokio::time::{Sleep, sleep, timeout};
+
+/// For one whole request, the largest of which are parts of some MiB. Slower ones are repeated.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Requests that send less get their response within some tens of milliseconds (bytes). Size and times are what AWS recommends.
+const SMALL_REQUEST: usize = 512 << 10;
+/// How long the first attempts at a small request wait for the response to begin.
+const FIRST_WAITS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(4)];
+/// A response of which nothing more arrives for so long has failed; object_store then requests the rest.
+const BODY_TIMEOUT: Duration = Duration::from_secs(4);
+/// Some stores let an object change once a second (Google Cloud Storage, R2). object_store's own attempts follow each other
+/// sooner than that.
+const TOO_MANY_REQUESTS_PAUSE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// For one request to the instance's metadata service, which is near.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Makes clients for object_store.
+#[derive(Debug)]
+pub(super) struct StoreHttpConnector;
+
+impl HttpConnector for StoreHttpConnector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        // object_store marks the clients that ask the metadata service with this one setting.
+        let is_metadata = options.get_config_value(&ClientConfigKey::ConnectTimeout).as_deref() == Some("1s");
+        let service = if is_metadata { StoreHttpService::for_metadata() } else { StoreHttpService::for_store() };
+        let service =
+            service.map_err(|reason| object_store::Error::Generic { store: "HTTP", source: Box::from(reason) })?;
+        Ok(HttpClient::new(service))
+    }
+}
+
+/// A client that trusts the authorities of this machine.
+pub fn client(connect_timeout: Duration) -> Result<Client, String> {
+    build_client(Client::builder().timeout(REQUEST_TIMEOUT).connect_timeout(connect_timeout), native_roots())
+}
+
+fn native_roots() -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    // Without any, endpoints without TLS can still be reached, and others fail with an error that says so.
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots
+}
+
+/// A client for the metadata service of this machine, without TLS and without a proxy, which would send its own metadata.
+pub fn metadata_client() -> Result<Client, String> {
+    build_client(
+        Client::builder().timeout(METADATA_TIMEOUT).connect_timeout(METADATA_TIMEOUT).no_proxy(),
+        RootCertStore::empty(),
+    )
+}
+
+fn build_client(builder: ClientBuilder, roots: RootCertStore) -> Result<Client, String> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let tls = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(|error| format!("TLS cannot be set up: {error}"))?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    builder
+        .use_preconfigured_tls(tls)
+        // A signature holds for one address only.
+        .redirect(redirect::Policy::none())
+        .user_agent(concat!("lockgate/", env!("CARGO_PKG_VERSION")))
+        .build()
+        .map_err(|error| format!("no HTTP client can be made: {error}"))
+}
+
+#[derive(Debug)]
+struct StoreHttpService {
+    client: Client,
+    /// Opens a new connection for every request, since a connection on which no response comes may lead to a broken server. The
+    /// metadata service needs none.
+    unpooled: Option<Client>,
+}
+
+impl StoreHttpService {
+    fn for_store() -> Result<Self, String> {
+        let roots = native_roots();
+        let builder = || Client::builder().timeout(REQUEST_TIMEOUT).connect_timeout(CONNECT_TIMEOUT);
+        let unpooled = build_client(builder().pool_max_idle_per_host(0), roots.clone())?;
+        Ok(Self { client: build_client(builder(), roots)?, unpooled: Some(unpooled) })
+    }
+
+    fn for_metadata() -> Result<Self, String> {
+        Ok(Self { client: metadata_client()?, unpooled: None })
+    }
+
+    /// Repeats a small request that gets no response. A write may have been done already; the store then refuses its repetition if
+    /// it has a condition, as when object_store repeats one after an error. So after a refused condition callers read what is there.
+    async fn send_small(&self, unpooled: &Client, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let mut client = &self.client;
+        for wait in FIRST_WAITS {
+            if let Ok(response) = timeout(wait, send(client, request.clone())).await {
+                return response;
+            }
+            tracing::debug!(target: "lockgate_client::bucket::http", method = %request.method(), patience = ?wait, "no response from the store: request repeated on a new connection");
+            client = unpooled;
+        }
+        send(client, request).await
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for StoreHttpService {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let is_repeatable = matches!(*request.method(), Method::GET | Method::HEAD | Method::PUT);
+        let is_small = is_repeatable && request.body().content_length() < SMALL_REQUEST;
+        let response = match &self.unpooled {
+            Some(unpooled) if is_small => self.send_small(unpooled, request).await?,
+            _ => send(&self.client, request).await?,
+        };
+        if response.status() == StatusCode::TOO_MANY_REQUESTS {
+            sleep(TOO_MANY_REQUESTS_PAUSE).await;
+        }
+        Ok(response)
+    }
+}
+
+async fn send(client: &Client, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    let (parts, body) = request.into_parts();
+    let url = Url::parse(&parts.uri.to_string()).map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+    let mut request = Request::new(parts.method, url);
+    *request.headers_mut() = parts.headers;
+    *request.body_mut() = Some(match body.as_bytes() {
+        Some(bytes) => Body::from(bytes.clone()),
+        None => Body::wrap(body),
+    });
+    let response = client.execute(request).await.map_err(http_error)?;
+    let response: hyper::Response<Body> = response.into();
+    let (parts, body) = response.into_parts();
+    Ok(HttpResponse::from_parts(parts, HttpResponseBody::new(TimedBody { body, silence: None })))
+}
+
+/// The body of a response, which fails when nothing more of it arrives.
+struct TimedBody {
+    body: Body,
+    /// Runs while the next part is awaited.
+    silence: Option<Pin<Box<Sleep>>>,
+}
+
+impl hyper::body::Body for TimedBody {
+    type Data = Bytes;
+    type Error = HttpError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
+        if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) {
+            self.silence = None;
+            return Poll::Ready(frame.map(|frame| frame.map_err(http_error)));
+        }
+        let silence = self.silence.get_or_insert_with(|| Box::pin(sleep(BODY_TIMEOUT)));
+        let stalled = || HttpError::new(HttpErrorKind::Timeout, io::Error::from(io::ErrorKind::TimedOut));
+        silence.as_mut().poll(cx).map(|()| Some(Err(stalled())))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+fn http_error(error: reqwest::Error) -> HttpError {
+    let kind = if error.is_timeout() {
+        HttpErrorKind::Timeout
+    } else if error.is_connect() {
+        HttpErrorKind::Connect
+    } else if error.is_decode() {
+        HttpErrorKind::Decode
+    } else {
+        kind_of_cause(&error)
+    };
+    // object_store names the address itself where it holds nothing secret.
+    HttpError::new(kind, error.without_url())
+}
+
+/// Decides what object_store repeats: a request whose connection broke, and none with a wrong response.
+fn kind_of_cause(error: &reqwest::Error) -> HttpErrorKind {
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        if let Some(error) = error.downcast_ref::<hyper::Error>() {
+            if error.is_closed() || error.is_incomplete_message() || error.is_body_write_aborted() {
+                return HttpErrorKind::Request;
+            } else if error.is_timeout() {
+                return HttpErrorKind::Timeout;
+            }
+        }
+        if let Some(error) = error.downcast_ref::<io::Error>() {
+            match error.kind() {
+                io::ErrorKind::TimedOut => return HttpErrorKind::Timeout,
+                io::ErrorKind::ConnectionAborted
+                | io::ErrorKind::ConnectionReset
+                | io::ErrorKind::BrokenPipe
+                | io::ErrorKind::UnexpectedEof => return HttpErrorKind::Interrupted,
+                _ => {}
+            }
+        }
+        cause = error.source();
+    }
+    HttpErrorKind::Unknown
+}

@@ -1,0 +1,70 @@
+//! A cluster's folder in an object store, by the cluster's URL. Brokers keep everything there; operators and clients read
+//! what is under `admin/` and `public/`.
+
+mod azure;
+mod credentials;
+mod google;
+pub mod http;
+mod read;
+mod s3;
+mod url;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::path::Path;
+use object_store::{BackoffConfig, ObjectStore, RetryConfig};
+
+pub use self::read::ReadError;
+pub use self::url::{ClusterUrl, UrlError};
+
+/// A folder of an object store.
+#[derive(Clone)]
+pub struct Bucket {
+    pub store: Arc<dyn ObjectStore>,
+    /// Everything of the cluster lies below.
+    pub prefix: Path,
+    /// As the user wrote it; holds nothing secret.
+    pub url: String,
+    /// A directory on this machine. It can create an object only if absent, but not replace one only if unchanged.
+    pub local: bool,
+}
+
+/// Stores print the credentials that they hold.
+impl fmt::Debug for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Bucket").field("url", &self.url).finish_non_exhaustive()
+    }
+}
+
+impl Bucket {
+    /// The path of something below the prefix; `below` has its parts between slashes.
+    pub fn path(&self, below: &str) -> Path {
+        below.split('/').fold(self.prefix.clone(), |path, part| path.join(part))
+    }
+
+    /// The URL of something below the prefix, for messages.
+    pub fn object_url(&self, below: &str) -> String {
+        let url = self.url.split('?').next().unwrap_or_default();
+        format!("{}/{below}", url.trim_end_matches('/'))
+    }
+}
+
+/// Bounds how long one request is repeated before its error shows. The callers repeat it as long as it makes sense to them.
+fn retry_config() -> RetryConfig {
+    let backoff =
+        BackoffConfig { init_backoff: Duration::from_millis(100), max_backoff: Duration::from_secs(2), base: 2.0 };
+    RetryConfig { backoff, max_retries: 4, retry_timeout: Duration::from_secs(20) }
+}
+
+fn is_http(endpoint: &str) -> bool {
+    endpoint.starts_with("http://")
+}
+
+fn setup_error(error: object_store::Error) -> String {
+    format!("the store cannot be set up: {}", read::reason(&error))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,122 @@
+//! Reads small texts. Its errors tell a missing object, which may still come, from a refusal.
+
+use std::error::Error as StdError;
+use std::io;
+
+use futures_util::StreamExt;
+use object_store::{Error, ObjectStore, ObjectStoreExt};
+
+use super::Bucket;
+
+/// Far more than any text under `public/` and `admin/` has (bytes).
+const MAX_TEXT: u64 = 1 << 20;
+/// Longest part of a store's error message that is shown (characters).
+const MAX_REASON: usize = 300;
+
+/// Why there is no text. The reasons hold no secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReadError {
+    Missing,
+    Denied(String),
+    /// The store cannot be reached, or fails.
+    Failed(String),
+    /// The object is not a text, or too long.
+    Unusable(&'static str),
+}
+
+impl Bucket {
+    /// The text of the object `name` below the prefix.
+    pub async fn text(&self, name: &str) -> Result<String, ReadError> {
+        let got = match self.store.get(&self.path(name)).await {
+            Ok(got) => got,
+            Err(error) => return Err(self.read_error(name, &error).await),
+        };
+        if got.meta.size > MAX_TEXT {
+            return Err(ReadError::Unusable("it is far too large"));
+        }
+        let bytes = got.bytes().await.map_err(|error| ReadError::Failed(reason(&error)))?;
+        String::from_utf8(bytes.into()).map_err(|_| ReadError::Unusable("it is no text"))
+    }
+
+    async fn read_error(&self, name: &str, error: &Error) -> ReadError {
+        match error {
+            Error::NotFound { .. } => ReadError::Missing,
+            Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
+                // A store also refuses a missing object to users that may not list the whole bucket. They may list the folders that they may
+                // read, which tells the two apart.
+                match self.is_listed(name).await {
+                    Some(false) => ReadError::Missing,
+                    _ => ReadError::Denied(reason(error)),
+                }
+            }
+            _ if is_permission_error(error) => ReadError::Denied(reason(error)),
+            _ => ReadError::Failed(reason(error)),
+        }
+    }
+
+    /// Whether the object's folder has it; `None` when the folder cannot be listed.
+    async fn is_listed(&self, name: &str) -> Option<bool> {
+        let (folder, _) = name.rsplit_once('/')?;
+        let path = self.path(name);
+        let mut listed = self.store.list(Some(&self.path(folder)));
+        while let Some(object) = listed.next().await {
+            if object.ok()?.location == path {
+                return Some(true);
+            }
+        }
+        Some(false)
+    }
+}
+
+fn is_permission_error(error: &Error) -> bool {
+    causes(error).any(|cause| {
+        cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+    })
+}
+
+fn causes<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
+    std::iter::successors(Some(error), |&error| error.source())
+}
+
+/// The innermost cause, since the outer ones only name the request. Of a store's response only the message is shown: the rest may
+/// repeat the request, and with it a token.
+pub(super) fn reason(error: &(dyn StdError + 'static)) -> String {
+    let text = causes(error).last().map(redacted_text).unwrap_or_default();
+    let reason = match text.split_once("status code: ") {
+        Some((_, response)) => {
+            let (status, body) = response.split_once(": ").unwrap_or((response, ""));
+            store_message(body).unwrap_or_else(|| format!("it answers {status}"))
+        }
+        None => text,
+    };
+    let line = reason.lines().next().unwrap_or_default().trim().trim_end_matches('.');
+    line.chars().take(MAX_REASON).collect()
+}
+
+/// Parsers quote what they do not understand, and that may be a key.
+fn redacted_text(error: &(dyn StdError + 'static)) -> String {
+    if error.is::<rustls::pki_types::pem::Error>() {
+        return "it is not PEM text".to_owned();
+    }
+    match error.downcast_ref::<serde_json::Error>().filter(|error| error.is_data()) {
+        Some(error) => format!("line {}, column {} is not what belongs there", error.line(), error.column()),
+        None => error.to_string(),
+    }
+}
+
+/// `<Code>` and `<Message>` of the XML that S3, Azure and Google return; `error_description` of a token service's JSON.
+fn store_message(body: &str) -> Option<String> {
+    let element = |name: &str| {
+        let (_, rest) = body.split_once(&format!("<{name}>"))?;
+        rest.split_once(&format!("</{name}>")).map(|(text, _)| text.trim())
+    };
+    match (element("Code"), element("Message")) {
+        (Some(code), Some(message)) => return Some(format!("{code}: {message}")),
+        (Some(code), None) => return Some(code.to_owned()),
+        _ => {}
+    }
+    let json: serde_json::Value = serde_json::from_str(body).ok()?;
+    let text =
+        json.get("error_description").or_else(|| json.get("error")?.get("message")).or_else(|| json.get("error"));
+    text?.as_str().map(str::to_owned)
+}

@@ -1,0 +1,295 @@
+//! `lockgate acl`.
+
+use clap::{Args, Subcommand};
+use lockgate_client::Admin;
+use lockgate_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
+
+use super::connection::ConnectionArgs;
+use super::failure::{CliError, CliResult, ItemErrors};
+use super::input::confirm;
+use super::output::{Output, Table};
+
+#[derive(Debug, Subcommand)]
+pub enum AclCommand {
+    /// List the ACLs that match; without a filter, all
+    List {
+        #[command(flatten)]
+        resource: ResourceArgs,
+        #[command(flatten)]
+        filter: FilterArgs,
+    },
+    /// Allow or deny operations to a principal
+    Create {
+        /// Such as User:alice
+        #[arg(long, short, value_parser = principal)]
+        principal: String,
+        #[command(flatten)]
+        resource: ResourceArgs,
+        /// The resource's name is a prefix
+        #[arg(long)]
+        prefixed: bool,
+        /// Such as Read, Write, Describe, All; repeatable, or with commas
+        #[arg(long = "operation", short, required = true, value_delimiter = ',', value_name = "OPERATION")]
+        operations: Vec<AclOperation>,
+        /// Address that the client connects from
+        #[arg(long, default_value = "*")]
+        host: String,
+        /// Deny instead of allow; a deny wins over every allow
+        #[arg(long)]
+        deny: bool,
+    },
+    /// Delete the ACLs that match
+    Delete {
+        #[command(flatten)]
+        resource: ResourceArgs,
+        #[command(flatten)]
+        filter: FilterArgs,
+        /// Delete all ACLs; needed if there is no filter
+        #[arg(long)]
+        all: bool,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Default, Args)]
+#[group(multiple = false)]
+pub struct ResourceArgs {
+    /// Topic, * for all
+    #[arg(long, short)]
+    topic: Option<String>,
+    /// Consumer group, * for all
+    #[arg(long, short)]
+    group: Option<String>,
+    /// Transactional id, * for all
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
+    /// Subject of the schema registry, * for all
+    #[arg(long)]
+    subject: Option<String>,
+    /// The cluster itself
+    #[arg(long)]
+    cluster_resource: bool,
+}
+
+#[derive(Debug, Default, Args)]
+pub struct FilterArgs {
+    /// Such as User:alice
+    #[arg(long, short, value_parser = principal)]
+    principal: Option<String>,
+    /// Address that the client connects from
+    #[arg(long)]
+    host: Option<String>,
+    /// Such as Read, Write, Describe, All
+    #[arg(long, short)]
+    operation: Option<AclOperation>,
+    /// Literal or Prefixed
+    #[arg(long, value_name = "TYPE")]
+    pattern_type: Option<AclPatternType>,
+    /// Allow or Deny
+    #[arg(long)]
+    permission: Option<AclPermission>,
+}
+
+impl ResourceArgs {
+    /// Kafka's name for the cluster as a resource.
+    const CLUSTER: &str = "kafka-cluster";
+
+    fn named(&self) -> Option<(AclResourceType, String)> {
+        let named = |kind, name: &Option<String>| name.clone().map(|name| (kind, name));
+        named(AclResourceType::Topic, &self.topic)
+            .or_else(|| named(AclResourceType::Group, &self.group))
+            .or_else(|| named(AclResourceType::TransactionalId, &self.transactional_id))
+            .or_else(|| named(AclResourceType::Subject, &self.subject))
+            .or_else(|| self.cluster_resource.then(|| (AclResourceType::Cluster, Self::CLUSTER.to_owned())))
+    }
+}
+
+impl FilterArgs {
+    fn filter(self, resource: &ResourceArgs) -> AclFilter {
+        let (resource_type, resource_name) = resource.named().unzip();
+        AclFilter {
+            resource_type,
+            resource_name,
+            pattern_type: self.pattern_type,
+            principal: self.principal,
+            host: self.host,
+            operation: self.operation,
+            permission: self.permission,
+        }
+    }
+}
+
+fn principal(text: &str) -> Result<String, String> {
+    match text.split_once(':') {
+        Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok(text.to_owned()),
+        _ => Err("it must be written as TYPE:NAME, such as User:alice".to_owned()),
+    }
+}
+
+pub(super) async fn run(command: AclCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
+    match command {
+        AclCommand::List { resource, filter } => {
+            let filter = filter.filter(&resource);
+            let acls = connection.admin().await?.list_acls(&filter).await?;
+            Ok(output.print(&acls, || table(&acls))?)
+        }
+        AclCommand::Create { principal, resource, prefixed, operations, host, deny } => {
+            let Some((resource_type, resource_name)) = resource.named() else {
+                let sentence =
+                    "name the resource with --topic, --group, --transactional-id, --subject or --cluster-resource";
+                return Err(CliError::Usage(sentence.to_owned()));
+            };
+            let acls: Vec<Acl> = operations
+                .into_iter()
+                .map(|operation| Acl {
+                    resource_type,
+                    resource_name: resource_name.clone(),
+                    pattern_type: if prefixed { AclPatternType::Prefixed } else { AclPatternType::Literal },
+                    principal: principal.clone(),
+                    host: host.clone(),
+                    operation,
+                    permission: if deny { AclPermission::Deny } else { AclPermission::Allow },
+                })
+                .collect();
+            if let Some(hint) = literal_star_hint(&acls[0]) {
+                eprintln!("lockgate: {hint}");
+            }
+            if principal.contains('*') && !principal.ends_with(":*") {
+                eprintln!(
+                    "lockgate: the * in {principal:?} stands for itself; a principal is one user, or User:* for all."
+                );
+            }
+            create(&connection.admin().await?, acls, output).await
+        }
+        AclCommand::Delete { resource, filter, all, yes } => {
+            let filter = filter.filter(&resource);
+            if filter == AclFilter::default() && !all {
+                return Err(CliError::Usage("name what to delete, or say --all to delete every ACL".to_owned()));
+            }
+            delete(&connection.admin().await?, filter, yes, output).await
+        }
+    }
+}
+
+/// A hint for names with a star that are not `*`: Kafka takes the star literally.
+fn literal_star_hint(acl: &Acl) -> Option<String> {
+    let Acl { resource_name, resource_type, principal, operation, .. } = acl;
+    let flag = match resource_type {
+        AclResourceType::Topic => "--topic",
+        AclResourceType::Group => "--group",
+        AclResourceType::TransactionalId => "--transactional-id",
+        AclResourceType::Subject => "--subject",
+        _ => return None,
+    };
+    let prefixed = acl.pattern_type == AclPatternType::Prefixed;
+    if !resource_name.contains('*') || resource_name == "*" && !prefixed {
+        return None;
+    }
+    let explanation = format!("the * in {resource_name:?} stands for itself, not for other letters");
+    let prefix = resource_name.trim_end_matches('*');
+    if prefix.contains('*') {
+        return Some(format!("{explanation}; ACLs know whole names and, with --prefixed, beginnings of names."));
+    }
+    let (name, pattern) = if prefix.is_empty() { ("*", "") } else { (prefix, " --prefixed") };
+    let deny = if acl.permission == AclPermission::Deny { " --deny" } else { "" };
+    let (principal, name) = (shell_quoted(principal), shell_quoted(name));
+    Some(format!(
+        "{explanation}. This was probably meant: lockgate acl create --principal {principal} {flag} {name}{pattern} --operation \
+         {operation}{deny}"
+    ))
+}
+
+/// The word, quoted for a POSIX shell if necessary.
+fn shell_quoted(word: &str) -> String {
+    match word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:/=,@".contains(letter)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
+async fn create(admin: &Admin, acls: Vec<Acl>, output: Output) -> CliResult {
+    let mut failures = ItemErrors::default();
+    let results = admin.create_acls(&acls).await?;
+    let created: Vec<Acl> = acls
+        .into_iter()
+        .zip(results)
+        .filter_map(|(acl, result)| failures.collect(&format!("ACL {}", describe(&acl)), result).map(|()| acl))
+        .collect();
+    if output.is_json() || !created.is_empty() {
+        output.print(&created, || table(&created))?;
+    }
+    failures.into_result()
+}
+
+async fn delete(admin: &Admin, filter: AclFilter, yes: bool, output: Output) -> CliResult {
+    let matching = admin.list_acls(&filter).await?;
+    if matching.is_empty() {
+        return Err(CliError::Text("No ACL matches.".to_owned()));
+    }
+    confirm(&format!("{}Delete these {} ACLs?", table(&matching), matching.len()), yes)?;
+    let mut failures = ItemErrors::default();
+    let mut deleted = Vec::new();
+    for result in admin.delete_acls(&[filter]).await? {
+        deleted.extend(failures.collect("ACLs", result).unwrap_or_default());
+    }
+    if output.is_json() || !deleted.is_empty() {
+        output.print(&deleted, || table(&deleted))?;
+    }
+    failures.into_result()
+}
+
+fn describe(acl: &Acl) -> String {
+    let Acl { principal, operation, permission, resource_type, resource_name, .. } = acl;
+    format!("{permission} {operation} on {resource_type} {resource_name} to {principal}")
+}
+
+fn table(acls: &[Acl]) -> Table {
+    let mut table = Table::new(&["PRINCIPAL", "HOST", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN"]);
+    for acl in acls {
+        table.add_row(vec![
+            acl.principal.clone(),
+            acl.host.clone(),
+            acl.permission.to_string(),
+            acl.operation.to_string(),
+            acl.resource_type.to_string(),
+            acl.resource_name.clone(),
+            acl.pattern_type.to_string(),
+        ]);
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn literal_star_hint_contains_intended_command() {
+        let hint = |resource_type, name: &str, pattern_type| {
+            literal_star_hint(&Acl {
+                resource_type,
+                resource_name: name.to_owned(),
+                pattern_type,
+                principal: "User:it's".to_owned(),
+                host: "*".to_owned(),
+                operation: AclOperation::Read,
+                permission: AclPermission::Allow,
+            })
+        };
+        use {AclPatternType::*, AclResourceType::*};
+        for (kind, name, pattern, wanted) in [
+            (Topic, "orders-*", Literal, r"--principal 'User:it'\''s' --topic orders- --prefixed --operation Read"),
+            (Group, "orders-*", Prefixed, "--group orders- --prefixed"),
+            (Topic, "*", Prefixed, "--topic '*' --operation Read"),
+            (TransactionalId, "*-orders", Literal, "beginnings of names"),
+        ] {
+            let hint = hint(kind, name, pattern).expect("a hint");
+            assert!(hint.contains(wanted), "{hint}");
+        }
+        for name in ["*", "orders", "orders-"] {
+            assert_eq!(hint(Topic, name, Literal), None);
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! `lockgate broker`.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use lockgate_client::admin::ClusterStatus;
+use serde::Serialize;
+
+use super::cluster::wait_for_status;
+use super::connection::ConnectionArgs;
+use super::failure::CliResult;
+use super::output::{Output, join_list};
+
+#[derive(Debug, Subcommand)]
+pub enum BrokerCommand {
+    /// Move all shards of a broker to other brokers
+    ///
+    /// The broker keeps running without shards until it is resumed or restarted. A stopping broker does this
+    /// automatically.
+    Drain {
+        /// Id of the broker, as shown by lockgate cluster status
+        #[arg(value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
+        broker: i32,
+        /// Wait until the broker has no shards; exit status 1 on timeout
+        #[arg(long)]
+        wait: bool,
+        /// Longest time to wait
+        #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "wait", value_parser = clap::value_parser!(u64).range(..=31_536_000))]
+        timeout: u64,
+    },
+    /// Declare a broker lost that cannot be reached, with the writes that only its memory had
+    ///
+    /// Needed only with cluster.acknowledge = "journal", if the owner of a shard and its journal members failed at the
+    /// same time, and no machine with one of their addresses comes back. The log of the broker that waits for them names
+    /// the addresses. Restarted brokers have to be told again.
+    Forget {
+        /// Address of the broker for other brokers, as host:port
+        #[arg(value_name = "ADDRESS")]
+        address: String,
+    },
+    /// Allow a drained broker to take shards again
+    Resume {
+        /// Id of the broker, as shown by lockgate cluster status
+        #[arg(value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
+        broker: i32,
+    },
+}
+
+#[derive(Serialize)]
+struct BrokerDrainState {
+    broker: i32,
+    draining: bool,
+}
+
+#[derive(Serialize)]
+struct ForgottenBroker<'a> {
+    address: &'a str,
+}
+
+pub(super) async fn run(command: BrokerCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
+    let admin = connection.admin().await?;
+    let (state, line) = match command {
+        BrokerCommand::Forget { address } => {
+            admin.forget_broker(&address).await?;
+            let line = format!("No shard waits for the broker at {address} any more.");
+            return Ok(output.print_line(&ForgottenBroker { address: &address }, &line)?);
+        }
+        BrokerCommand::Drain { broker, wait: false, .. } => {
+            admin.drain_broker(broker, true).await?;
+            (BrokerDrainState { broker, draining: true }, format!("Broker {broker} hands its shards over."))
+        }
+        BrokerCommand::Drain { broker, timeout, .. } => {
+            admin.drain_broker(broker, true).await?;
+            wait_for_status(connection, Duration::from_secs(timeout), |status| remaining_shards(status, broker))
+                .await?;
+            (BrokerDrainState { broker, draining: true }, format!("Broker {broker} has handed its shards over."))
+        }
+        BrokerCommand::Resume { broker } => {
+            admin.drain_broker(broker, false).await?;
+            (BrokerDrainState { broker, draining: false }, format!("Broker {broker} takes shards again."))
+        }
+    };
+    Ok(output.print_line(&state, &line)?)
+}
+
+/// Why the broker is not drained yet. `None` if it is.
+fn remaining_shards(status: &ClusterStatus, broker: i32) -> Option<String> {
+    let draining = status.brokers.iter().find(|status| status.id == broker).is_none_or(|status| status.draining);
+    let shards = status.shards_of(broker);
+    match (draining, shards.is_empty()) {
+        (true, true) => None,
+        (true, false) => Some(format!("broker {broker} still serves shard {}.", join_list(&shards))),
+        (false, _) => Some(format!("broker {broker} takes shards again; was it resumed, or started anew?")),
+    }
+}

@@ -1,0 +1,328 @@
+//! `lockgate cluster`.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use lockgate_client::admin::{BrokerStatus, ClusterStatus};
+use lockgate_client::{Admin, discovery};
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use super::connection::ConnectionArgs;
+use super::failure::{CliError, CliResult};
+use super::output::{Output, Table, join_list, or_dash};
+use super::rotate;
+
+/// Interval between checks of the cluster's status.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after which a waiting command prints why the cluster cannot be reached.
+const NOTICE_DELAY: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Show brokers and shards, and whether the shards are balanced
+    ///
+    /// Any broker reports the status of all. With --wait-balanced, use it between the steps of a rolling restart: the
+    /// exit status is 0 when all brokers send heartbeats, every shard is served, and no shard is about to move.
+    Status(StatusArgs),
+    /// Print the certificate authorities that clients have to trust, as PEM
+    Ca,
+    /// Print the token that other machines need to read the brokers' metrics
+    ///
+    /// The token is stored under the cluster's URL. It is not used by brokers with http.token_file.
+    MetricsToken,
+    /// Replace the certificate authority in three steps
+    ///
+    /// Clients keep working if they get the new public/ca.pem (under the cluster's URL, or in the data folder) after
+    /// each step. An interrupted step can be repeated.
+    #[command(subcommand)]
+    RotateCa(rotate::RotateCaCommand),
+    /// Replace the password of admin or terraform, which is stored under the cluster's URL
+    ///
+    /// Commands that read it there keep working. An interrupted command can be repeated.
+    RotatePassword(rotate::PasswordArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct StatusArgs {
+    /// Wait until the shards are balanced; exit status 1 on timeout
+    #[arg(long)]
+    wait_balanced: bool,
+    /// Also wait until at least this number of brokers accept shards
+    #[arg(long, value_name = "COUNT", requires = "wait_balanced")]
+    brokers: Option<usize>,
+    /// Longest time to wait
+    #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "wait_balanced", value_parser = clap::value_parser!(u64).range(..=31_536_000))]
+    timeout: u64,
+}
+
+#[derive(Serialize)]
+struct AuthorityBundle<'a> {
+    ca_pem: &'a str,
+}
+
+#[derive(Serialize)]
+struct MetricsTokenView<'a> {
+    token: &'a str,
+}
+
+/// With a cluster's URL, only the CA file there has to be readable.
+async fn print_authorities(connection: &ConnectionArgs, output: Output) -> CliResult {
+    if let Some(url) = connection.resolved()?.cluster {
+        let ca_pem = discovery::authorities(&url.parse().map_err(lockgate_client::Error::from)?).await?;
+        return Ok(output.print_line(&AuthorityBundle { ca_pem: &ca_pem }, ca_pem.trim_end())?);
+    }
+    let profile = connection.profile().await?;
+    let reason = "the connection names no certificate authority; the cluster's URL does (--cluster)";
+    let ca_pem = profile.ca_pem().ok_or_else(|| CliError::Usage(reason.to_owned()))?;
+    Ok(output.print_line(&AuthorityBundle { ca_pem }, ca_pem.trim_end())?)
+}
+
+async fn print_metrics_token(connection: &ConnectionArgs, output: Output) -> CliResult {
+    let missing = || CliError::Usage("the token lies below the cluster's URL; name that (--cluster)".to_owned());
+    let url = connection.resolved()?.cluster.ok_or_else(missing)?;
+    let token = discovery::metrics_token(&url.parse().map_err(lockgate_client::Error::from)?).await?;
+    Ok(output.print_line(&MetricsTokenView { token: token.expose() }, token.expose())?)
+}
+
+pub(super) async fn run(command: ClusterCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
+    let args = match command {
+        ClusterCommand::Status(args) => args,
+        ClusterCommand::Ca => return print_authorities(connection, output).await,
+        ClusterCommand::MetricsToken => return print_metrics_token(connection, output).await,
+        ClusterCommand::RotateCa(step) => return rotate::rotate_authority(step, connection, output).await,
+        ClusterCommand::RotatePassword(args) => return rotate::rotate_password(args, connection, output).await,
+    };
+    let status = match args.wait_balanced {
+        false => connection.admin().await?.cluster_status().await?,
+        true => {
+            let timeout = Duration::from_secs(args.timeout);
+            let wanted = args.brokers.unwrap_or(1);
+            wait_for_status(connection, timeout, |status| balance_problem(status, wanted)).await?
+        }
+    };
+    Ok(output.print(&status, || text(&status))?)
+}
+
+/// Waits until `missing` returns `None`, also after transient errors.
+pub(super) async fn wait_for_status(
+    connection: &ConnectionArgs,
+    timeout: Duration,
+    missing: impl Fn(&ClusterStatus) -> Option<String>,
+) -> CliResult<ClusterStatus> {
+    let began = Instant::now();
+    let (mut admin, mut is_printed) = (None, false);
+    loop {
+        let reason = match fetch_status(connection, &mut admin).await {
+            Ok(status) => match missing(&status) {
+                None => return Ok(status),
+                Some(reason) => reason,
+            },
+            Err(CliError::Client(error)) if error.is_transient() => {
+                // The addresses may be outdated, so they are read again from the cluster's URL.
+                admin = None;
+                if !is_printed && began.elapsed() >= NOTICE_DELAY {
+                    is_printed = true;
+                    eprintln!("Waiting for the cluster, up to {} s: {error}", timeout.as_secs());
+                }
+                error.to_string()
+            }
+            Err(error) => return Err(error),
+        };
+        if began.elapsed() + POLL_INTERVAL > timeout {
+            return Err(CliError::Text(format!("Waited {} s in vain: {reason}", timeout.as_secs())));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn fetch_status(connection: &ConnectionArgs, admin: &mut Option<Admin>) -> CliResult<ClusterStatus> {
+    let admin = match admin {
+        Some(admin) => admin,
+        None => admin.insert(connection.admin_unconnected().await?),
+    };
+    Ok(admin.cluster_status().await?)
+}
+
+fn balance_problem(status: &ClusterStatus, wanted: usize) -> Option<String> {
+    let taking = status.brokers.iter().filter(|broker| !broker.draining).count();
+    if taking < wanted {
+        return Some(format!("{taking} brokers take shards, and {wanted} are waited for."));
+    }
+    let unserved: Vec<u32> =
+        status.shards.iter().filter(|shard| shard.owner.is_none()).map(|shard| shard.shard).collect();
+    match (status.balanced, unserved.is_empty()) {
+        (true, _) => None,
+        (false, false) => Some(format!("no broker serves shard {} now.", join_list(&unserved))),
+        (false, true) => Some("a broker is not heard, or shards are still to be moved.".to_owned()),
+    }
+}
+
+/// Tables of the cluster, its brokers, and its shards if there are any.
+fn text(status: &ClusterStatus) -> String {
+    let mut text = summary(status).to_string();
+    let _ = write!(text, "\n{}", brokers(status));
+    if !status.shards.is_empty() {
+        let _ = write!(text, "\n{}", shards(status));
+    }
+    text
+}
+
+fn summary(status: &ClusterStatus) -> Table {
+    let mut table = Table::new(&["CLUSTER", "CONTROLLER", "BALANCED", "CATALOG", "PROTOCOL", "CATALOG FORMAT"]);
+    table.add_row(vec![
+        status.cluster_id.clone(),
+        or_dash(status.controller),
+        if status.balanced { "yes" } else { "no" }.to_owned(),
+        status.catalog_version.to_string(),
+        or_dash(status.active_versions.map(|versions| versions.protocol)),
+        or_dash(status.active_versions.map(|versions| versions.catalog)),
+    ]);
+    table
+}
+
+fn brokers(status: &ClusterStatus) -> Table {
+    let mut table = Table::new(&[
+        "BROKER",
+        "STATE",
+        "SHARDS",
+        "ZONE",
+        "RELEASE",
+        "ADDRESS",
+        "UP",
+        "CATALOG",
+        "CLOCK",
+        "INCARNATION",
+    ]);
+    for broker in &status.brokers {
+        let shards = status.shards_of(broker.id);
+        table.add_row(vec![
+            broker.id.to_string(),
+            state(broker, &shards).to_owned(),
+            or_dash(Some(join_list(&shards)).filter(|shards| !shards.is_empty())),
+            or_dash(Some(&broker.zone).filter(|zone| !zone.is_empty())),
+            broker.release.clone(),
+            or_dash(broker.address.as_ref()),
+            duration(broker.up_seconds),
+            behind(status.catalog_version, broker.catalog_version),
+            format!("{:+} ms", broker.clock_ahead_ms),
+            or_dash(broker.incarnation.as_ref()),
+        ]);
+    }
+    table
+}
+
+fn state(broker: &BrokerStatus, shards: &[u32]) -> &'static str {
+    match (broker.draining, shards.is_empty()) {
+        (false, _) => "serving",
+        (true, false) => "draining",
+        (true, true) => "drained",
+    }
+}
+
+fn behind(newest: u64, applied: u64) -> String {
+    match newest.saturating_sub(applied) {
+        0 => "current".to_owned(),
+        missing => format!("{missing} behind"),
+    }
+}
+
+fn shards(status: &ClusterStatus) -> Table {
+    let mut table = Table::new(&["SHARD", "OWNER", "EPOCH", "PARTITIONS", "OLDEST WRITE"]);
+    for shard in &status.shards {
+        table.add_row(vec![
+            shard.shard.to_string(),
+            or_dash(shard.owner),
+            or_dash(shard.epoch),
+            shard.partitions.to_string(),
+            or_dash(Some(format!("{} ms", shard.oldest_write_ms)).filter(|_| shard.oldest_write_ms > 0)),
+        ]);
+    }
+    table
+}
+
+/// A duration in its two largest units: `3d 4h`.
+fn duration(seconds: u64) -> String {
+    let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
+    match (days, hours, minutes) {
+        (0, 0, 0) => format!("{seconds}s"),
+        (0, 0, minutes) => format!("{minutes}m {}s", seconds % 60),
+        (0, hours, minutes) => format!("{hours}h {minutes}m"),
+        (days, hours, _) => format!("{days}d {hours}h"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_client::admin::{ActiveVersions, ShardStatus};
+
+    use super::*;
+
+    fn status() -> ClusterStatus {
+        let broker = |id: i32, zone: &str, up_seconds, clock_ahead_ms| BrokerStatus {
+            id,
+            zone: format!("eu-central-1{zone}"),
+            release: "0.1.0".to_owned(),
+            address: Some(format!("10.0.{id}.12:9094")),
+            incarnation: Some(format!("{id}f0c3a52-6b1e-4d0e-9a51-3c1f2d7e8b90")),
+            up_seconds,
+            draining: false,
+            catalog_version: 118,
+            clock_ahead_ms,
+        };
+        let shard = |shard, owner, epoch, partitions| ShardStatus {
+            shard,
+            owner: Some(owner),
+            epoch: Some(epoch),
+            partitions,
+            oldest_write_ms: 0,
+        };
+        ClusterStatus {
+            cluster_id: "y5mPfUQvTAm0mMxkqzrmJg".to_owned(),
+            controller: Some(1),
+            balanced: true,
+            catalog_version: 118,
+            active_versions: Some(ActiveVersions { protocol: 1, catalog: 1 }),
+            brokers: vec![broker(0, "a", 273_840, -2), broker(1, "b", 273_815, 0), broker(2, "c", 95, 14)],
+            shards: vec![
+                shard(0, 1, 3, 1),
+                shard(1, 0, 5, 31),
+                ShardStatus { oldest_write_ms: 74, ..shard(2, 0, 4, 31) },
+                shard(3, 2, 9, 30),
+                shard(4, 2, 8, 30),
+            ],
+        }
+    }
+
+    #[test]
+    fn example_in_docs_is_up_to_date() {
+        let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cluster-operations.md");
+        let page = std::fs::read_to_string(page).expect("the page");
+        let shown = format!("```text\n$ lockgate cluster status\n{}```\n", text(&status()));
+        assert!(page.contains(&shown), "docs/cluster-operations.md lacks this:\n{shown}");
+    }
+
+    #[test]
+    fn balance_problem_names_missing_condition() {
+        let missing = |change: fn(&mut ClusterStatus), wanted| {
+            let mut status = status();
+            change(&mut status);
+            balance_problem(&status, wanted)
+        };
+        assert_eq!(missing(|_| {}, 3), None);
+        assert!(missing(|_| {}, 4).is_some_and(|reason| reason.contains("3 brokers")));
+        assert!(
+            missing(|status| status.brokers[0].draining = true, 3).is_some_and(|reason| reason.contains("2 brokers"))
+        );
+        let unserved = |status: &mut ClusterStatus| (status.balanced, status.shards[3].owner) = (false, None);
+        assert!(missing(unserved, 1).is_some_and(|reason| reason.contains("shard 3")));
+        assert!(missing(|status| status.balanced = false, 1).is_some_and(|reason| reason.contains("moved")));
+    }
+
+    #[test]
+    fn duration_has_two_units() {
+        let is_printed = [59, 95, 3_600, 90_000].map(duration);
+        assert_eq!(is_printed, ["59s", "1m 35s", "1h 0m", "1d 1h"]);
+    }
+}

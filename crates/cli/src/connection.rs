@@ -1,0 +1,220 @@
+//! Flags for the connection to a cluster.
+
+use std::path::PathBuf;
+use std::sync::Once;
+
+use clap::Args;
+use lockgate_client::properties::Properties;
+use lockgate_client::{Admin, Profile, SaslMechanism, SaslSettings, Settings, SshAddress, SshTunnel, TlsSettings};
+use lockgate_common::text;
+
+use super::failure::{CliError, CliResult};
+
+/// How to reach a cluster: `--cluster`, or servers with TLS and SASL, or a properties file; else the LOCKGATE_
+/// variables.
+#[derive(Debug, Clone, Default, PartialEq, Args)]
+#[command(next_help_heading = "Connection")]
+pub struct ConnectionArgs {
+    /// Cluster URL (s3://bucket/prefix, az://account/container/prefix, gs://bucket/prefix, file:///path): servers, CA
+    /// and admin credential come from there [env: LOCKGATE_CLUSTER]
+    #[arg(long, global = true, hide_short_help = true, value_name = "URL")]
+    cluster: Option<String>,
+    /// Servers to try, as host:port,host:port [env: LOCKGATE_BOOTSTRAP_SERVERS]
+    // Also as Kafka's own tools call it.
+    #[arg(long, aliases = ["bootstrap-server", "bootstrap"], global = true, hide_short_help = true, value_name = "SERVERS")]
+    bootstrap_servers: Option<String>,
+    /// Config file of a Java or librdkafka client with the connection settings
+    #[arg(long, global = true, hide_short_help = true, value_name = "FILE", conflicts_with = "cluster")]
+    properties: Option<PathBuf>,
+    /// Use TLS (implied by the other TLS settings)
+    #[arg(long, global = true, hide_short_help = true)]
+    tls: bool,
+    /// CA that signed the servers' certificates [env: LOCKGATE_TLS_CA_FILE]
+    #[arg(long, global = true, hide_short_help = true, value_name = "FILE")]
+    tls_ca_file: Option<PathBuf>,
+    /// Client certificate [env: LOCKGATE_TLS_CLIENT_CERT_FILE]
+    #[arg(long, global = true, hide_short_help = true, value_name = "FILE")]
+    tls_client_cert_file: Option<PathBuf>,
+    /// Key of the client certificate [env: LOCKGATE_TLS_CLIENT_KEY_FILE]
+    #[arg(long, global = true, hide_short_help = true, value_name = "FILE")]
+    tls_client_key_file: Option<PathBuf>,
+    /// Host name in the servers' certificates, if it differs from the address [env: LOCKGATE_TLS_SERVER_NAME]
+    #[arg(long, global = true, hide_short_help = true, value_name = "NAME")]
+    tls_server_name: Option<String>,
+    /// PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512 (the default) [env: LOCKGATE_SASL_MECHANISM]
+    #[arg(long, global = true, hide_short_help = true, value_name = "MECHANISM")]
+    sasl_mechanism: Option<SaslMechanism>,
+    /// User to authenticate as [env: LOCKGATE_SASL_USERNAME]; the password comes from LOCKGATE_SASL_PASSWORD or a file
+    #[arg(long, global = true, hide_short_help = true, value_name = "NAME")]
+    sasl_username: Option<String>,
+    /// File that holds the password of the SASL user
+    #[arg(long, global = true, hide_short_help = true, value_name = "FILE")]
+    sasl_password_file: Option<PathBuf>,
+    /// SSH host through which all brokers are reached, as user@host:port or as a name in ~/.ssh/config [env:
+    /// LOCKGATE_SSH]
+    #[arg(long, global = true, hide_short_help = true, value_name = "HOST")]
+    ssh: Option<SshAddress>,
+    /// Private key for the SSH host, if neither the agent nor ~/.ssh has it [env: LOCKGATE_SSH_PRIVATE_KEY_FILE]; its
+    /// passphrase comes from LOCKGATE_SSH_PASSPHRASE
+    #[arg(long, global = true, hide_short_help = true, value_name = "FILE")]
+    ssh_private_key_file: Option<PathBuf>,
+}
+
+impl ConnectionArgs {
+    /// Whether there is any connection flag.
+    pub fn is_given(&self) -> bool {
+        *self != Self::default()
+    }
+
+    /// The resolved connection.
+    pub(super) async fn profile(&self) -> CliResult<Profile> {
+        Ok(Profile::from_settings(self.resolved()?).await?)
+    }
+
+    /// Connects at once, so that wrong settings are reported before the command does anything.
+    pub async fn admin(&self) -> CliResult<Admin> {
+        Ok(Admin::open(self.resolved()?).await?)
+    }
+
+    /// Connects with the first request, for commands that wait for a cluster.
+    pub(super) async fn admin_unconnected(&self) -> CliResult<Admin> {
+        Ok(Admin::new(self.profile().await?))
+    }
+
+    /// The settings from flags and files. Missing ones are taken from the environment.
+    pub(super) fn resolved(&self) -> CliResult<Settings> {
+        let settings = self.settings()?.or(Settings::from_env(|name| std::env::var(name).ok())?)?;
+        // Kafka's tools need the servers in addition to such a file, which may therefore lack them.
+        if let Some(path) = self.properties.as_ref().filter(|_| settings.is_empty()) {
+            let missing = format!("{} has no bootstrap.servers: add it, or give --bootstrap-servers.", path.display());
+            return Err(CliError::Text(missing));
+        }
+        Ok(settings)
+    }
+
+    fn settings(&self) -> CliResult<Settings> {
+        let mut settings = match &self.properties {
+            Some(path) => {
+                let Properties { settings, unused } = lockgate_client::properties::load(path)?;
+                // Some commands resolve their settings twice, but the note is printed once.
+                static NOTE: Once = Once::new();
+                if let Some(keys) = unused {
+                    NOTE.call_once(|| {
+                        eprintln!("Note: these settings of {} have no effect here: {keys}.", path.display())
+                    });
+                }
+                settings
+            }
+            None => Settings::default(),
+        };
+        settings.cluster = self.cluster.clone();
+        if let Some(list) = &self.bootstrap_servers {
+            settings.bootstrap_servers = Some(lockgate_client::split_servers(list));
+        }
+        self.add_tls(&mut settings.tls);
+        self.add_sasl(&mut settings.sasl)?;
+        settings.ssh = self.ssh();
+        Ok(settings)
+    }
+
+    fn ssh(&self) -> Option<SshTunnel> {
+        let mut tunnel = SshTunnel { address: self.ssh.clone(), ..SshTunnel::default() };
+        tunnel.settings.private_key_file = self.ssh_private_key_file.clone();
+        (tunnel != SshTunnel::default()).then_some(tunnel)
+    }
+
+    /// Each flag overrides the same setting of the properties file.
+    fn add_tls(&self, tls: &mut Option<TlsSettings>) {
+        let given = self.tls_ca_file.is_some()
+            || self.tls_client_cert_file.is_some()
+            || self.tls_client_key_file.is_some()
+            || self.tls_server_name.is_some();
+        // With --tls alone the CA may still come from the environment, as a group.
+        if !given && (tls.is_some() || !self.tls) {
+            return;
+        }
+        if !given && ["LOCKGATE_TLS_CA_FILE", "LOCKGATE_TLS_CA_PEM"].iter().any(|name| std::env::var_os(name).is_some())
+        {
+            return;
+        }
+        let tls = tls.get_or_insert_default();
+        if let Some(file) = &self.tls_ca_file {
+            (tls.ca_file, tls.ca_pem) = (Some(file.clone()), None);
+        }
+        if let Some(file) = &self.tls_client_cert_file {
+            (tls.client_cert_file, tls.client_cert_pem) = (Some(file.clone()), None);
+        }
+        if let Some(file) = &self.tls_client_key_file {
+            (tls.client_key_file, tls.client_key_pem) = (Some(file.clone()), None);
+        }
+        if self.tls_server_name.is_some() {
+            tls.server_name = self.tls_server_name.clone();
+        }
+    }
+
+    fn add_sasl(&self, sasl: &mut Option<SaslSettings>) -> CliResult {
+        if self.sasl_mechanism.is_none() && self.sasl_username.is_none() && self.sasl_password_file.is_none() {
+            return Ok(());
+        }
+        let sasl = sasl.get_or_insert_default();
+        sasl.mechanism = self.sasl_mechanism.or(sasl.mechanism);
+        if let Some(username) = &self.sasl_username {
+            // The file's password belongs to the file's user.
+            if sasl.username.as_ref().is_some_and(|own| own != username) {
+                sasl.password = None;
+            }
+            sasl.username = Some(username.clone());
+        }
+        if let Some(path) = &self.sasl_password_file {
+            sasl.password = Some(
+                text::read_secret(path)
+                    .map_err(|error| {
+                        CliError::File(format!("The password file {} cannot be read", path.display()), error)
+                    })?
+                    .into(),
+            );
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_override_properties_file() {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let file = dir.path().join("client.properties");
+        std::fs::write(
+            &file,
+            "bootstrap.servers=file:1\nsecurity.protocol=SASL_SSL\nssl.ca.location=/file-ca\nsasl.username=alice\nsasl.password=x",
+        )
+        .expect("written");
+        let args = ConnectionArgs {
+            properties: Some(file),
+            bootstrap_servers: Some("flag:1".into()),
+            sasl_username: Some("bob".into()),
+            ..ConnectionArgs::default()
+        };
+        let settings = args.settings().expect("valid");
+        assert_eq!(settings.bootstrap_servers, Some(vec!["flag:1".into()]));
+        assert_eq!(settings.tls.expect("tls").ca_file, Some("/file-ca".into()));
+        let sasl = settings.sasl.expect("sasl");
+        assert_eq!((sasl.username.as_deref(), sasl.password), (Some("bob"), None));
+    }
+
+    #[test]
+    fn password_file_may_end_with_newline() {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let file = dir.path().join("password");
+        std::fs::write(&file, "s3cret \n").expect("written");
+        let args = ConnectionArgs {
+            sasl_username: Some("bob".into()),
+            sasl_password_file: Some(file),
+            ..ConnectionArgs::default()
+        };
+        let sasl = args.settings().expect("valid").sasl.expect("sasl");
+        assert_eq!(sasl.password.expect("password").expose(), "s3cret ");
+    }
+}

@@ -1,0 +1,175 @@
+//! Writes `provider.tf`: the connection to the exported cluster, without secrets.
+
+use std::path::Path;
+
+use lockgate_client::{Settings, SshTunnel, TlsSettings};
+use lockgate_common::hcl::{HclBlock, HclExpression};
+
+use super::super::failure::{CliError, CliResult};
+
+pub(super) const FILE: &str = "provider.tf";
+
+const HEAD: &str = r#"# Written by lockgate export terraform. The one file that names the cluster.
+
+terraform {
+  required_version = ">= 1.11"
+
+  required_providers {
+    lockgate = {
+      source = "lockgate/lockgate"
+    }
+  }
+}
+
+"#;
+
+const PASSWORD: &str = "# The password comes from the environment: LOCKGATE_SASL_PASSWORD.\n";
+const PEM: &str = "# CA and client certificate come from the environment: LOCKGATE_TLS_CA_PEM, LOCKGATE_TLS_CLIENT_CERT_PEM and\n\
+                   # LOCKGATE_TLS_CLIENT_KEY_PEM.\n";
+const SSH_KEY: &str = "# The SSH key comes from the environment: LOCKGATE_SSH_PRIVATE_KEY.\n";
+const SSH_PASSPHRASE: &str = "# The passphrase of the SSH key comes from the environment: LOCKGATE_SSH_PASSPHRASE.\n";
+
+pub(super) fn provider_file(settings: &Settings) -> CliResult<String> {
+    let mut comments = String::new();
+    let mut attributes = Vec::new();
+    let mut attribute = |name: &str, value| attributes.push((name.to_owned(), value));
+    if let Some(url) = &settings.cluster {
+        attribute("cluster", HclExpression::Text(url.clone()));
+    }
+    if let Some(servers) = &settings.bootstrap_servers {
+        attribute("bootstrap_servers", HclExpression::Texts(servers.clone()));
+    }
+    if let Some(tls) = &settings.tls {
+        match tls_object(tls)? {
+            Some(object) => attribute("tls", object),
+            None => comments.push_str(PEM),
+        }
+    }
+    if let Some(sasl) = &settings.sasl {
+        let mechanism = sasl.mechanism.map(|mechanism| ("mechanism", mechanism.name().to_owned()));
+        let username = sasl.username.clone().map(|username| ("username", username));
+        attribute("sasl", object(mechanism.into_iter().chain(username)));
+        comments.push_str(PASSWORD);
+    }
+    if let Some(ssh) = &settings.ssh {
+        attribute("ssh", ssh_object(ssh)?);
+        comments.push_str(ssh.settings.private_key.as_ref().map_or("", |_| SSH_KEY));
+        comments.push_str(ssh.settings.passphrase.as_ref().map_or("", |_| SSH_PASSPHRASE));
+    }
+    let block = HclBlock { head: "provider \"lockgate\"".to_owned(), attributes };
+    Ok(format!("{HEAD}{comments}{block}"))
+}
+
+/// The files of the TLS settings. `None` if one of them is given as text: a key is a secret, and all PEM texts have to
+/// come from the same source.
+fn tls_object(tls: &TlsSettings) -> CliResult<Option<HclExpression>> {
+    if tls.ca_pem.is_some() || tls.client_cert_pem.is_some() || tls.client_key_pem.is_some() {
+        return Ok(None);
+    }
+    let mut attributes = Vec::new();
+    for (name, file) in [
+        ("ca_file", &tls.ca_file),
+        ("client_cert_file", &tls.client_cert_file),
+        ("client_key_file", &tls.client_key_file),
+    ] {
+        if let Some(file) = file {
+            attributes.push((name, absolute(file)?));
+        }
+    }
+    attributes.extend(tls.server_name.clone().map(|name| ("server_name", name)));
+    Ok(Some(object(attributes)))
+}
+
+/// What the command line and its variables can set, without secrets.
+fn ssh_object(ssh: &SshTunnel) -> CliResult<HclExpression> {
+    let host = ssh.address.as_ref().map(|address| ("host", address.to_string()));
+    let file = ssh.settings.private_key_file.as_deref().map(absolute).transpose()?;
+    Ok(object(host.into_iter().chain(file.map(|file| ("private_key_file", file)))))
+}
+
+/// Relative paths would not work, since Terraform runs in another folder.
+fn absolute(file: &Path) -> CliResult<String> {
+    let path = std::path::absolute(file)?;
+    path.to_str().map(str::to_owned).ok_or_else(|| {
+        CliError::Text(format!("The path {} is not UTF-8, so no Terraform file can name it.", path.display()))
+    })
+}
+
+fn object(attributes: impl IntoIterator<Item = (&'static str, String)>) -> HclExpression {
+    let attributes = attributes.into_iter().map(|(name, text)| (name.to_owned(), HclExpression::Text(text)));
+    HclExpression::Object(attributes.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_client::{SaslMechanism, SaslSettings};
+
+    use super::*;
+
+    fn block(settings: &Settings) -> String {
+        let file = provider_file(settings).expect("a file");
+        file.strip_prefix(HEAD).expect("the head").to_owned()
+    }
+
+    #[test]
+    fn provider_file_for_cluster_url_contains_only_url() {
+        let settings = Settings { cluster: Some("file:///data".into()), ..Settings::default() };
+        assert_eq!(block(&settings), "provider \"lockgate\" {\n  cluster = \"file:///data\"\n}\n");
+    }
+
+    #[test]
+    fn provider_file_for_servers_omits_password() {
+        let tls = TlsSettings { ca_file: Some("/ca.pem".into()), ..TlsSettings::default() };
+        let sasl = SaslSettings {
+            mechanism: Some(SaslMechanism::ScramSha256),
+            username: Some("alice".into()),
+            password: Some("hunter2".into()),
+        };
+        let servers = Some(vec!["b1:9093".into(), "b2:9093".into()]);
+        let settings = Settings { bootstrap_servers: servers, tls: Some(tls), sasl: Some(sasl), ..Settings::default() };
+        let wanted = r#"# The password comes from the environment: LOCKGATE_SASL_PASSWORD.
+provider "lockgate" {
+  bootstrap_servers = ["b1:9093", "b2:9093"]
+
+  tls = {
+    ca_file = "/ca.pem"
+  }
+
+  sasl = {
+    mechanism = "SCRAM-SHA-256"
+    username  = "alice"
+  }
+}
+"#;
+        assert_eq!(block(&settings), wanted);
+    }
+
+    #[test]
+    fn provider_file_with_ssh_omits_passphrase() {
+        let mut ssh = SshTunnel { address: "admin@bastion".parse().ok(), ..SshTunnel::default() };
+        ssh.settings.private_key_file = Some("/key".into());
+        ssh.settings.passphrase = Some("hunter2".into());
+        let block = block(&Settings { cluster: Some("file:///data".into()), ssh: Some(ssh), ..Settings::default() });
+        let wanted = r#"
+  ssh = {
+    host             = "admin@bastion"
+    private_key_file = "/key"
+  }
+"#;
+        assert!(block.contains(wanted) && block.contains("LOCKGATE_SSH_PASSPHRASE"), "{block}");
+        assert!(!block.contains("hunter2"), "{block}");
+    }
+
+    #[test]
+    fn provider_file_omits_pem_text() {
+        let tls = TlsSettings {
+            ca_file: Some("/ca.pem".into()),
+            client_key_pem: Some("hunter2".into()),
+            ..TlsSettings::default()
+        };
+        let servers = Some(vec!["b1:9093".into()]);
+        let block = block(&Settings { bootstrap_servers: servers, tls: Some(tls), ..Settings::default() });
+        assert!(block.contains("LOCKGATE_TLS_CLIENT_KEY_PEM") && !block.contains("hunter2"), "{block}");
+        assert!(!block.contains("tls = "), "{block}");
+    }
+}

@@ -1,0 +1,188 @@
+//! Exports quotas to `quotas.tf`.
+
+use std::net::IpAddr;
+
+use lockgate_client::Admin;
+use lockgate_client::admin::{Quota, QuotaEntity, QuotaName};
+use lockgate_common::hcl::labels;
+use lockgate_common::hcl::{HclBlock, HclExpression, is_nfc};
+
+use super::super::failure::CliResult;
+use super::page::{ExportFile, ExportedResource};
+
+pub(super) const FILE: &str = "quotas.tf";
+const KIND: &str = "lockgate_quota";
+/// The provider's name of the default entity.
+const DEFAULT: &str = "<default>";
+
+/// The provider's rates, with an upper bound for those that have to be whole numbers.
+const RATES: [(&str, Option<f64>); 4] = [
+    ("producer_byte_rate", Some(i64::MAX as f64)),
+    ("consumer_byte_rate", Some(i64::MAX as f64)),
+    ("request_percentage", None),
+    ("connection_creation_rate", Some(i32::MAX as f64 + 1.0)),
+];
+
+pub(super) async fn export_quotas(admin: &Admin) -> CliResult<ExportFile> {
+    let mut page = ExportFile::new(FILE, "the quotas");
+    let listed = admin.list_quotas(&QuotaEntity::default(), false).await;
+    let Some(quotas) = page.value_or_note("the quotas", listed)? else { return Ok(page) };
+    fill(&mut page, quotas);
+    Ok(page)
+}
+
+fn fill(page: &mut ExportFile, quotas: Vec<Quota>) {
+    let quotas: Vec<_> = quotas.into_iter().filter(|quota| is_supported(quota, &mut page.left_out)).collect();
+    let texts: Vec<_> = quotas.iter().map(|quota| label_text(&quota.entity)).collect();
+    for (quota, label) in quotas.into_iter().zip(labels(&texts)) {
+        let id = import_id(&quota.entity);
+        let block = HclBlock::resource(KIND, &label, attributes(&quota));
+        page.blocks.push(ExportedResource { kind: KIND, label, id, block });
+    }
+}
+
+/// The parts of an entity: the provider's attribute, the name in the import id, and the entity's name.
+fn parts(entity: &QuotaEntity) -> impl Iterator<Item = (&'static str, &'static str, &QuotaName)> {
+    [("user", "user", &entity.user), ("client_id", "client-id", &entity.client_id), ("ip", "ip", &entity.ip)]
+        .into_iter()
+        .filter_map(|(attribute, kind, name)| Some((attribute, kind, name.as_ref()?)))
+}
+
+fn text(name: &QuotaName) -> &str {
+    match name {
+        QuotaName::Default => DEFAULT,
+        QuotaName::Named(name) => name,
+    }
+}
+
+/// Whether the provider supports the quota. Adds notes about what it does not support.
+fn is_supported(quota: &Quota, left_out: &mut Vec<String>) -> bool {
+    let entity = &quota.entity;
+    let named = parts(entity).filter_map(|(attribute, _, name)| match name {
+        QuotaName::Default => None,
+        QuotaName::Named(name) => Some((attribute, name.as_str())),
+    });
+    for (attribute, name) in named {
+        let problem = if name == DEFAULT {
+            "the provider takes that name for the default"
+        } else if name.is_empty() {
+            "the name is empty"
+        } else if !is_nfc(name) {
+            "Terraform would change the name (NFC)"
+        } else if attribute == "ip" && name.parse::<IpAddr>().is_err() {
+            "the name is no address"
+        } else {
+            continue;
+        };
+        left_out.push(format!("the quota of {entity}: {problem}."));
+        return false;
+    }
+    for (key, rate) in &quota.values {
+        let problem = match RATES.iter().find(|(name, _)| name == key) {
+            None => "the provider has no such rate",
+            // An import includes all rates that the provider supports, so an invalid value prevents it.
+            Some((_, most)) if !is_valid_rate(*rate, *most) => {
+                left_out.push(format!("the quota of {entity}: the provider does not take {key} = {rate}."));
+                return false;
+            }
+            Some(_) => continue,
+        };
+        left_out.push(format!("{key} = {rate} of the quota of {entity}: {problem}."));
+    }
+    quota.values.keys().any(|key| RATES.iter().any(|(name, _)| name == key))
+}
+
+/// Whether the provider accepts the rate. The bound is exclusive, because as a float it is the largest integer plus
+/// one.
+fn is_valid_rate(rate: f64, bound: Option<f64>) -> bool {
+    match bound {
+        Some(bound) => rate.fract() == 0.0 && (1.0..bound).contains(&rate),
+        None => rate > 0.0 && rate.is_finite(),
+    }
+}
+
+fn attributes(quota: &Quota) -> Vec<(&'static str, HclExpression)> {
+    let entity = parts(&quota.entity).map(|(name, _, value)| (name, HclExpression::Text(text(value).to_owned())));
+    let rates = RATES.iter().filter_map(|(name, _)| {
+        let rate = quota.values.get(*name)?;
+        // Without an exponent or rounding: the shortest form of a large float is another whole number.
+        let number = if rate.fract() == 0.0 { format!("{rate:.0}") } else { rate.to_string() };
+        Some((*name, HclExpression::Bare(number)))
+    });
+    entity.chain(rates).collect()
+}
+
+/// Text for the resource's label: `user alice client_id default`.
+fn label_text(entity: &QuotaEntity) -> String {
+    let part = |(attribute, _, name)| match name {
+        &QuotaName::Default => format!("{attribute} default"),
+        QuotaName::Named(name) => format!("{attribute} {name}"),
+    };
+    parts(entity).map(part).collect::<Vec<_>>().join(" ")
+}
+
+/// The provider's import id.
+fn import_id(entity: &QuotaEntity) -> String {
+    let part = |(_, kind, name)| format!("{kind}={}", text(name).replace('%', "%25").replace(',', "%2C"));
+    parts(entity).map(part).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn named(name: &str) -> Option<QuotaName> {
+        Some(QuotaName::Named(name.to_owned()))
+    }
+
+    fn quota(entity: QuotaEntity, rates: &[(&str, f64)]) -> Quota {
+        Quota { entity, values: rates.iter().map(|(key, rate)| ((*key).to_owned(), *rate)).collect() }
+    }
+
+    fn filled(quotas: Vec<Quota>) -> ExportFile {
+        let mut page = ExportFile::new(FILE, "quotas");
+        fill(&mut page, quotas);
+        page
+    }
+
+    #[test]
+    fn export_writes_entities_and_rates() {
+        let pair = QuotaEntity { user: named("CN=a,O=50%"), client_id: Some(QuotaName::Default), ip: None };
+        let page = filled(vec![quota(pair, &[("request_percentage", 12.5), ("producer_byte_rate", 1e18)])]);
+        let wanted = r#"resource "lockgate_quota" "user_CN_a_O_50_client_id_default" {
+  user               = "CN=a,O=50%"
+  client_id          = "<default>"
+  producer_byte_rate = 1000000000000000000
+  request_percentage = 12.5
+}
+"#;
+        assert_eq!(page.blocks[0].block.to_string(), wanted);
+        assert_eq!(page.blocks[0].id, "user=CN=a%2CO=50%25,client-id=<default>");
+    }
+
+    #[test]
+    fn export_reports_unsupported_quotas() {
+        let user = |name| QuotaEntity { user: named(name), ..QuotaEntity::default() };
+        let host = QuotaEntity { ip: named("host.example"), ..QuotaEntity::default() };
+        let page = filled(vec![
+            quota(user("a"), &[("controller_mutation_rate", 5.0)]),
+            quota(user("b"), &[("controller_mutation_rate", 5.0), ("consumer_byte_rate", 7.0)]),
+            quota(user("c"), &[("consumer_byte_rate", i64::MAX as f64), ("request_percentage", 1.0)]),
+            quota(user(DEFAULT), &[("consumer_byte_rate", 7.0)]),
+            quota(host, &[("connection_creation_rate", 7.0)]),
+        ]);
+        let ids: Vec<_> = page.blocks.iter().map(|exported| exported.id.as_str()).collect();
+        assert_eq!(ids, ["user=b"]);
+        let wanted = [
+            "controller_mutation_rate = 5 of the quota of user=a: the provider has no such rate.",
+            "controller_mutation_rate = 5 of the quota of user=b: the provider has no such rate.",
+            "the quota of user=c: the provider does not take consumer_byte_rate = 9223372036854775807.",
+            "the quota of user=<default>: the provider takes that name for the default.",
+            "the quota of ip=host.example: the name is no address.",
+        ];
+        assert_eq!(page.left_out.len(), wanted.len());
+        for (note, wanted) in page.left_out.iter().zip(wanted) {
+            assert_eq!(note.split("= 9223").next(), wanted.split("= 9223").next());
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Exports the latest version of each subject to `schemas.tf`, with the texts in files of their own.
+
+use std::collections::HashMap;
+
+use lockgate_client::Error;
+use lockgate_client::registry::{RegisteredSchema, Registry, RegistryError, optional};
+use lockgate_common::hcl::labels;
+use lockgate_common::hcl::{HclBlock, HclExpression, is_nfc, quoted};
+use lockgate_schema::{CompatibilityLevel, SchemaReference};
+
+use super::page::{ExportFile, ExportedResource};
+use crate::failure::CliResult;
+use crate::folder::NewFile;
+
+const KIND: &str = "lockgate_schema";
+
+/// `None` if the cluster has no registry.
+pub(super) async fn export_schemas(registry: &Registry) -> CliResult<Option<(ExportFile, Vec<NewFile>)>> {
+    let subjects = match registry.subjects(false).await {
+        Err(Error::Unsupported { .. } | Error::Registry(RegistryError { error_code: RegistryError::OFF, .. })) => {
+            return Ok(None);
+        }
+        subjects => subjects?,
+    };
+    let mut page = ExportFile::new("schemas.tf", "the latest versions of the subjects that the user may read");
+    if let Some(level) = registry.compatibility("").await?.filter(|level| *level != CompatibilityLevel::default()) {
+        page.left_out
+            .push(format!("the compatibility level of the whole registry, {}; set it with PUT /config.", level.name()));
+    }
+    let mut schemas = Vec::new();
+    for (subject, label) in subjects.iter().zip(labels(&subjects)) {
+        match optional(registry.version(subject, None).await)? {
+            Some(schema) if is_nfc(subject) && is_nfc(&schema.definition.schema) => schemas.push((schema, label)),
+            Some(_) => page.left_out.push(format!("subject {subject}: Terraform would change its name or text (NFC).")),
+            // It was deleted after the list was read.
+            None => {}
+        }
+    }
+    let exported =
+        schemas.iter().map(|(schema, label)| ((schema.subject.as_str(), schema.version), label.as_str())).collect();
+    let mut files = Vec::new();
+    for (RegisteredSchema { subject, definition, .. }, label) in &schemas {
+        let file = format!("schemas/{label}.{}", definition.schema_type.extension());
+        let mut attributes = vec![
+            ("subject", HclExpression::Text(subject.clone())),
+            ("type", HclExpression::Text(definition.schema_type.name().to_owned())),
+            ("schema", HclExpression::Bare(format!("file(\"${{path.module}}/{file}\")"))),
+        ];
+        attributes.extend(
+            registry
+                .compatibility(subject)
+                .await?
+                .map(|level| ("compatibility", HclExpression::Text(level.name().to_owned()))),
+        );
+        if !definition.references.is_empty() {
+            let references: Vec<_> =
+                definition.references.iter().map(|reference| reference_object(reference, &exported)).collect();
+            attributes.push(("references", HclExpression::Bare(format!("[{}]", references.join(", ")))));
+        }
+        let block = HclBlock::resource(KIND, label, attributes);
+        page.blocks.push(ExportedResource { kind: KIND, label: label.clone(), id: subject.clone(), block });
+        files.push(NewFile::new(file, definition.schema.as_str()));
+    }
+    Ok(Some((page, files)))
+}
+
+/// Names the resource of the referenced version if there is one, so that Terraform creates that first.
+fn reference_object(reference: &SchemaReference, exported: &HashMap<(&str, i32), &str>) -> String {
+    let resource = exported.get(&(reference.subject.as_str(), reference.version));
+    let version = resource.map_or_else(|| reference.version.to_string(), |label| format!("{KIND}.{label}.version"));
+    format!("{{ name = {}, subject = {}, version = {version} }}", quoted(&reference.name), quoted(&reference.subject))
+}

@@ -1,0 +1,150 @@
+//! Exports topics with their own configs to `topics.tf`.
+
+use std::collections::BTreeMap;
+
+use lockgate_client::Admin;
+use lockgate_client::admin::{ConfigEntry, ConfigResource, ConfigSource, Topic};
+use lockgate_common::hcl::labels;
+use lockgate_common::hcl::{HclBlock, HclExpression, is_nfc, quoted};
+
+use super::super::failure::CliResult;
+use super::page::{ExportFile, ExportedResource};
+
+pub(super) const FILE: &str = "topics.tf";
+const KIND: &str = "lockgate_topic";
+
+/// Topics per DescribeConfigs request. The response has about 3 KiB per topic.
+const DESCRIBED_AT_ONCE: usize = 200;
+
+/// Configs by topic name.
+type Configs = BTreeMap<String, Vec<ConfigEntry>>;
+
+pub(super) async fn export_topics(admin: &Admin) -> CliResult<ExportFile> {
+    let mut page =
+        ExportFile::new(FILE, "the topics that the user may describe, with the configs that are set on them");
+    let listed = admin.list_topics().await;
+    let Some(topics) = page.value_or_note("the topics", listed)? else { return Ok(page) };
+    let (internal, topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| topic.internal);
+    if !internal.is_empty() {
+        let names: Vec<_> = internal.into_iter().map(|topic| topic.name).collect();
+        page.left_out.push(format!("internal topics, which every cluster makes itself: {}.", names.join(", ")));
+    }
+    let configs = describe_configs(admin, &topics, &mut page).await?;
+    fill(&mut page, topics, configs);
+    Ok(page)
+}
+
+async fn describe_configs(admin: &Admin, topics: &[Topic], page: &mut ExportFile) -> CliResult<Configs> {
+    let mut configs = Configs::new();
+    for some in topics.chunks(DESCRIBED_AT_ONCE) {
+        let resources: Vec<_> = some.iter().map(|topic| ConfigResource::Topic(topic.name.clone())).collect();
+        for (resource, described) in admin.describe_config_values(&resources).await? {
+            let ConfigResource::Topic(name) = &resource else { continue };
+            match described {
+                // The topic was deleted after the list was read.
+                Err(error) if error.is_not_found() => {}
+                described => {
+                    let entries = page.value_or_note(&format!("the configs of {resource}"), described)?;
+                    configs.insert(name.clone(), entries.unwrap_or_default());
+                }
+            }
+        }
+    }
+    Ok(configs)
+}
+
+fn fill(page: &mut ExportFile, mut topics: Vec<Topic>, mut configs: Configs) {
+    topics.retain(|topic| configs.contains_key(&topic.name));
+    let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
+    for (topic, label) in topics.into_iter().zip(labels(&names)) {
+        let entries = configs.remove(&topic.name).unwrap_or_default();
+        let config = own_configs(&topic.name, entries, &mut page.left_out);
+        let mut attributes = vec![
+            ("name", HclExpression::Text(topic.name.clone())),
+            ("partitions", HclExpression::Bare(topic.partitions.len().to_string())),
+            ("replication_factor", HclExpression::Bare(topic.replication_factor().to_string())),
+        ];
+        if !config.is_empty() {
+            attributes.push(("config", HclExpression::Object(config)));
+        }
+        let block = HclBlock::resource(KIND, &label, attributes);
+        page.blocks.push(ExportedResource { kind: KIND, label, id: topic.name, block });
+    }
+}
+
+/// The configs that are set on the topic itself, without broker defaults.
+fn own_configs(topic: &str, entries: Vec<ConfigEntry>, left_out: &mut Vec<String>) -> Vec<(String, HclExpression)> {
+    let own = entries.into_iter().filter(|entry| entry.source == ConfigSource::Topic && !entry.read_only);
+    let mut settings = Vec::new();
+    for ConfigEntry { name, value, .. } in own {
+        match value {
+            Some(value) if is_nfc(&value) => settings.push((quoted(&name), HclExpression::Text(value))),
+            Some(_) => left_out.push(format!("{name} of topic {topic}: Terraform would change the value (NFC).")),
+            None => left_out.push(format!("{name} of topic {topic}: the broker does not tell the value.")),
+        }
+    }
+    settings
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_client::admin::Partition;
+
+    use super::*;
+
+    fn topic(name: &str, replicas: &[i32]) -> Topic {
+        let partition = |index| Partition {
+            index,
+            leader: 1,
+            leader_epoch: 0,
+            replicas: replicas.to_vec(),
+            in_sync_replicas: replicas.to_vec(),
+        };
+        Topic { name: name.into(), topic_id: None, internal: false, partitions: vec![partition(0), partition(1)] }
+    }
+
+    fn entry(name: &str, value: Option<&str>, source: ConfigSource) -> ConfigEntry {
+        ConfigEntry {
+            name: name.into(),
+            value: value.map(str::to_owned),
+            source,
+            read_only: false,
+            sensitive: value.is_none(),
+            synonyms: Vec::new(),
+            documentation: None,
+            type_code: 0,
+        }
+    }
+
+    #[test]
+    fn export_writes_own_configs_of_topic_only() {
+        let mut page = ExportFile::new(FILE, "topics");
+        let entries = vec![
+            entry("cleanup.policy", Some("compact"), ConfigSource::Topic),
+            entry("retention.ms", Some("5"), ConfigSource::AllBrokers),
+            entry("secret", None, ConfigSource::Topic),
+            entry("segment.ms", Some("7"), ConfigSource::Default),
+        ];
+        let configs = Configs::from([("a.b".to_owned(), entries), ("a_b".to_owned(), Vec::new())]);
+        // The third topic was deleted in the meantime, so it has no configs.
+        fill(&mut page, vec![topic("a.b", &[1, 2, 3]), topic("a_b", &[1]), topic("gone", &[1])], configs);
+        let text = page.blocks.iter().map(|exported| exported.block.to_string()).collect::<String>();
+        let wanted = r#"resource "lockgate_topic" "a_b_2" {
+  name               = "a.b"
+  partitions         = 2
+  replication_factor = 3
+
+  config = {
+    "cleanup.policy" = "compact"
+  }
+}
+resource "lockgate_topic" "a_b" {
+  name               = "a_b"
+  partitions         = 2
+  replication_factor = 1
+}
+"#;
+        assert_eq!(text, wanted);
+        assert_eq!(page.left_out, ["secret of topic a.b: the broker does not tell the value."]);
+    }
+}

@@ -1,0 +1,178 @@
+//! Exports SCRAM users to `users.tf`. Passwords cannot be read from a broker, so a Terraform variable provides them for
+//! new users.
+
+use std::collections::BTreeSet;
+
+use lockgate_client::admin::{ScramCredential, ScramMechanism};
+use lockgate_client::{Admin, FIRST_USERS};
+use lockgate_common::hcl::labels;
+use lockgate_common::hcl::{HclBlock, HclExpression, is_nfc, quoted};
+
+use super::super::failure::CliResult;
+use super::page::{ExportFile, ExportedResource};
+
+pub(super) const FILE: &str = "users.tf";
+const KIND: &str = "lockgate_user";
+
+const PREAMBLE: &str = r#"# Passwords cannot be read from a cluster. An import needs none and leaves them as they are; a cluster where these users are
+# made needs one for each: TF_VAR_user_passwords='{"alice": "..."}'. It reaches neither plan nor state.
+variable "user_passwords" {
+  description = "Passwords of the users, by name"
+  type        = map(string)
+  default     = {}
+  sensitive   = true
+  ephemeral   = true
+}
+"#;
+
+/// The credentials in one Terraform resource: those of a user with the same number of iterations.
+struct UserCredentials {
+    user: String,
+    mechanisms: BTreeSet<ScramMechanism>,
+    iterations: i32,
+    /// Whether these are all credentials of the user.
+    complete: bool,
+}
+
+pub(super) async fn export_users(admin: &Admin) -> CliResult<ExportFile> {
+    let mut page = ExportFile::new(FILE, "the users that log in with a SCRAM password");
+    let described = admin.describe_users(None).await;
+    let Some(users) = page.value_or_note("the users", described)? else { return Ok(page) };
+    let (first, users): (Vec<_>, Vec<_>) = match admin.is_lockgate().await? {
+        true => users.into_iter().partition(|(user, _)| FIRST_USERS.contains(&user.as_str())),
+        false => (Vec::new(), users.into_iter().collect()),
+    };
+    if !first.is_empty() {
+        let names = first.into_iter().map(|(user, _)| user).collect::<Vec<_>>().join(" and ");
+        page.left_out.push(format!(
+            "{names}: the cluster makes and needs these users itself, and Terraform would delete them along with this file."
+        ));
+    }
+    let mut known = Vec::new();
+    for (user, credentials) in users {
+        // Without permission, Apache Kafka returns one error without a user name.
+        let what = if user.is_empty() { "the users".to_owned() } else { format!("the user {user:?}") };
+        if let Some(credentials) = page.value_or_note(&what, credentials)? {
+            known.push((user, credentials));
+        }
+    }
+    fill(&mut page, known);
+    Ok(page)
+}
+
+fn fill(page: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>) {
+    page.preamble = Some(PREAMBLE);
+    let mut exported = Vec::new();
+    for (user, credentials) in users {
+        if is_nfc(&user) {
+            exported.extend(group_credentials(&user, &credentials));
+        } else {
+            page.left_out.push(format!("the user {user:?}: Terraform would change the name (NFC)."));
+        }
+    }
+    let texts: Vec<_> = exported.iter().map(label_text).collect();
+    for (credentials, label) in exported.into_iter().zip(labels(&texts)) {
+        let id = import_id(&credentials);
+        let block = HclBlock::resource(KIND, &label, attributes(credentials));
+        page.blocks.push(ExportedResource { kind: KIND, label, id, block });
+    }
+}
+
+/// Groups a user's credentials by resource. A resource has one number of iterations, so mechanisms with different
+/// numbers have separate ones. So have mechanisms of users whose name looks like the import id of a single mechanism.
+fn group_credentials(user: &str, credentials: &[ScramCredential]) -> Vec<UserCredentials> {
+    let of = |credentials: &[ScramCredential], complete| UserCredentials {
+        user: user.to_owned(),
+        mechanisms: credentials.iter().map(|credential| credential.mechanism).collect(),
+        iterations: credentials[0].iterations,
+        complete,
+    };
+    let is_ambiguous = user.rsplit_once('|').is_some_and(|(_, end)| end.parse::<ScramMechanism>().is_ok());
+    let mut sorted = credentials.to_vec();
+    sorted.sort_by_key(|credential| credential.mechanism);
+    match sorted.as_slice() {
+        [] => Vec::new(),
+        [first, rest @ ..] if !is_ambiguous && rest.iter().all(|other| other.iterations == first.iterations) => {
+            vec![of(&sorted, true)]
+        }
+        each => each.iter().map(|credential| of(std::slice::from_ref(credential), false)).collect(),
+    }
+}
+
+fn mechanisms(credentials: &UserCredentials) -> Vec<String> {
+    credentials.mechanisms.iter().map(|mechanism| mechanism.name().to_owned()).collect()
+}
+
+fn label_text(credentials: &UserCredentials) -> String {
+    let user = &credentials.user;
+    if credentials.complete { user.clone() } else { format!("{user} {}", mechanisms(credentials).join(" ")) }
+}
+
+/// The provider's import id.
+fn import_id(credentials: &UserCredentials) -> String {
+    let user = &credentials.user;
+    if credentials.complete { user.clone() } else { format!("{user}|{}", mechanisms(credentials).join("|")) }
+}
+
+fn attributes(credentials: UserCredentials) -> Vec<(&'static str, HclExpression)> {
+    vec![
+        ("username", HclExpression::Text(credentials.user.clone())),
+        ("mechanisms", HclExpression::Texts(mechanisms(&credentials))),
+        ("iterations", HclExpression::Bare(credentials.iterations.to_string())),
+        (
+            "password_wo",
+            HclExpression::Bare(format!("lookup(var.user_passwords, {}, null)", quoted(&credentials.user))),
+        ),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SHA_256: ScramCredential = ScramCredential { mechanism: ScramMechanism::Sha256, iterations: 4096 };
+    const SHA_512: ScramCredential = ScramCredential { mechanism: ScramMechanism::Sha512, iterations: 4096 };
+
+    fn filled(users: &[(&str, &[ScramCredential])]) -> ExportFile {
+        let mut page = ExportFile::new(FILE, "users");
+        fill(&mut page, users.iter().map(|(user, credentials)| ((*user).to_owned(), credentials.to_vec())).collect());
+        page
+    }
+
+    fn ids(page: &ExportFile) -> Vec<(&str, &str)> {
+        page.blocks.iter().map(|exported| (exported.label.as_str(), exported.id.as_str())).collect()
+    }
+
+    #[test]
+    fn export_writes_one_resource_without_password() {
+        let page = filled(&[("alice", &[SHA_512, SHA_256])]);
+        let wanted = r#"resource "lockgate_user" "alice" {
+  username    = "alice"
+  mechanisms  = ["SCRAM-SHA-256", "SCRAM-SHA-512"]
+  iterations  = 4096
+  password_wo = lookup(var.user_passwords, "alice", null)
+}
+"#;
+        assert_eq!(page.blocks[0].block.to_string(), wanted);
+        assert_eq!(ids(&page), [("alice", "alice")]);
+    }
+
+    #[test]
+    fn export_separates_mechanisms_with_different_iterations_or_ambiguous_names() {
+        let more = ScramCredential { iterations: 8192, ..SHA_512 };
+        let page = filled(&[("a", &[SHA_256, more]), ("b|SCRAM-SHA-256", &[SHA_512]), ("c|d", &[SHA_512])]);
+        let wanted = [
+            ("a_SCRAM_SHA_256", "a|SCRAM-SHA-256"),
+            ("a_SCRAM_SHA_512", "a|SCRAM-SHA-512"),
+            ("b_SCRAM_SHA_256_SCRAM_SHA_512", "b|SCRAM-SHA-256|SCRAM-SHA-512"),
+            ("c_d", "c|d"),
+        ];
+        assert_eq!(ids(&page), wanted);
+    }
+
+    #[test]
+    fn export_reports_name_that_is_not_nfc() {
+        let page = filled(&[("e\u{301}", &[SHA_512])]);
+        assert!(page.blocks.is_empty() && page.left_out[0].contains("NFC"));
+    }
+}

@@ -1,0 +1,205 @@
+//! `lockgate fleet`: installs and operates brokers on hosts that have sshd and systemd, as a file describes them.
+
+mod bundle;
+mod failure;
+mod logs;
+mod plan;
+mod progress;
+mod status;
+
+use std::io::{self, IsTerminal};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use lockgate_fleet::{Fleet, FleetDefinition, FleetError, FleetPlan, FleetSecrets, LogOptions};
+
+use self::failure::into_cli_error;
+use self::progress::{Watched, watch};
+use super::failure::{CliError, CliResult};
+use super::input::confirm;
+use super::output::Output;
+
+/// Exit status of `plan --detailed-exitcode` if there are changes, the same as Terraform's.
+const EXIT_CHANGES: u8 = 2;
+
+#[derive(Debug, Args)]
+pub struct FleetArgs {
+    /// File that describes the hosts and their brokers
+    #[arg(long, global = true, value_name = "FILE", default_value = "fleet.toml")]
+    file: PathBuf,
+    #[command(subcommand)]
+    command: FleetCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum FleetCommand {
+    /// Show what apply would change
+    Plan {
+        /// Exit with status 2 if there are changes, 0 if there are none, and 1 after an error
+        #[arg(long)]
+        detailed_exitcode: bool,
+    },
+    /// Install, configure and start the brokers as the file describes them
+    ///
+    /// Shows the changes and asks before it makes them. Nothing is changed if any host has a problem. Running brokers
+    /// are restarted one after the other, so that clients can go on. An interrupted run is continued by the next one.
+    Apply {
+        /// Do not ask; needed without a terminal
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Install this release, or the package in the file, and restart the brokers one after the other
+    ///
+    /// Brokers that run it already are not restarted. Settings stay as they are on the hosts.
+    Upgrade,
+    /// Restart all brokers, one after the other
+    Restart,
+    /// Move the shards of a host's broker to the others, stop it and disable it; its data stays
+    Remove {
+        /// Name of the host in the file
+        host: String,
+    },
+    /// Show the brokers' state, also of hosts that cannot be reached
+    Status,
+    /// Print the brokers' logs
+    Logs {
+        /// Names of the hosts; by default all
+        #[arg(value_name = "HOST")]
+        hosts: Vec<String>,
+        /// Number of lines from each host
+        #[arg(long, value_name = "COUNT", default_value_t = 100)]
+        lines: u32,
+        /// Continue with new lines until Ctrl-C
+        #[arg(long, short)]
+        follow: bool,
+    },
+    /// Write logs, status, versions and settings of all hosts to an archive, without secrets
+    SupportBundle {
+        /// Archive to write; by default lockgate-support-DATE.tar.gz
+        #[arg(value_name = "FILE")]
+        archive: Option<PathBuf>,
+    },
+}
+
+impl FleetCommand {
+    /// Whether another run continues an interrupted one.
+    fn is_continued(&self) -> bool {
+        matches!(self, Self::Apply { .. } | Self::Upgrade | Self::Restart | Self::Remove { .. })
+    }
+}
+
+pub(super) fn run(args: FleetArgs, output: Output) -> ExitCode {
+    super::block_on(run_until_interrupted(args, output)).unwrap_or_else(|error| super::report(Err(error)))
+}
+
+async fn run_until_interrupted(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
+    let is_continued = args.command.is_continued();
+    tokio::select! {
+        outcome = run_command(args, output) => outcome,
+        _ = tokio::signal::ctrl_c() => {
+            if is_continued {
+                eprintln!("\nInterrupted. Run the command again to continue.");
+            }
+            Err(CliError::Interrupted)
+        }
+    }
+}
+
+async fn run_command(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
+    let FleetArgs { file, command } = args;
+    if let FleetCommand::Apply { yes: false } = command
+        && !io::stdin().is_terminal()
+    {
+        let reason =
+            "apply asks before it changes anything, and there is no terminal: add --yes, or run `lockgate fleet plan`";
+        return Err(CliError::Usage(reason.to_owned()));
+    }
+    let failed = |error| into_cli_error(error, output);
+    let fleet = open(&file).map_err(failed)?;
+    if matches!(command, FleetCommand::Plan { .. } | FleetCommand::Apply { .. } | FleetCommand::Upgrade)
+        && fleet.uploads_program()
+    {
+        crate::warn_of_development_build();
+    }
+    match command {
+        FleetCommand::Plan { detailed_exitcode } => {
+            let plan = fleet.plan(&*watch(output, Watched::Reading)).await.map_err(failed)?;
+            output.print(&plan, || plan::text(&plan))?;
+            let is_reported = detailed_exitcode && !plan.is_empty();
+            return Ok(ExitCode::from(if is_reported { EXIT_CHANGES } else { 0 }));
+        }
+        FleetCommand::Apply { yes } => apply(&fleet, yes, output).await?,
+        FleetCommand::Upgrade => {
+            let changed = fleet.upgrade(&*watch(output, Watched::Changing)).await.map_err(failed)?;
+            print_changed(&changed, true, output)?;
+        }
+        FleetCommand::Restart => {
+            fleet.restart(&*watch(output, Watched::Changing)).await.map_err(failed)?;
+            print_sentence("All brokers have been restarted.", output);
+        }
+        FleetCommand::Remove { host } => {
+            fleet.remove(&host, &*watch(output, Watched::Changing)).await.map_err(failed)?;
+            let file = file.display();
+            let sentence =
+                format!("The broker on {host} is stopped. Remove the host from {file}, or apply starts it again.");
+            print_sentence(&sentence, output);
+        }
+        FleetCommand::Status => status::print(&fleet.status().await.map_err(failed)?, output)?,
+        FleetCommand::Logs { hosts, lines, follow } => {
+            logs::print(&fleet, &LogOptions { hosts, lines, follow }, output).await?;
+        }
+        FleetCommand::SupportBundle { archive } => bundle::write(&fleet, archive, output).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn open(file: &Path) -> Result<Fleet, FleetError> {
+    let secret = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty()).map(Into::into);
+    let secrets = FleetSecrets {
+        private_key: secret("LOCKGATE_SSH_PRIVATE_KEY"),
+        passphrase: secret("LOCKGATE_SSH_PASSPHRASE"),
+        ..FleetSecrets::default()
+    };
+    let program = std::env::current_exe()
+        .map_err(|error| FleetError::Definition(vec![format!("The path of this program cannot be found: {error}.")]))?;
+    Fleet::new(FleetDefinition::load(file)?, secrets, program)
+}
+
+async fn apply(fleet: &Fleet, yes: bool, output: Output) -> CliResult {
+    let failed = |error| into_cli_error(error, output);
+    if !yes {
+        let plan = fleet.plan(&*watch(output, Watched::Reading)).await.map_err(failed)?;
+        if !plan.is_empty() {
+            // On standard error, as the question: with --json, standard output is for programs.
+            eprint!("{}", plan::text(&plan));
+            // On its own thread, so that Ctrl-C works.
+            let asked = tokio::task::spawn_blocking(|| confirm("Make these changes?", false)).await;
+            asked.map_err(|error| CliError::Text(error.to_string()))??;
+        }
+    }
+    // Also without changes: an interrupted run may have left a broker that is not ready yet.
+    let changed = fleet.apply(&*watch(output, Watched::Changing)).await.map_err(failed)?;
+    print_changed(&changed, yes, output)
+}
+
+/// `with_details` if the changes were not shown before.
+fn print_changed(changed: &FleetPlan, with_details: bool, output: Output) -> CliResult {
+    if output.is_json() {
+        progress::print_json_line(changed);
+    } else {
+        let details = if with_details { plan::changes_text(changed) } else { String::new() };
+        output.print_line(changed, &format!("{details}{}", plan::summary_after(changed)))?;
+    }
+    Ok(())
+}
+
+/// With `--json`, the lines of the progress say the same.
+fn print_sentence(sentence: &str, output: Output) {
+    if !output.is_json() {
+        println!("{sentence}");
+    }
+}
+
+#[cfg(test)]
+mod tests;

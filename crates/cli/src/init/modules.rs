@@ -1,0 +1,87 @@
+//! The Terraform modules that a configuration includes, so that it works on other machines, and version control shows the changes
+//! of newer modules.
+
+use std::path::Path;
+
+use super::{Cloud, MODULES};
+use crate::failure::{CliError, CliResult};
+use crate::folder::NewFile;
+
+/// Path of the modules in the packages. They are the same as those of the program.
+pub(super) const MODULES_FOLDER: &str = "/usr/share/lockgate/terraform";
+/// The modules that all clouds' modules use for the machines' user data.
+const USER_DATA: &str = "user-data";
+/// Base URL for links in the modules' pages to files that are not copied.
+const SOURCES: &str = "https://github.com/lockgate/lockgate/blob/main";
+
+/// Texts with their paths below `modules/`.
+pub(super) struct ModuleFiles(Vec<(String, String)>);
+
+impl ModuleFiles {
+    /// Those of the program, unless the user names another folder.
+    pub(super) fn read(folder: &Path, cloud: Cloud) -> CliResult<Self> {
+        let mut files = Vec::new();
+        for module in [cloud.folder(), USER_DATA] {
+            if folder == Path::new(MODULES_FOLDER) {
+                let of_module = |(path, _): &&(&str, &str)| Path::new(path).starts_with(module);
+                let owned = |(path, text): &(&str, &str)| ((*path).to_owned(), (*text).to_owned());
+                files.extend(MODULES.iter().filter(of_module).map(owned));
+            } else {
+                read_folder(folder, Path::new(module), &mut files)?;
+            }
+        }
+        Ok(Self(files))
+    }
+
+    pub(super) fn into_files(self) -> Vec<NewFile> {
+        let file = |(path, text): (String, String)| {
+            let text = text.replace("](../../../", &format!("]({SOURCES}/"));
+            NewFile::new(format!("modules/{path}"), text.replace("](../../", &format!("]({SOURCES}/terraform/")))
+        };
+        self.0.into_iter().map(file).collect()
+    }
+}
+
+/// Removes all module files, since Terraform would also read files that newer modules no longer have.
+pub(super) fn remove(output: &Path, cloud: Cloud) -> CliResult {
+    let modules = output.join("modules");
+    let own = modules.join(cloud.folder());
+    if !own.is_dir() {
+        let reason = format!("There is no {} to replace; without --update a new folder is written.", own.display());
+        return Err(CliError::Text(reason));
+    }
+    let mut files = Vec::new();
+    for module in [cloud.folder(), USER_DATA].into_iter().filter(|module| modules.join(module).is_dir()) {
+        read_folder(&modules, Path::new(module), &mut files)?;
+    }
+    for (name, _) in files {
+        let file = modules.join(name);
+        std::fs::remove_file(&file)
+            .map_err(|error| CliError::File(format!("The file {} cannot be replaced", file.display()), error))?;
+    }
+    Ok(())
+}
+
+/// Adds the files of a module to `files`, without tests and Terraform's working files.
+fn read_folder(modules: &Path, folder: &Path, files: &mut Vec<(String, String)>) -> CliResult {
+    let place = modules.join(folder);
+    let unreadable = |error| {
+        let hint = "--modules names the folder that has them, terraform/modules in the sources";
+        CliError::File(format!("The Terraform modules cannot be read at {}; {hint}", place.display()), error)
+    };
+    let mut entries = std::fs::read_dir(&place).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(unreadable)?;
+    entries.sort_by_key(std::fs::DirEntry::file_name);
+    for entry in entries {
+        let (name, path) = (entry.file_name(), entry.path());
+        let name = name.to_string_lossy();
+        if path.is_dir() {
+            if !name.starts_with('.') && name != "tests" {
+                read_folder(modules, &folder.join(&*name), files)?;
+            }
+        } else if name.ends_with(".tf") || name == "README.md" {
+            let text = std::fs::read_to_string(&path).map_err(unreadable)?;
+            files.push((format!("{}/{name}", folder.display()), text));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! Confirmation on the terminal, and lines from a file or standard input.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
+use std::path::Path;
+
+use bytes::Bytes;
+use lockgate_common::text::Utf8Reader;
+use tokio::sync::mpsc;
+
+use super::failure::{CliError, CliResult};
+
+/// Longest line (bytes). The default limit of brokers is 1 MiB.
+const MAX_LINE_BYTES: u64 = 64 << 20;
+/// Lines that are read in advance.
+const LINES_AHEAD: usize = 1024;
+
+/// Asks for confirmation of a deletion. Without a terminal the command itself is the confirmation.
+pub(super) fn confirm(question: &str, yes: bool) -> CliResult {
+    if yes || !io::stdin().is_terminal() {
+        return Ok(());
+    }
+    eprint!("{question} [y/N] ");
+    io::stderr().flush()?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    match answer.trim().to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(CliError::Text("Nothing was done.".to_owned())),
+    }
+}
+
+/// Input lines without their line ends.
+pub(super) type Lines = mpsc::Receiver<io::Result<Bytes>>;
+
+/// Reads lines on a separate thread, since reading a terminal cannot be cancelled. Also returns the size of a file.
+pub(super) fn read_lines(file: Option<&Path>) -> CliResult<(Lines, Option<u64>)> {
+    let (sender, receiver) = mpsc::channel(LINES_AHEAD);
+    let (input, size): (Box<dyn Read + Send>, _) = match file {
+        Some(path) => {
+            let failed = |error| CliError::File(format!("The file {} cannot be read", path.display()), error);
+            let file = File::open(path).map_err(failed)?;
+            let meta = file.metadata().map_err(failed)?;
+            if meta.is_dir() {
+                return Err(failed(io::ErrorKind::IsADirectory.into()));
+            }
+            (Box::new(file), meta.is_file().then_some(meta.len()))
+        }
+        None => (Box::new(io::stdin()), None),
+    };
+    std::thread::Builder::new().name("lines".to_owned()).spawn(move || {
+        let mut input = BufReader::with_capacity(256 << 10, Utf8Reader::new(input));
+        while let Some(line) = next_line(&mut input) {
+            let failed = line.is_err();
+            if sender.blocking_send(line).is_err() || failed {
+                return;
+            }
+        }
+    })?;
+    Ok((receiver, size))
+}
+
+/// Reads a line without its end (`\n` or `\r\n`).
+fn next_line(input: &mut impl BufRead) -> Option<io::Result<Bytes>> {
+    let mut line = Vec::new();
+    match input.take(MAX_LINE_BYTES).read_until(b'\n', &mut line) {
+        Ok(0) => return None,
+        Ok(_) => {}
+        Err(error) => return Some(Err(error)),
+    }
+    if line.last() == Some(&b'\n') {
+        line.pop();
+        if line.last() == Some(&b'\r') {
+            line.pop();
+        }
+    } else if line.len() as u64 == MAX_LINE_BYTES {
+        return Some(Err(io::Error::other(format!("a line is longer than {} MiB", MAX_LINE_BYTES >> 20))));
+    }
+    Some(Ok(line.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn read_lines_removes_line_ends_only() {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let path = dir.path().join("lines");
+        std::fs::write(&path, "a\r\n\n b \nlast").expect("written");
+        let (mut lines, size) = read_lines(Some(&path)).expect("readable");
+        assert_eq!(size, Some(12));
+        let mut read = Vec::new();
+        while let Some(line) = lines.recv().await {
+            read.push(line.expect("a line"));
+        }
+        assert_eq!(read, ["a", "", " b ", "last"]);
+    }
+
+    #[tokio::test]
+    async fn read_lines_accepts_utf16() {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let path = dir.path().join("lines");
+        let utf16 = "\u{feff}größe\r\n1\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+        for bytes in ["\u{feff}größe\r\n1\r\n".as_bytes(), &utf16] {
+            std::fs::write(&path, bytes).expect("written");
+            let (mut lines, _) = read_lines(Some(&path)).expect("readable");
+            assert_eq!(lines.recv().await.expect("a line").expect("text"), "größe");
+            assert_eq!(lines.recv().await.expect("a line").expect("text"), "1");
+        }
+    }
+
+    #[test]
+    fn read_lines_error_names_path() {
+        for path in ["/nowhere/at/all", "/"] {
+            let error = read_lines(Some(Path::new(path))).expect_err("no file").to_string();
+            assert!(error.contains(&format!("The file {path} cannot be read")), "{error}");
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! The commands that are clients of a cluster or of its hosts. The program `lockgate` adds those that need the broker's crates.
+
+mod acl;
+mod bench;
+mod broker;
+mod cluster;
+mod config;
+mod connection;
+mod consume;
+mod escapes;
+mod export;
+mod failure;
+mod fleet;
+mod folder;
+mod group;
+mod histogram;
+mod init;
+mod input;
+mod output;
+mod password;
+mod produce;
+mod progress;
+mod quota;
+mod record_format;
+mod record_line;
+mod record_schema;
+mod refused;
+mod rotate;
+mod schema;
+mod topic;
+mod transaction;
+mod unreadable;
+mod user;
+
+use std::io::IsTerminal;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use tokio::signal::unix::{SignalKind, signal};
+
+pub use connection::ConnectionArgs;
+pub use failure::{CliError, CliResult};
+pub use output::Output;
+
+#[derive(Debug, Args)]
+pub struct GlobalArgs {
+    /// Print JSON instead of tables
+    #[arg(long, global = true)]
+    pub json: bool,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// The cluster as a whole: status, ca, rotate-ca, rotate-password
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
+    /// Single brokers: drain, resume
+    #[command(subcommand)]
+    Broker(broker::BrokerCommand),
+    /// Topics: list, describe, create, delete, alter
+    #[command(subcommand)]
+    Topic(topic::TopicCommand),
+    /// ACLs: list, create, delete
+    #[command(subcommand)]
+    Acl(acl::AclCommand),
+    /// Users and their SCRAM passwords: list, create, delete
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Quotas of users, client ids and addresses: list, set, remove
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
+    /// Consumer groups: list, describe, delete, reset-offsets
+    #[command(subcommand)]
+    Group(group::GroupCommand),
+    /// Transactions: list, describe, producers, abort
+    #[command(subcommand)]
+    Transaction(transaction::TransactionCommand),
+    /// Configs of topics and brokers: describe, set, delete
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
+    /// Schemas in the registry: list, get, register, check, delete, take-over
+    #[command(subcommand)]
+    Schema(schema::SchemaCommand),
+    /// Export a cluster's objects as configuration: terraform
+    #[command(subcommand)]
+    Export(export::ExportCommand),
+    /// Brokers on your own hosts, over SSH: plan, apply, upgrade, restart, remove, status, logs, support-bundle
+    Fleet(fleet::FleetArgs),
+    /// Write a Terraform configuration for a cluster in AWS, Azure or Google Cloud
+    Init(init::InitArgs),
+    /// Write the lines of a file or of standard input to a topic
+    Produce(produce::ProduceArgs),
+    /// Read records from topics
+    Consume(consume::ConsumeArgs),
+    /// Measure a cluster's throughput and latency
+    #[command(subcommand)]
+    Bench(bench::BenchCommand),
+}
+
+/// Exit status for wrong usage, the same as clap's.
+pub const EXIT_USAGE: u8 = 2;
+/// Exit status for an invalid broker config (BSD's `EX_USAGE`).
+pub const EXIT_BAD_CONFIG: u8 = 64;
+/// Exit status after Ctrl-C, as in shells.
+const EXIT_INTERRUPTED: u8 = 130;
+const EXIT_TERMINATED: i32 = 143;
+
+/// Why a command takes no connection settings.
+pub const NO_CLUSTER: &str = "this command connects to no cluster, so it takes no connection settings";
+const IN_FILE: &str =
+    "the file of the fleet names the cluster and its hosts, so this command takes no connection settings";
+
+/// Runs the command, and returns the exit status.
+pub fn run(global: GlobalArgs, command: Command) -> ExitCode {
+    let output = Output::new(global.json);
+    match command {
+        Command::Init(args) => global.refuse_connection(NO_CLUSTER).unwrap_or_else(|| report(init::run(args, output))),
+        Command::Fleet(args) => global.refuse_connection(IN_FILE).unwrap_or_else(|| fleet::run(args, output)),
+        command => report(block_on(run_client_command(global, command))),
+    }
+}
+
+impl GlobalArgs {
+    /// Fails with this reason if there are connection settings.
+    pub fn refuse_connection(&self, reason: &str) -> Option<ExitCode> {
+        self.connection.is_given().then(|| report(Err(CliError::Usage(reason.to_owned()))))
+    }
+}
+
+/// Runs a command that connects to other machines.
+pub fn block_on<T>(work: impl Future<Output = CliResult<T>>) -> CliResult<T> {
+    init_log();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    // In a container: the kernel drops signals for which process 1 has no handler.
+    if std::process::id() == 1 {
+        let mut terminate = runtime.block_on(async { signal(SignalKind::terminate()) })?;
+        runtime.spawn(async move {
+            if terminate.recv().await.is_some() {
+                std::process::exit(EXIT_TERMINATED);
+            }
+        });
+    }
+    let outcome = runtime.block_on(work);
+    // A thread that waits for standard input must not delay the exit.
+    runtime.shutdown_background();
+    outcome
+}
+
+async fn run_client_command(global: GlobalArgs, command: Command) -> CliResult {
+    let output = Output::new(global.json);
+    let connection = &global.connection;
+    match command {
+        // These commands handle Ctrl-C themselves.
+        Command::Produce(args) => return produce::run(args, connection, output).await,
+        Command::Consume(args) => return consume::run(args, connection, output).await,
+        Command::Bench(command) => return bench::run(command, connection, output).await,
+        _ => {}
+    }
+    let work = async {
+        match command {
+            Command::Cluster(command) => cluster::run(command, connection, output).await,
+            Command::Broker(command) => broker::run(command, connection, output).await,
+            Command::Topic(command) => topic::run(command, connection, output).await,
+            Command::Acl(command) => acl::run(command, connection, output).await,
+            Command::User(command) => user::run(command, connection, output).await,
+            Command::Quota(command) => quota::run(command, connection, output).await,
+            Command::Group(command) => group::run(command, connection, output).await,
+            Command::Transaction(command) => transaction::run(command, connection, output).await,
+            Command::Config(command) => config::run(command, connection, output).await,
+            Command::Schema(command) => schema::run(command, connection, output).await,
+            Command::Export(command) => export::run(command, connection, output).await,
+            _ => Ok(()),
+        }
+    };
+    until_interrupted(work).await
+}
+
+/// Ends a command at Ctrl-C.
+pub async fn until_interrupted(work: impl Future<Output = CliResult>) -> CliResult {
+    tokio::select! {
+        outcome = work => outcome,
+        _ = tokio::signal::ctrl_c() => Err(CliError::Interrupted),
+    }
+}
+
+/// Enables the log of client libraries if LOCKGATE_CLIENT_LOG is set. Their errors are printed anyway.
+fn init_log() {
+    let Ok(filter) = tracing_subscriber::EnvFilter::try_from_env("LOCKGATE_CLIENT_LOG") else { return };
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    // Fails only if there is a subscriber already, which is enough.
+    let _ = subscriber.with_ansi(std::io::stderr().is_terminal()).try_init();
+}
+
+/// For commands that ship this program to brokers' machines.
+fn warn_of_development_build() {
+    if cfg!(debug_assertions) {
+        eprintln!("lockgate: warning: {}", lockgate_common::version::DEVELOPMENT_WARNING);
+    }
+}
+
+/// Prints the error, and returns the exit status.
+pub fn report(outcome: CliResult) -> ExitCode {
+    let Err(failure) = outcome else { return ExitCode::SUCCESS };
+    match failure {
+        failure if failure.is_closed_pipe() => ExitCode::SUCCESS,
+        CliError::Interrupted => ExitCode::from(EXIT_INTERRUPTED),
+        CliError::Usage(sentence) => {
+            eprintln!("lockgate: {sentence}");
+            ExitCode::from(EXIT_USAGE)
+        }
+        CliError::Items(lines) => {
+            lines.iter().for_each(|line| eprintln!("lockgate: {line}"));
+            ExitCode::FAILURE
+        }
+        CliError::Config(lines) => {
+            lines.iter().for_each(|line| eprintln!("lockgate: {line}"));
+            ExitCode::from(EXIT_BAD_CONFIG)
+        }
+        failure => {
+            eprintln!("lockgate: {failure}");
+            ExitCode::FAILURE
+        }
+    }
+}

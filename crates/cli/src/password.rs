@@ -1,0 +1,75 @@
+//! Reads passwords from a terminal without echo, a file or standard input. They are never flags, since all users of the
+//! machine can read the command line.
+
+use std::io::{self, BufRead, IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+
+use lockgate_client::Secret;
+use lockgate_common::text;
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
+
+use super::failure::{CliError, CliResult};
+
+/// Reads the password for `user` from the file, else from the terminal (twice), else from standard input.
+pub(super) fn read_password(user: &str, file: Option<&PathBuf>) -> CliResult<Secret> {
+    let password = match file {
+        Some(path) => read_file(path)?,
+        None if io::stdin().is_terminal() => {
+            let first = prompt_password(&format!("Password for {user}: "))?;
+            if prompt_password("Once more: ")? != first {
+                return Err(CliError::Text("The two passwords differ; nothing was done.".to_owned()));
+            }
+            first
+        }
+        None => read_file(Path::new("-"))?,
+    };
+    if password.is_empty() {
+        return Err(CliError::Text(format!("The password for {user} is empty; nothing was done.")));
+    }
+    Ok(Secret::new(password))
+}
+
+/// Reads a password from a file; `-` is standard input.
+fn read_file(path: &Path) -> CliResult<String> {
+    let read = match path.as_os_str() == "-" {
+        true => text::first_line(io::stdin().lock()),
+        false => text::read_secret(path),
+    };
+    read.map_err(|error| CliError::File(format!("The password file {} cannot be read", path.display()), error))
+}
+
+fn prompt_password(prompt: &str) -> CliResult<String> {
+    eprint!("{prompt}");
+    io::stderr().flush()?;
+    let mut line = String::new();
+    {
+        let _guard = EchoGuard::new()?;
+        io::stdin().lock().read_line(&mut line)?;
+    }
+    eprintln!();
+    Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Disables the terminal's echo until it is dropped.
+struct EchoGuard {
+    before: Termios,
+}
+
+impl EchoGuard {
+    fn new() -> io::Result<Self> {
+        let stdin = io::stdin();
+        let before = tcgetattr(stdin.as_fd())?;
+        let mut quiet = before.clone();
+        quiet.local_modes.remove(LocalModes::ECHO);
+        tcsetattr(stdin.as_fd(), OptionalActions::Flush, &quiet)?;
+        Ok(Self { before })
+    }
+}
+
+impl Drop for EchoGuard {
+    fn drop(&mut self) {
+        // Fails only if the terminal is closed.
+        let _ = tcsetattr(io::stdin().as_fd(), OptionalActions::Now, &self.before);
+    }
+}

@@ -1,0 +1,292 @@
+//! `lockgate produce`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, ValueEnum};
+use krafka::producer::{Acks, DeliveryHandle, Producer, Record};
+use krafka::{CloseOptions, Compression, KrafkaError};
+use lockgate_client::{Admin, ErrorCode};
+use serde::Serialize;
+use tokio::sync::mpsc;
+
+use super::config::key_value;
+use super::connection::ConnectionArgs;
+use super::escapes::{parse_separator, unescape};
+use super::failure::{CliError, CliResult, ItemErrors};
+use super::input::{Lines, read_lines};
+use super::output::Output;
+use super::progress::Progress;
+use super::record_line::{LineFormat, RecordContent};
+use super::record_schema::{EncodingArgs, RecordEncoder};
+use super::refused::explain_refusal;
+
+/// Maximum number of unacknowledged records. krafka limits their bytes.
+pub(super) const IN_FLIGHT: usize = 100_000;
+/// Time for sending queued records after Ctrl-C.
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Largest record (bytes). The default limit of topics is 1 MiB.
+pub(super) const RECORD_BYTES: usize = 64 << 20;
+/// Buffer for unacknowledged records (bytes). The largest record fits with its headers.
+const BUFFER_BYTES: usize = RECORD_BYTES + (16 << 20);
+/// Longest `--linger`. krafka drops a record after two minutes, of which the request may take half a minute.
+const MAX_LINGER_MILLIS: u64 = 90_000;
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("keyed").args(["key_separator", "json_lines"]))]
+pub struct ProduceArgs {
+    topic: String,
+    /// Read lines from this file and not from standard input
+    #[arg(long, short, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Separator of key and value in a line (\t \n \r \0 \\ as in consume --format); without it each line is a value
+    #[arg(long, short = 'K', value_name = "TEXT", value_parser = parse_separator)]
+    key_separator: Option<String>,
+    /// Stop at a line without a key; by default it becomes a record without a key
+    #[arg(long, requires = "keyed")]
+    require_key: bool,
+    /// A key or value of this text is null; a null value deletes the key from a compacted topic
+    #[arg(long, value_name = "TEXT", value_parser = unescape, conflicts_with = "json_lines")]
+    null_marker: Option<String>,
+    /// Lines are JSON objects as consume --json prints them; key, value, headers and timestamp count
+    #[arg(long)]
+    json_lines: bool,
+    /// Header for every record, repeatable
+    #[arg(long = "header", short = 'H', value_name = "KEY=VALUE", value_parser = key_value)]
+    headers: Vec<(String, String)>,
+    /// Write to this partition instead of the one for the key
+    #[arg(long, short, value_name = "INDEX", value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+    #[command(flatten)]
+    encoding: EncodingArgs,
+    #[command(flatten)]
+    producer: ProducerArgs,
+}
+
+/// Settings of the producer, shared with the benchmark.
+#[derive(Debug, Args)]
+pub(super) struct ProducerArgs {
+    /// Compression of record batches
+    #[arg(long, short = 'z', value_enum, default_value_t = CompressionArg::None)]
+    pub(super) compression: CompressionArg,
+    /// What an acknowledgement means: all = stored, 1 = the leader has it, 0 = none is sent
+    #[arg(long, value_enum, default_value_t = AcksArg::All)]
+    pub(super) acks: AcksArg,
+    /// Maximum time that a batch waits for more records, in milliseconds
+    #[arg(long, value_name = "MILLIS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(..=MAX_LINGER_MILLIS))]
+    pub(super) linger: u64,
+    /// Size at which a batch is sent, in bytes
+    #[arg(long, value_name = "BYTES", default_value_t = 256 * 1024, value_parser = batch_size)]
+    pub(super) batch_size: usize,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(super) enum CompressionArg {
+    None,
+    Gzip,
+    Snappy,
+    Lz4,
+    Zstd,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
+pub(super) enum AcksArg {
+    All,
+    #[value(name = "1")]
+    One,
+    #[value(name = "0")]
+    Zero,
+}
+
+#[derive(Serialize)]
+struct ProduceResult {
+    topic: String,
+    records: u64,
+    bytes: u64,
+    /// Lines that lack the separator.
+    without_separator: u64,
+}
+
+/// A line that was sent as a record.
+struct SentLine {
+    line: u64,
+    bytes: u64,
+    unseparated: bool,
+}
+
+/// Parses `--batch-size`. A batch has to fit into the buffer.
+fn batch_size(text: &str) -> Result<usize, String> {
+    match text.parse() {
+        Ok(bytes @ 1..=BUFFER_BYTES) => Ok(bytes),
+        _ => Err(format!("it must be a whole number from 1 to {BUFFER_BYTES}")),
+    }
+}
+
+impl ProducerArgs {
+    /// Creates the producer. With `acks=all` it is idempotent, which prevents duplicates after a reconnect.
+    pub(super) async fn build(&self, admin: &Admin, topic: &str) -> CliResult<Producer> {
+        let compression = match self.compression {
+            CompressionArg::None => Compression::None,
+            CompressionArg::Gzip => Compression::Gzip,
+            CompressionArg::Snappy => Compression::Snappy,
+            CompressionArg::Lz4 => Compression::Lz4,
+            CompressionArg::Zstd => Compression::Zstd,
+        };
+        let acks = match self.acks {
+            AcksArg::All => Acks::All,
+            AcksArg::One => Acks::Leader,
+            AcksArg::Zero => Acks::None,
+        };
+        let builder = admin.kafka().await?.producer();
+        let builder = builder.compression(compression).acks(acks).idempotent(self.acks == AcksArg::All);
+        let builder =
+            builder.linger(Duration::from_millis(self.linger)).batch_size(self.batch_size).metrics_push(false);
+        let builder = builder.buffer_memory(BUFFER_BYTES).max_request_size(BUFFER_BYTES);
+        builder.build().await.map_err(|error| start_error(admin, topic, &error))
+    }
+}
+
+/// The error of a producer that cannot start. Its first request is allowed to all users who may write to any topic, but
+/// the error names the cluster.
+fn start_error(admin: &Admin, topic: &str, error: &KrafkaError) -> CliError {
+    let error = admin.krafka_error("starting the producer", error);
+    match (error.code(), admin.profile().username()) {
+        (Some(ErrorCode::ClusterAuthorizationFailed), Some(user)) => CliError::Text(format!(
+            "CLUSTER_AUTHORIZATION_FAILED: the user {user} may not write to any topic. An administrator can allow it: \
+             lockgate acl create --principal User:{user} --operation Write --topic {topic}"
+        )),
+        _ => error.into(),
+    }
+}
+
+pub(super) async fn run(args: ProduceArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
+    let (lines, size) = read_lines(args.file.as_deref())?;
+    let admin = connection.admin().await?;
+    require_topic(&admin, &args.topic).await?;
+    let encoder = args.encoding.encoder(&admin.schema_registry()).await?;
+    let producer = args.producer.build(&admin, &args.topic).await?;
+    // No progress bar between lines that the user types.
+    let is_interactive = args.file.is_none() && std::io::IsTerminal::is_terminal(&std::io::stdin());
+    let progress = Progress::bytes(size, is_interactive);
+    let outcome = send_all(&args, lines, &encoder, &producer, &admin, &progress).await;
+    progress.finish();
+    // All records are acknowledged or failed by now.
+    let closed = producer.close_with(CloseOptions::new().timeout(CLOSE_TIMEOUT)).await;
+    let (sent, outcome) = outcome;
+    print_result(&sent, output)?;
+    outcome?;
+    closed.map_err(|error| admin.krafka_error("closing the producer", &error).into())
+}
+
+fn print_result(sent: &ProduceResult, output: Output) -> CliResult {
+    let line = format!("Wrote {} records to {}.", sent.records, sent.topic);
+    if output.is_json() {
+        output.print_line(sent, &line)?;
+    } else {
+        eprintln!("{line}");
+    }
+    if sent.without_separator > 0 {
+        eprintln!(
+            "lockgate: {} of them have no key, because their lines have no key separator; --require-key makes that an error.",
+            sent.without_separator
+        );
+    }
+    Ok(())
+}
+
+/// Fails if the topic does not exist. The producer would wait a minute for it.
+pub(super) async fn require_topic(admin: &Admin, topic: &str) -> CliResult {
+    let mut failures = ItemErrors::default();
+    for (name, described) in admin.describe_topics(&[topic]).await? {
+        failures.collect(&format!("topic {name}"), described);
+    }
+    failures.into_result()
+}
+
+/// Sends lines until the input ends, a record is refused, or Ctrl-C. Then waits for all acknowledgements.
+async fn send_all(
+    args: &ProduceArgs,
+    mut lines: Lines,
+    encoder: &RecordEncoder<'_>,
+    producer: &Producer,
+    admin: &Admin,
+    progress: &Progress,
+) -> (ProduceResult, CliResult) {
+    let format = args.line_format();
+    let (handles, acknowledged) = mpsc::channel::<(DeliveryHandle, SentLine)>(IN_FLIGHT);
+    let send = async move {
+        for number in 1.. {
+            let line = tokio::select! {
+                line = lines.recv() => line,
+                _ = tokio::signal::ctrl_c() => return Err(CliError::Interrupted),
+            };
+            let Some(line) = line else { return Ok(()) };
+            let line = line?;
+            let content = format.parse(&line).and_then(|content| encoder.encode(content));
+            let content = content.map_err(|reason| CliError::Text(format!("Line {number}: {reason}.")))?;
+            if args.require_key && content.key.is_none() {
+                return Err(CliError::Text(format!("Line {number} has no key, and --require-key wants one.")));
+            }
+            let sent = SentLine { line: number, bytes: line.len() as u64, unseparated: content.unseparated };
+            let handle = match producer.enqueue(record(args, content)).await {
+                Ok(handle) => handle,
+                Err(error) => return Err(send_error(args, admin, &sent, &error).await),
+            };
+            // The receiver is dropped after a refused record.
+            if handles.send((handle, sent)).await.is_err() {
+                return Ok(());
+            }
+        }
+        Ok(())
+    };
+    let count = count_acknowledged(args, acknowledged, admin, progress);
+    let (sent, (produced, answered)) = tokio::join!(send, count);
+    (produced, answered.and(sent))
+}
+
+async fn send_error(args: &ProduceArgs, admin: &Admin, sent: &SentLine, error: &KrafkaError) -> CliError {
+    explain_refusal(admin, &args.topic, &format!("line {}", sent.line), sent.bytes, error).await
+}
+
+async fn count_acknowledged(
+    args: &ProduceArgs,
+    mut acknowledged: mpsc::Receiver<(DeliveryHandle, SentLine)>,
+    admin: &Admin,
+    progress: &Progress,
+) -> (ProduceResult, CliResult) {
+    let mut produced = ProduceResult { topic: args.topic.clone(), records: 0, bytes: 0, without_separator: 0 };
+    while let Some((handle, sent)) = acknowledged.recv().await {
+        if let Err(error) = handle.await {
+            // Stops sending while the reason is determined.
+            acknowledged.close();
+            return (produced, Err(send_error(args, admin, &sent, &error).await));
+        }
+        produced.records += 1;
+        produced.bytes += sent.bytes;
+        produced.without_separator += u64::from(sent.unseparated);
+        progress.advance(sent.bytes + 1);
+    }
+    (produced, Ok(()))
+}
+
+impl ProduceArgs {
+    fn line_format(&self) -> LineFormat {
+        match self.json_lines {
+            true => LineFormat::Json,
+            false => LineFormat::Text { separator: self.key_separator.clone(), null: self.null_marker.clone() },
+        }
+    }
+}
+
+fn record(args: &ProduceArgs, content: RecordContent) -> Record {
+    let mut record = Record::new(args.topic.clone(), "");
+    record.key = content.key;
+    record.value = content.value;
+    record.partition = args.partition;
+    record.timestamp = content.timestamp;
+    record.headers = content.headers;
+    for (key, value) in &args.headers {
+        record = record.header(key.clone(), value.clone());
+    }
+    record
+}

@@ -1,0 +1,122 @@
+//! `lockgate cluster rotate-ca` and `lockgate cluster rotate-password`.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use lockgate_client::admin::{AuthorityProgress, AuthorityStage, AuthorityStep};
+use lockgate_common::{pem, text};
+use rustls::pki_types::CertificateDer;
+use serde::Serialize;
+use tokio::time::sleep;
+
+use super::connection::ConnectionArgs;
+use super::failure::{CliError, CliResult};
+use super::output::Output;
+
+#[derive(Debug, Subcommand)]
+pub enum RotateCaCommand {
+    /// Print a certificate signing request for the new authority, if your own PKI is to sign it
+    ///
+    /// Clients that trust the root of that PKI then trust all brokers. The private key stays in the cluster, and clients
+    /// notice nothing until you begin. A repeated request is for the same key.
+    Request,
+    /// Create the new authority and trust both
+    Begin(BeginArgs),
+    /// Sign the brokers' certificates with the new authority
+    Switch,
+    /// Remove the old authority from the trusted ones
+    Finish,
+}
+
+#[derive(Debug, Args)]
+pub struct BeginArgs {
+    /// PEM file with the certificate that your PKI has made for the request, followed by its issuers up to the root
+    ///
+    /// Without it, the new authority signs its own certificate.
+    #[arg(long, value_name = "FILE")]
+    certificate: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub struct PasswordArgs {
+    /// admin or terraform
+    user: String,
+}
+
+#[derive(Serialize)]
+struct AuthorityRequest<'a> {
+    request_pem: &'a str,
+}
+
+#[derive(Serialize)]
+struct ReplacedPassword {
+    user: String,
+}
+
+/// Does a step of the rotation, after the time that brokers need for the previous one.
+pub(super) async fn rotate_authority(
+    command: RotateCaCommand,
+    connection: &ConnectionArgs,
+    output: Output,
+) -> CliResult {
+    let step = match command {
+        RotateCaCommand::Request => {
+            let request_pem = connection.admin().await?.request_authority_certificate().await?;
+            return Ok(output.print_line(&AuthorityRequest { request_pem: &request_pem }, request_pem.trim_end())?);
+        }
+        RotateCaCommand::Begin(BeginArgs { certificate: Some(file) }) => {
+            let certificates = read_certificates(&file)?;
+            let progress = connection.admin().await?.begin_with_certificate(&certificates).await?;
+            return Ok(output.print_line(&progress, describe_signed(progress))?);
+        }
+        RotateCaCommand::Begin(BeginArgs { certificate: None }) => AuthorityStep::Begin,
+        RotateCaCommand::Switch => AuthorityStep::Switch,
+        RotateCaCommand::Finish => AuthorityStep::Finish,
+    };
+    loop {
+        // A new connection each time, since the wait may be longer than a connection lasts.
+        let progress = connection.admin().await?.rotate_authority(step).await?;
+        if progress.wait_seconds == 0 {
+            return Ok(output.print_line(&progress, describe_progress(progress))?);
+        }
+        eprintln!("Waiting {} s, until every broker has heard of the step before.", progress.wait_seconds);
+        sleep(Duration::from_secs(progress.wait_seconds)).await;
+    }
+}
+
+/// Only the certificates are sent to the broker, since the file may also hold a private key.
+fn read_certificates(file: &Path) -> CliResult<Vec<CertificateDer<'static>>> {
+    let text = text::read(file)
+        .map_err(|error| CliError::File(format!("The certificate file {} cannot be read", file.display()), error))?;
+    pem::certificates(&text)
+        .map_err(|error| CliError::Text(format!("The certificate file {} cannot be used: {error}.", file.display())))
+}
+
+fn describe_signed(progress: AuthorityProgress) -> &'static str {
+    match progress.stage {
+        AuthorityStage::Begun => {
+            "The certificate is accepted. Give all clients the root of your PKI or public/ca.pem, and then switch to the next \
+             authority."
+        }
+        AuthorityStage::Settled | AuthorityStage::Switched => "The authority with this certificate signs already.",
+    }
+}
+
+fn describe_progress(progress: AuthorityProgress) -> &'static str {
+    match progress.stage {
+        AuthorityStage::Settled => "One certificate authority is trusted. Clients may drop the former one.",
+        AuthorityStage::Begun => {
+            "Two certificate authorities are trusted. Give public/ca.pem to all clients, and then switch to the next one."
+        }
+        AuthorityStage::Switched => {
+            "The new certificate authority signs. Finish once no client shows errors: the former one is still trusted."
+        }
+    }
+}
+
+pub(super) async fn rotate_password(args: PasswordArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
+    connection.admin().await?.rotate_password(&args.user).await?;
+    let line = format!("Replaced the password of {}.", args.user);
+    Ok(output.print_line(&ReplacedPassword { user: args.user }, &line)?)
+}

@@ -1,0 +1,183 @@
+//! `lockgate schema`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use lockgate_client::registry::{Registry, SchemaDefinition, optional};
+use lockgate_schema::framing::SchemaId;
+use lockgate_schema::{CompatibilityLevel, SchemaReference, SchemaType};
+use serde_json::json;
+
+use super::connection::ConnectionArgs;
+use super::failure::{CliError, CliResult};
+use super::input::confirm;
+use super::output::{Output, Table, join_list};
+
+#[derive(Debug, Subcommand)]
+pub enum SchemaCommand {
+    /// List the subjects, or the versions of one
+    List {
+        subject: Option<String>,
+        /// Include soft-deleted ones
+        #[arg(long)]
+        deleted: bool,
+    },
+    /// Print a schema
+    Get {
+        #[arg(required_unless_present = "id")]
+        subject: Option<String>,
+        /// By default the latest version
+        #[arg(value_name = "VERSION")]
+        number: Option<i32>,
+        /// The schema with this id
+        #[arg(long, conflicts_with = "subject")]
+        id: Option<i32>,
+    },
+    /// Add a version to a subject, unless it has this schema already
+    Register(SchemaArgs),
+    /// Check that a schema is valid and compatible with a subject; the exit status is 1 if not
+    Check(SchemaArgs),
+    /// Delete a subject or one version; consumers still get the schemas by their ids
+    Delete {
+        subject: String,
+        /// By default all versions
+        #[arg(value_name = "VERSION")]
+        number: Option<i32>,
+        /// Delete the schemas for consumers too: their records cannot be read any more
+        #[arg(long)]
+        permanent: bool,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Let the cluster write to a topic _schemas that another registry has written
+    TakeOver {
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct SchemaArgs {
+    subject: String,
+    /// File with the schema
+    file: PathBuf,
+    /// AVRO, JSON or PROTOBUF; by default as the file's name ends: .avsc, .json or .proto
+    #[arg(long = "type", short = 't', value_name = "TYPE")]
+    kind: Option<SchemaType>,
+    /// A schema that this one uses, repeatable; without a version the latest one
+    #[arg(long = "reference", short, value_name = "NAME=SUBJECT[@VERSION]", value_parser = parse_reference)]
+    references: Vec<SchemaReference>,
+    /// Compatibility level instead of the subject's, such as FULL_TRANSITIVE; register stores it for the subject
+    #[arg(long, value_name = "LEVEL")]
+    compatibility: Option<CompatibilityLevel>,
+}
+
+/// Splits `SUBJECT[@VERSION]`.
+pub(super) fn subject_and_version(text: &str) -> (&str, Option<i32>) {
+    text.rsplit_once('@')
+        .and_then(|(subject, version)| Some((subject, Some(version.parse().ok()?))))
+        .unwrap_or((text, None))
+}
+
+fn parse_reference(text: &str) -> Result<SchemaReference, String> {
+    let (name, target) = text.split_once('=').ok_or("it has the form NAME=SUBJECT or NAME=SUBJECT@VERSION")?;
+    let (subject, version) = subject_and_version(target);
+    Ok(SchemaReference { name: name.to_owned(), subject: subject.to_owned(), version: version.unwrap_or(-1) })
+}
+
+impl SchemaArgs {
+    fn read(&self) -> CliResult<SchemaDefinition> {
+        let path = self.file.display();
+        let has_extension =
+            |kind: &SchemaType| self.file.extension().is_some_and(|own| own.eq_ignore_ascii_case(kind.extension()));
+        let schema_type = self.kind.or(SchemaType::ALL.into_iter().find(has_extension));
+        let schema_type = schema_type.ok_or_else(|| CliError::Usage(format!("name the type of {path} with --type")))?;
+        let schema = lockgate_common::text::read(&self.file)
+            .map_err(|error| CliError::File(format!("{path} cannot be read"), error))?;
+        Ok(SchemaDefinition { schema_type, schema, references: self.references.clone() })
+    }
+
+    async fn problems(&self, registry: &Registry, schema: &SchemaDefinition) -> CliResult<Vec<String>> {
+        match registry.look_up(&self.subject, schema).await? {
+            Some(_) => Ok(Vec::new()),
+            None => Ok(registry.incompatibilities(&self.subject, schema, self.compatibility).await?),
+        }
+    }
+}
+
+pub(super) async fn run(command: SchemaCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
+    let registry = connection.admin().await?.schema_registry();
+    match command {
+        SchemaCommand::List { subject: None, deleted } => {
+            print_column("SUBJECT", &registry.subjects(deleted).await?, output)
+        }
+        SchemaCommand::List { subject: Some(subject), deleted } => {
+            print_column("VERSION", &registry.versions(&subject, deleted).await?, output)
+        }
+        SchemaCommand::Get { subject, number, id } => {
+            let found = match id {
+                Some(id) => registry.by_id(SchemaId::Id(id), "").await?,
+                None => registry.version(&subject.unwrap_or_default(), number).await?,
+            };
+            Ok(output.print_line(&found, found.definition.schema.trim_end())?)
+        }
+        SchemaCommand::Register(args) => register(&args, &registry, output).await,
+        SchemaCommand::Check(args) => {
+            let problems = args.problems(&registry, &args.read()?).await?;
+            let line = format!(
+                "The schema is {} with {}.",
+                if problems.is_empty() { "compatible" } else { "incompatible" },
+                args.subject
+            );
+            output.print_line(&json!({"compatible": problems.is_empty(), "problems": problems}), &line)?;
+            if problems.is_empty() { Ok(()) } else { Err(CliError::Items(problems)) }
+        }
+        SchemaCommand::Delete { subject, number, permanent, yes } => {
+            let what = number.map_or_else(|| "all versions".to_owned(), |number| format!("version {number}"));
+            confirm(&format!("Delete {what} of {subject}{}?", if permanent { " permanently" } else { "" }), yes)?;
+            if permanent {
+                optional(registry.delete(&subject, number, false).await)?;
+            }
+            let versions = registry.delete(&subject, number, permanent).await?;
+            let line = format!("Deleted versions of {subject}: {}.", join_list(&versions));
+            Ok(output.print_line(&json!({"subject": subject, "versions": versions}), &line)?)
+        }
+        SchemaCommand::TakeOver { yes } => {
+            confirm("Are the other registry and all mirroring of _schemas stopped for good?", yes)?;
+            let counts = registry.take_over().await?;
+            let line = format!(
+                "The registry accepts changes. Subjects: {}, versions: {}.",
+                counts["subjects"], counts["versions"]
+            );
+            Ok(output.print_line(&counts, &line)?)
+        }
+    }
+}
+
+async fn register(args: &SchemaArgs, registry: &Registry, output: Output) -> CliResult {
+    let schema = args.read()?;
+    // First, so that a refused schema does not change the level.
+    let problems = args.problems(registry, &schema).await?;
+    if !problems.is_empty() {
+        return Err(CliError::Items(
+            [vec![format!("The schema is incompatible with {}.", args.subject)], problems].concat(),
+        ));
+    }
+    if args.compatibility.is_some() {
+        registry.set_compatibility(&args.subject, args.compatibility).await?;
+    }
+    let registered = registry.register(&args.subject, &schema).await?;
+    let line =
+        format!("The schema is version {} of {}, with id {}.", registered.version, registered.subject, registered.id);
+    Ok(output.print_line(&registered, &line)?)
+}
+
+fn print_column<T: serde::Serialize + ToString>(heading: &str, items: &[T], output: Output) -> CliResult {
+    Ok(output.print(&items, || {
+        let mut table = Table::new(&[heading]);
+        items.iter().for_each(|item| table.add_row(vec![item.to_string()]));
+        table
+    })?)
+}

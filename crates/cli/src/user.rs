@@ -1,0 +1,162 @@
+//! `lockgate user`.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use lockgate_client::admin::{DEFAULT_ITERATIONS, ScramCredential, ScramMechanism, ScramUpsert};
+use lockgate_client::{Admin, FIRST_USERS};
+use serde::Serialize;
+
+use super::connection::ConnectionArgs;
+use super::failure::{CliError, CliResult, ItemErrors};
+use super::input::confirm;
+use super::output::{Output, Table};
+use super::password;
+
+#[derive(Debug, Subcommand)]
+pub enum UserCommand {
+    /// List users and their SCRAM mechanisms
+    List,
+    /// Create a user, or set a new password
+    ///
+    /// The password is read from the terminal or from standard input.
+    Create {
+        user: String,
+        /// File that holds the password (- for standard input)
+        #[arg(long, value_name = "FILE")]
+        password_file: Option<PathBuf>,
+        /// SCRAM mechanism, repeatable
+        #[arg(long = "mechanism", value_name = "MECHANISM", default_value = "SCRAM-SHA-512")]
+        mechanisms: Vec<ScramMechanism>,
+        /// Number of SCRAM iterations
+        #[arg(long, default_value_t = DEFAULT_ITERATIONS)]
+        iterations: i32,
+    },
+    /// Delete users
+    Delete {
+        #[arg(required = true, value_name = "USER")]
+        users: Vec<String>,
+        /// Delete this mechanism's credential only
+        #[arg(long)]
+        mechanism: Option<ScramMechanism>,
+        /// Also delete admin and terraform, the users that a cluster creates for administration
+        #[arg(long)]
+        first_users: bool,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
+}
+
+#[derive(Serialize)]
+struct UserView {
+    user: String,
+    credentials: Vec<ScramCredential>,
+}
+
+#[derive(Serialize)]
+struct UserChange<'a> {
+    users: &'a [String],
+}
+
+pub(super) async fn run(command: UserCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
+    match command {
+        UserCommand::List => list(&connection.admin().await?, output).await,
+        UserCommand::Create { user, password_file, mechanisms, iterations } => {
+            let admin = connection.admin().await?;
+            if let Some(user) = first_user(&admin, [&user]).await? {
+                return Err(CliError::Text(format!(
+                    "The cluster itself keeps the password of {user}. `lockgate cluster rotate-password {user}` replaces it."
+                )));
+            }
+            let name = user.clone();
+            // The prompt blocks its thread, and Ctrl-C must still work.
+            let password = tokio::task::spawn_blocking(move || password::read_password(&name, password_file.as_ref()))
+                .await
+                .map_err(std::io::Error::other)??;
+            let upserts = mechanisms
+                .into_iter()
+                .map(|mechanism| ScramUpsert { user: user.clone(), mechanism, iterations, password: password.clone() })
+                .collect();
+            let mut failures = ItemErrors::default();
+            for (user, result) in admin.alter_users(upserts, &[]).await? {
+                failures.collect(&format!("user {user}"), result);
+            }
+            failures.into_result()?;
+            let users = [user];
+            output.print_line(&UserChange { users: &users }, &format!("Set the password of {}.", users[0]))?;
+            Ok(())
+        }
+        UserCommand::Delete { users, mechanism, first_users, yes } => {
+            let admin = connection.admin().await?;
+            if let Some(user) = first_user(&admin, &users).await?.filter(|_| !first_users) {
+                return Err(CliError::Text(format!(
+                    "{user} is one of the users that the cluster made for its administration, and whose passwords it keeps. \
+                     `lockgate cluster rotate-password {user}` replaces the password; --first-users deletes the user."
+                )));
+            }
+            confirm(&format!("Delete {}?", users.join(", ")), yes)?;
+            delete(&admin, &users, mechanism, output).await
+        }
+    }
+}
+
+/// Returns one of `users` that a Lockgate cluster has created itself. The command line and the Terraform provider read
+/// the passwords of these users from the cluster's URL, and could not log in after a change. Other clusters have no
+/// such users.
+async fn first_user<'a>(admin: &Admin, users: impl IntoIterator<Item = &'a String>) -> CliResult<Option<&'a String>> {
+    match users.into_iter().find(|user| FIRST_USERS.contains(&user.as_str())) {
+        Some(user) if admin.is_lockgate().await? => Ok(Some(user)),
+        _ => Ok(None),
+    }
+}
+
+async fn list(admin: &Admin, output: Output) -> CliResult {
+    let mut failures = ItemErrors::default();
+    let mut views = Vec::new();
+    for (user, credentials) in admin.describe_users(None).await? {
+        let Some(credentials) = failures.collect(&format!("user {user}"), credentials) else { continue };
+        views.push(UserView { user, credentials });
+    }
+    let table = || {
+        let mut table = Table::new(&["USER", "MECHANISM", "ITERATIONS"]);
+        for view in &views {
+            for credential in &view.credentials {
+                let (mechanism, iterations) = (credential.mechanism.to_string(), credential.iterations.to_string());
+                table.add_row(vec![view.user.clone(), mechanism, iterations]);
+            }
+        }
+        table
+    };
+    output.print(&views, table)?;
+    failures.into_result()
+}
+
+async fn delete(admin: &Admin, users: &[String], mechanism: Option<ScramMechanism>, output: Output) -> CliResult {
+    let names: Vec<&str> = users.iter().map(String::as_str).collect();
+    let mut failures = ItemErrors::default();
+    let mut deletions = Vec::new();
+    let described = admin.describe_users(Some(&names)).await?;
+    for (user, credentials) in &described {
+        let Some(credentials) = failures.collect(&format!("user {user}"), credentials.clone()) else { continue };
+        let wanted = credentials.iter().map(|credential| credential.mechanism);
+        let wanted: Vec<_> = wanted.filter(|own| mechanism.is_none_or(|mechanism| mechanism == *own)).collect();
+        if let (true, Some(mechanism)) = (wanted.is_empty(), mechanism) {
+            let none = lockgate_client::Error::Settings(format!("The user has no {mechanism} credential."));
+            failures.collect::<()>(&format!("user {user}"), Err(none));
+        }
+        deletions.extend(wanted.into_iter().map(|mechanism| (user.as_str(), mechanism)));
+    }
+    let mut deleted = Vec::new();
+    if !deletions.is_empty() {
+        for (user, result) in admin.alter_users(Vec::new(), &deletions).await? {
+            if failures.collect(&format!("user {user}"), result).is_some() {
+                deleted.push(user);
+            }
+        }
+    }
+    if output.is_json() || !deleted.is_empty() {
+        output.print_line(&UserChange { users: &deleted }, &format!("Deleted {}.", deleted.join(", ")))?;
+    }
+    failures.into_result()
+}

@@ -1,0 +1,297 @@
+//! ACLs: list by filter, create, delete by filter.
+
+use std::fmt;
+use std::str::FromStr;
+
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use lockgate_common::extensions::SUBJECT_ACLS_TAG;
+use serde::Serialize;
+
+use super::client::{Admin, Api};
+use super::names::str_bytes;
+use crate::error::{Result, check_code};
+
+/// Declares an enum of the protocol with Kafka's names, which are parsed in any case and with or without separators.
+macro_rules! protocol_enum {
+    ($(#[$doc:meta])* $name:ident, $what:literal { $($variant:ident = $code:literal),+ $(,)? }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+        pub enum $name { $($variant),+ }
+
+        impl $name {
+            /// Every value, in the protocol's order.
+            pub const ALL: &'static [Self] = &[$(Self::$variant),+];
+
+            /// Kafka's name, such as `DescribeConfigs`.
+            pub fn name(self) -> &'static str {
+                match self { $(Self::$variant => stringify!($variant)),+ }
+            }
+
+            fn code(self) -> i8 {
+                match self { $(Self::$variant => $code),+ }
+            }
+
+            fn from_code(code: i8) -> Option<Self> {
+                Self::ALL.iter().copied().find(|value| value.code() == code)
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(self.name())
+            }
+        }
+
+        impl FromStr for $name {
+            type Err = String;
+
+            fn from_str(text: &str) -> Result<Self, String> {
+                let plain: String = text.chars().filter(|letter| !matches!(letter, '_' | '-' | ' ')).collect();
+                Self::ALL.iter().copied().find(|value| value.name().eq_ignore_ascii_case(&plain)).ok_or_else(|| {
+                    let known: Vec<_> = Self::ALL.iter().map(|value| value.name()).collect();
+                    format!("{text:?} is not {}; it is one of {}", $what, known.join(", "))
+                })
+            }
+        }
+    };
+}
+
+protocol_enum! {
+    /// What an ACL is about.
+    AclResourceType, "a resource type" {
+        Topic = 2, Group = 3, Cluster = 4, TransactionalId = 5, DelegationToken = 6, User = 7, Subject = 100
+    }
+}
+protocol_enum! {
+    /// How an ACL names its resources.
+    AclPatternType, "a pattern type" { Literal = 3, Prefixed = 4 }
+}
+protocol_enum! {
+    /// What an ACL allows or denies.
+    AclOperation, "an operation" {
+        All = 2, Read = 3, Write = 4, Create = 5, Delete = 6, Alter = 7, Describe = 8, ClusterAction = 9,
+        DescribeConfigs = 10, AlterConfigs = 11, IdempotentWrite = 12, CreateTokens = 13, DescribeTokens = 14
+    }
+}
+protocol_enum! {
+    AclPermission, "a permission" { Deny = 2, Allow = 3 }
+}
+
+/// In a filter: any value.
+const ANY: i8 = 1;
+
+/// One ACL: one operation of one principal from one host on one resource pattern.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+pub struct Acl {
+    pub resource_type: AclResourceType,
+    pub resource_name: String,
+    pub pattern_type: AclPatternType,
+    /// Such as `User:alice`.
+    pub principal: String,
+    /// An address, or `*`.
+    pub host: String,
+    pub operation: AclOperation,
+    pub permission: AclPermission,
+}
+
+/// An ACL of a kind that this client does not know, as of an operation that a newer Kafka has.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct UnknownAcl {
+    principal: String,
+    host: String,
+    resource_name: String,
+    /// Of resource type, pattern type, operation and permission.
+    codes: [i8; 4],
+}
+
+impl fmt::Display for UnknownAcl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { principal, host, resource_name, codes: [resource_type, pattern_type, operation, permission] } = self;
+        write!(
+            f,
+            "{principal:?} from {host:?} on {resource_name:?} (codes of the protocol: resource type {resource_type}, \
+             pattern type {pattern_type}, operation {operation}, permission {permission})"
+        )
+    }
+}
+
+/// Which ACLs to list or delete; what is not set matches everything.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AclFilter {
+    pub resource_type: Option<AclResourceType>,
+    pub resource_name: Option<String>,
+    pub pattern_type: Option<AclPatternType>,
+    pub principal: Option<String>,
+    pub host: Option<String>,
+    pub operation: Option<AclOperation>,
+    pub permission: Option<AclPermission>,
+}
+
+impl AclFilter {
+    /// Matches this ACL and no other.
+    pub fn exactly(acl: &Acl) -> Self {
+        Self {
+            resource_type: Some(acl.resource_type),
+            resource_name: Some(acl.resource_name.clone()),
+            pattern_type: Some(acl.pattern_type),
+            principal: Some(acl.principal.clone()),
+            host: Some(acl.host.clone()),
+            operation: Some(acl.operation),
+            permission: Some(acl.permission),
+        }
+    }
+
+    fn to_request(&self) -> DescribeAclsRequest {
+        let text = |text: &Option<String>| text.as_deref().map(str_bytes);
+        DescribeAclsRequest::default()
+            .with_unknown_tagged_field(SUBJECT_ACLS_TAG, bytes::Bytes::new())
+            .with_resource_type_filter(self.resource_type.map_or(ANY, AclResourceType::code))
+            .with_resource_name_filter(text(&self.resource_name))
+            .with_pattern_type_filter(self.pattern_type.map_or(ANY, AclPatternType::code))
+            .with_principal_filter(text(&self.principal))
+            .with_host_filter(text(&self.host))
+            .with_operation(self.operation.map_or(ANY, AclOperation::code))
+            .with_permission_type(self.permission.map_or(ANY, AclPermission::code))
+    }
+
+    fn to_deletion(&self) -> DeleteAclsFilter {
+        let filter = self.to_request();
+        DeleteAclsFilter::default()
+            .with_unknown_tagged_fields(filter.unknown_tagged_fields)
+            .with_resource_type_filter(filter.resource_type_filter)
+            .with_resource_name_filter(filter.resource_name_filter)
+            .with_pattern_type_filter(filter.pattern_type_filter)
+            .with_principal_filter(filter.principal_filter)
+            .with_host_filter(filter.host_filter)
+            .with_operation(filter.operation)
+            .with_permission_type(filter.permission_type)
+    }
+}
+
+impl Acl {
+    fn to_creation(&self) -> AclCreation {
+        AclCreation::default()
+            .with_resource_type(self.resource_type.code())
+            .with_resource_name(str_bytes(&self.resource_name))
+            .with_resource_pattern_type(self.pattern_type.code())
+            .with_principal(str_bytes(&self.principal))
+            .with_host(str_bytes(&self.host))
+            .with_operation(self.operation.code())
+            .with_permission_type(self.permission.code())
+    }
+}
+
+const DESCRIBE: Api = Api::read("DescribeAcls", 1, 3);
+const CREATE: Api = Api::write("CreateAcls", 1, 3);
+const DELETE: Api = Api::write("DeleteAcls", 1, 3);
+
+impl Admin {
+    /// The ACLs that match, in order. ACLs of kinds that this client does not know are left out, with a warning in the log.
+    pub async fn list_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>> {
+        let (acls, unknown) = self.list_acls_of_all_kinds(filter).await?;
+        unknown.iter().for_each(log_unknown);
+        Ok(acls)
+    }
+
+    /// The same, and beside them those of kinds that this client does not know.
+    pub async fn list_acls_of_all_kinds(&self, filter: &AclFilter) -> Result<(Vec<Acl>, Vec<UnknownAcl>)> {
+        let response = self.call(DESCRIBE, &filter.to_request()).await?;
+        check_code(response.error_code, response.error_message)?;
+        let (mut acls, mut unknown) = (Vec::new(), Vec::new());
+        for resource in response.resources {
+            for acl in resource.acls {
+                let codes = [resource.resource_type, resource.pattern_type, acl.operation, acl.permission_type];
+                match decode_acl(codes, &resource.resource_name, &acl.principal, &acl.host) {
+                    Ok(acl) => acls.push(acl),
+                    Err(acl) => unknown.push(acl),
+                }
+            }
+        }
+        acls.sort();
+        unknown.sort();
+        Ok((acls, unknown))
+    }
+
+    /// Creates ACLs in one request; one result for each, in their order. An ACL that exists already is a success.
+    pub async fn create_acls(&self, acls: &[Acl]) -> Result<Vec<Result<()>>> {
+        let creations = acls.iter().map(Acl::to_creation).collect();
+        let response = self.call(CREATE, &CreateAclsRequest::default().with_creations(creations)).await?;
+        Ok(response.results.into_iter().map(|result| check_code(result.error_code, result.error_message)).collect())
+    }
+
+    /// Deletes what each filter matches; for each filter, in their order, the ACLs that are gone.
+    pub async fn delete_acls(&self, filters: &[AclFilter]) -> Result<Vec<Result<Vec<Acl>>>> {
+        let filters = filters.iter().map(AclFilter::to_deletion).collect();
+        let response = self.call(DELETE, &DeleteAclsRequest::default().with_filters(filters)).await?;
+        Ok(response
+            .filter_results
+            .into_iter()
+            .map(|filter| {
+                check_code(filter.error_code, filter.error_message)?;
+                let mut deleted = Vec::new();
+                for acl in filter.matching_acls {
+                    check_code(acl.error_code, acl.error_message)?;
+                    let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
+                    let acl = decode_acl(codes, &acl.resource_name, &acl.principal, &acl.host);
+                    deleted.extend(acl.inspect_err(log_unknown));
+                }
+                deleted.sort();
+                Ok(deleted)
+            })
+            .collect())
+    }
+}
+
+/// `codes` are those of resource type, pattern type, operation and permission.
+fn decode_acl(codes: [i8; 4], resource_name: &str, principal: &str, host: &str) -> Result<Acl, UnknownAcl> {
+    let [resource_type, pattern_type, operation, permission] = codes;
+    let (resource_name, principal, host) = (resource_name.to_owned(), principal.to_owned(), host.to_owned());
+    let kinds = AclResourceType::from_code(resource_type)
+        .zip(AclPatternType::from_code(pattern_type))
+        .zip(AclOperation::from_code(operation).zip(AclPermission::from_code(permission)));
+    let Some(((resource_type, pattern_type), (operation, permission))) = kinds else {
+        return Err(UnknownAcl { principal, host, resource_name, codes });
+    };
+    Ok(Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission })
+}
+
+fn log_unknown(acl: &UnknownAcl) {
+    tracing::warn!(%acl, "ACL of an unknown kind left out");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operation_parses_every_usual_spelling() {
+        for text in ["DescribeConfigs", "DESCRIBE_CONFIGS", "describe-configs"] {
+            assert_eq!(text.parse(), Ok(AclOperation::DescribeConfigs));
+        }
+        let error = "Reed".parse::<AclOperation>().expect_err("unknown");
+        assert!(error.contains("\"Reed\"") && error.contains("IdempotentWrite"), "{error}");
+    }
+
+    #[test]
+    fn exact_filter_leaves_nothing_open() {
+        let acl = Acl {
+            resource_type: AclResourceType::Topic,
+            resource_name: "orders".into(),
+            pattern_type: AclPatternType::Literal,
+            principal: "User:alice".into(),
+            host: "*".into(),
+            operation: AclOperation::Read,
+            permission: AclPermission::Allow,
+        };
+        let codes = |filter: &DeleteAclsFilter| {
+            [filter.resource_type_filter, filter.pattern_type_filter, filter.operation, filter.permission_type]
+        };
+        let exact = AclFilter::exactly(&acl).to_deletion();
+        assert_eq!(codes(&exact), [2, 3, 3, 3]);
+        let names = [exact.resource_name_filter, exact.principal_filter, exact.host_filter];
+        assert!(names.iter().all(Option::is_some));
+        assert_eq!(codes(&AclFilter::default().to_deletion()), [ANY; 4]);
+    }
+}

@@ -1,0 +1,38 @@
+//! Admin calls, over one connection to a bootstrap server.
+//!
+//! A call about several items returns one result per item, so that one topic's failure does not hide those of the rest; the outer
+//! result fails when the request as a whole did.
+
+mod acls;
+mod client;
+mod cluster;
+mod configs;
+mod groups;
+mod names;
+mod offsets;
+mod quotas;
+mod readable;
+mod rotation;
+mod status;
+#[cfg(test)]
+mod tests;
+mod topics;
+mod transactions;
+mod users;
+
+pub use acls::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, UnknownAcl};
+pub use client::Admin;
+pub use cluster::{Broker, Cluster};
+pub use configs::{Alteration, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym};
+pub use groups::{Group, GroupListing, GroupMember, TopicPartitions};
+pub use lockgate_common::extensions::{
+    ActiveVersions, AuthorityProgress, AuthorityStage, AuthorityStep, BrokerStatus, ClusterStatus, Rotation,
+    ShardStatus,
+};
+pub use offsets::{CommittedOffset, Lag, OffsetSpec, TopicPartition};
+pub use quotas::{Quota, QuotaAlteration, QuotaEntity, QuotaName};
+pub use topics::{CreatedTopic, NewPartitions, NewTopic, Partition, Topic, TopicId};
+pub use transactions::{PartitionProducer, Transaction, TransactionFilter, TransactionListing};
+pub use users::{DEFAULT_ITERATIONS, ScramCredential, ScramUpsert};
+
+pub use crate::scram::ScramMechanism;

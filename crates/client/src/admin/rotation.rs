@@ -1,0 +1,56 @@
+//! Rotation of the cluster's authority and of the first users' passwords. The brokers store both and replace them on request.
+
+use krafka::error::ErrorCode;
+use lockgate_common::extensions::{AuthorityProgress, AuthorityStep, ROTATION_TAG, Rotation};
+use lockgate_common::pem;
+use rustls::pki_types::CertificateDer;
+
+use super::client::{Admin, Api};
+use crate::error::{Error, Result};
+
+/// A step that is done already is not done again.
+const ROTATE: Api = Api::read("replacing the cluster's secrets", 2, 2);
+const SIGN: Api = Api::read("having another PKI sign the cluster's authority", 2, 2);
+
+impl Admin {
+    /// Does a step of replacing the certificate authority, unless it is done already.
+    pub async fn rotate_authority(&self, step: AuthorityStep) -> Result<AuthorityProgress> {
+        let progress = self.rotate(&Rotation::Authority(step)).await?;
+        self.decode_json(ROTATE, &progress).await
+    }
+
+    /// A certificate signing request for the next authority, as PEM text. The authority is made if there is none yet.
+    pub async fn request_authority_certificate(&self) -> Result<String> {
+        let request = self.sign_authority(&Rotation::AuthorityRequest).await?;
+        self.decode_json(SIGN, &request).await
+    }
+
+    /// Begins to replace the certificate authority with one that another PKI has signed.
+    pub async fn begin_with_certificate(&self, certificates: &[CertificateDer<'_>]) -> Result<AuthorityProgress> {
+        let text = pem::certificate_text(certificates);
+        let progress = self.sign_authority(&Rotation::AuthorityCertificate(text)).await?;
+        self.decode_json(SIGN, &progress).await
+    }
+
+    /// Brokers of releases without these commands do not know what is to be replaced, and change nothing.
+    async fn sign_authority(&self, rotation: &Rotation) -> Result<bytes::Bytes> {
+        match self.rotate(rotation).await {
+            Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {
+                let reason =
+                    format!("{} runs an older release; upgrade all brokers first", self.connection().await?.server());
+                Err(Error::Failed { what: SIGN.name.to_owned(), reason })
+            }
+            result => result,
+        }
+    }
+
+    /// Gives `admin` or `terraform` a new password, and writes it where their credentials are read.
+    pub async fn rotate_password(&self, user: &str) -> Result<()> {
+        self.rotate(&Rotation::Password(user.to_owned())).await.map(drop)
+    }
+
+    async fn rotate(&self, rotation: &Rotation) -> Result<bytes::Bytes> {
+        let field = serde_json::to_vec(rotation).expect("plain names always become JSON");
+        self.send_command(ROTATE, ROTATION_TAG, field.into()).await
+    }
+}

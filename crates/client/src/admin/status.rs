@@ -1,0 +1,112 @@
+//! Requests that only Lockgate has: the status of a cluster's brokers and shards, draining a broker, and other commands for the
+//! cluster.
+//!
+//! They are sent in tagged fields of DescribeCluster and ElectLeaders. Other brokers ignore these fields, and their responses
+//! do not have them.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::messages::{DescribeClusterRequest, ElectLeadersRequest};
+use kafka_protocol::protocol::Request;
+use lockgate_common::extensions::{CONSOLE_TAG, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, REGISTRY_TAG, RELAY_TAG};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::client::{Admin, Api};
+use crate::connection::decode;
+use crate::error::{Error, Result, check_code};
+
+const DESCRIBE: Api = Api::read("the cluster's status", 0, 0);
+/// Draining twice is the same as draining once.
+const DRAIN: Api = Api::read("draining a broker", 2, 2);
+const FORGET: Api = Api::read("declaring a broker lost", 2, 2);
+
+impl Admin {
+    /// How the cluster's brokers and shards are.
+    pub async fn cluster_status(&self) -> Result<ClusterStatus> {
+        let status = self.send_query(DESCRIBE, LOCKGATE_TAG, Bytes::new()).await?;
+        self.decode_json(DESCRIBE, &status).await
+    }
+
+    /// Makes a broker hand over its shards and accept none afterwards, or accept shards again if `drain` is false. Returns when the
+    /// broker has accepted the command, before the shards have moved.
+    pub async fn drain_broker(&self, broker: i32, drain: bool) -> Result<()> {
+        let mut field = broker.to_be_bytes().to_vec();
+        field.push(u8::from(drain));
+        self.send_command(DRAIN, LOCKGATE_TAG, field.into()).await.map(drop)
+    }
+
+    /// Declares the machine of a broker lost that cannot be reached, with the writes that only its memory had.
+    pub async fn forget_broker(&self, address: &str) -> Result<()> {
+        self.send_command(FORGET, FORGET_TAG, address.to_owned().into()).await.map(drop)
+    }
+
+    /// Sends a tagged field of ElectLeaders, for no partition. Returns the field of the response. Lockgate authorizes it like a change
+    /// of leaders.
+    pub(super) async fn send_command(&self, api: Api, tag: i32, field: Bytes) -> Result<Bytes> {
+        // An empty list of partitions: null would mean all.
+        let request = ElectLeadersRequest::default().with_timeout_ms(0).with_unknown_tagged_field(tag, field);
+        let mut response = self.call(api, &request).await?;
+        let field = response.unknown_tagged_fields.remove(&LOCKGATE_TAG);
+        // The field of a refusal is one sentence.
+        let message = field.as_ref().map(|field| String::from_utf8_lossy(field).into_owned().into());
+        check_code(response.error_code, message)?;
+        self.require_field(api, field).await
+    }
+
+    /// Has one broker of a Lockgate cluster respond, by way of the bootstrap server.
+    pub(super) async fn call_relayed<R: Request>(&self, broker: i32, api: Api, request: &R) -> Result<R::Response> {
+        let connection = self.connection().await?;
+        let version = api.version_for::<R>(&connection)?;
+        let mut field = BytesMut::new();
+        field.put_i32(broker);
+        field.put_i16(R::KEY);
+        field.put_i16(version);
+        request
+            .encode(&mut field, version)
+            .map_err(|error| Error::Settings(format!("The request {} cannot be sent: {error}.", api.name)))?;
+        let carrier = Api { versions: DESCRIBE.versions, ..api };
+        let response = self.send_query(carrier, RELAY_TAG, field.freeze()).await?;
+        decode(version, response).map_err(|error| self.error_context(&connection, api).connection_error(error))
+    }
+
+    /// Sends a tagged field of DescribeCluster. Returns the field of the response.
+    async fn send_query(&self, api: Api, tag: i32, field: Bytes) -> Result<Bytes> {
+        let request = DescribeClusterRequest::default().with_unknown_tagged_field(tag, field);
+        let mut response = self.call(api, &request).await?;
+        check_code(response.error_code, response.error_message)?;
+        self.require_field(api, response.unknown_tagged_fields.remove(&LOCKGATE_TAG)).await
+    }
+
+    /// Sends a request to the broker's console.
+    pub async fn query_console<T: DeserializeOwned>(&self, request: &impl Serialize) -> Result<T> {
+        const CONSOLE: Api = Api::write("for the console", 0, 1);
+        let response = self.send_query(CONSOLE, CONSOLE_TAG, serde_json::json!(request).to_string().into()).await?;
+        self.decode_json(CONSOLE, &response).await
+    }
+
+    /// Sends a request to the broker's schema registry. A repeated one changes nothing more.
+    pub(crate) async fn query_registry(&self, request: Bytes) -> Result<Bytes> {
+        self.send_query(Api::read("for the schema registry", 0, 1), REGISTRY_TAG, request).await
+    }
+
+    /// Brokers that are not Lockgate's send no such field.
+    async fn require_field(&self, api: Api, field: Option<Bytes>) -> Result<Bytes> {
+        match field {
+            Some(field) => Ok(field),
+            None => {
+                let server = self.connection().await?.server().to_owned();
+                Err(Error::Unsupported { what: api.name.to_owned(), server })
+            }
+        }
+    }
+
+    pub(super) async fn decode_json<T: DeserializeOwned>(&self, api: Api, json: &[u8]) -> Result<T> {
+        match serde_json::from_slice(json) {
+            Ok(value) => Ok(value),
+            Err(error) => {
+                let server = self.connection().await?.server().to_owned();
+                Err(Error::Answer { what: api.name.to_owned(), server, reason: error.to_string() })
+            }
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! Users: their SCRAM credentials. A password is salted here and never leaves this machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kafka_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
+use kafka_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
+use rand::RngCore;
+use serde::Serialize;
+
+use super::client::{Admin, Api};
+use super::names::str_bytes;
+use crate::error::{Error, Result, check_code};
+use crate::scram::ScramMechanism;
+use lockgate_common::Secret;
+
+/// What Kafka's own tools use.
+pub const DEFAULT_ITERATIONS: i32 = 4096;
+/// Kafka's upper bound; a broker computes none of them, but the client does at each login.
+const MAX_ITERATIONS: i32 = 16_384;
+const SALT_BYTES: usize = 32;
+
+/// The protocol's codes of mechanisms.
+fn mechanism_code(mechanism: ScramMechanism) -> i8 {
+    match mechanism {
+        ScramMechanism::Sha256 => 1,
+        ScramMechanism::Sha512 => 2,
+    }
+}
+
+fn decode_mechanism(code: i8) -> Option<ScramMechanism> {
+    [ScramMechanism::Sha256, ScramMechanism::Sha512].into_iter().find(|mechanism| mechanism_code(*mechanism) == code)
+}
+
+/// What a broker tells of a credential.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct ScramCredential {
+    pub mechanism: ScramMechanism,
+    pub iterations: i32,
+}
+
+/// A password to set, for one mechanism.
+#[derive(Clone, Debug)]
+pub struct ScramUpsert {
+    pub user: String,
+    pub mechanism: ScramMechanism,
+    pub iterations: i32,
+    pub password: Secret,
+}
+
+impl ScramUpsert {
+    /// Whether a broker could take it. [`Admin::alter_users`] refuses everything it is given when one is not good.
+    pub fn check(&self) -> Result<()> {
+        let user = &self.user;
+        if user.is_empty() {
+            return Err(Error::Settings("A user name must not be empty.".to_owned()));
+        }
+        if self.password.expose().is_empty() {
+            return Err(Error::Settings(format!("The password of the user {user:?} must not be empty.")));
+        }
+        if !(DEFAULT_ITERATIONS..=MAX_ITERATIONS).contains(&self.iterations) {
+            return Err(Error::Settings(format!(
+                "The iterations of the user {user:?} must be between {DEFAULT_ITERATIONS} and {MAX_ITERATIONS}, not {}.",
+                self.iterations
+            )));
+        }
+        Ok(())
+    }
+}
+
+const DESCRIBE: Api = Api::read("DescribeUserScramCredentials", 0, 0);
+const ALTER: Api = Api::write("AlterUserScramCredentials", 0, 0);
+
+impl Admin {
+    /// The credentials of the named users, or of all; a user without any is an error of its own
+    /// ([`crate::Error::is_not_found`]).
+    pub async fn describe_users(
+        &self,
+        users: Option<&[&str]>,
+    ) -> Result<BTreeMap<String, Result<Vec<ScramCredential>>>> {
+        if users.is_some_and(<[_]>::is_empty) {
+            return Ok(BTreeMap::new());
+        }
+        // Brokers refuse a request that names a user twice.
+        let users: BTreeSet<&str> = users.unwrap_or_default().iter().copied().collect();
+        // An empty list means all, like null, to which Apache Kafka gives no response at all when the user may not see them.
+        let users = users.into_iter().map(|user| UserName::default().with_name(str_bytes(user))).collect();
+        let request = DescribeUserScramCredentialsRequest::default().with_users(Some(users));
+        let response = self.call(DESCRIBE, &request).await?;
+        check_code(response.error_code, response.error_message)?;
+        Ok(response
+            .results
+            .into_iter()
+            .map(|result| {
+                let credentials = check_code(result.error_code, result.error_message).map(|()| {
+                    let known = result.credential_infos.into_iter().filter_map(|info| {
+                        let mechanism = decode_mechanism(info.mechanism)?;
+                        Some(ScramCredential { mechanism, iterations: info.iterations })
+                    });
+                    known.collect()
+                });
+                (result.user.to_string(), credentials)
+            })
+            .collect())
+    }
+
+    /// Sets passwords and deletes credentials; one result per user, the first that went wrong. Apache Kafka takes one
+    /// change per user in a request, so that a user's second mechanism goes into a second request.
+    pub async fn alter_users(
+        &self,
+        upserts: Vec<ScramUpsert>,
+        deletions: &[(&str, ScramMechanism)],
+    ) -> Result<BTreeMap<String, Result<()>>> {
+        for upsert in &upserts {
+            upsert.check()?;
+        }
+        // Thousands of hash rounds per password would hold up the runtime's other work.
+        let upsertions: Vec<_> = tokio::task::spawn_blocking(move || upserts.iter().map(encode_upsert).collect())
+            .await
+            .map_err(|_| Error::Settings("Salting the passwords was interrupted.".to_owned()))?;
+        let deletions = deletions.iter().map(|(user, mechanism)| {
+            ScramCredentialDeletion::default().with_name(str_bytes(user)).with_mechanism(mechanism_code(*mechanism))
+        });
+        let mut results: BTreeMap<String, Result<()>> = BTreeMap::new();
+        for request in one_change_per_user(deletions.collect(), upsertions) {
+            let response = self.call(ALTER, &request).await?;
+            for result in response.results {
+                let earlier = results.entry(result.user.to_string()).or_insert(Ok(()));
+                if earlier.is_ok() {
+                    *earlier = check_code(result.error_code, result.error_message);
+                }
+            }
+        }
+        Ok(results)
+    }
+}
+
+/// As few requests as hold each user's changes one by one; at least one.
+fn one_change_per_user(
+    deletions: Vec<ScramCredentialDeletion>,
+    upsertions: Vec<ScramCredentialUpsertion>,
+) -> Vec<AlterUserScramCredentialsRequest> {
+    let mut requests = vec![AlterUserScramCredentialsRequest::default()];
+    let mut changes: BTreeMap<String, usize> = BTreeMap::new();
+    // The index of the first request without a change of the user.
+    let mut reserve = |user: &str, requests: &mut Vec<AlterUserScramCredentialsRequest>| {
+        let count = changes.entry(user.to_owned()).or_default();
+        let index = *count;
+        *count += 1;
+        if index == requests.len() {
+            requests.push(AlterUserScramCredentialsRequest::default());
+        }
+        index
+    };
+    for upsertion in upsertions {
+        let index = reserve(&upsertion.name, &mut requests);
+        requests[index].upsertions.push(upsertion);
+    }
+    for deletion in deletions {
+        let index = reserve(&deletion.name, &mut requests);
+        requests[index].deletions.push(deletion);
+    }
+    requests
+}
+
+/// With a fresh salt. Takes a while.
+fn encode_upsert(upsert: &ScramUpsert) -> ScramCredentialUpsertion {
+    let mut salt = vec![0; SALT_BYTES];
+    rand::rng().fill_bytes(&mut salt);
+    let iterations = u32::try_from(upsert.iterations).unwrap_or(u32::MAX);
+    let salted_password = upsert.mechanism.salt_password(&upsert.password, &salt, iterations);
+    ScramCredentialUpsertion::default()
+        .with_name(str_bytes(&upsert.user))
+        .with_mechanism(mechanism_code(upsert.mechanism))
+        .with_iterations(upsert.iterations)
+        .with_salt(salt.into())
+        .with_salted_password(salted_password.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn alter_users_requests_have_one_change_of_each_user() {
+        let upsert = |user: &str, mechanism| {
+            encode_upsert(&ScramUpsert {
+                user: user.into(),
+                mechanism,
+                iterations: DEFAULT_ITERATIONS,
+                password: "hunter2".into(),
+            })
+        };
+        let deletion = ScramCredentialDeletion::default()
+            .with_name(str_bytes("bob"))
+            .with_mechanism(mechanism_code(ScramMechanism::Sha512));
+        let both = [ScramMechanism::Sha256, ScramMechanism::Sha512];
+        let mut upserts: Vec<_> = both.map(|mechanism| upsert("alice", mechanism)).into();
+        upserts.push(upsert("bob", ScramMechanism::Sha256));
+        let requests = one_change_per_user(vec![deletion], upserts);
+        let users = |request: &AlterUserScramCredentialsRequest| {
+            let upserted = request.upsertions.iter().map(|upsertion| upsertion.name.to_string());
+            upserted.chain(request.deletions.iter().map(|deletion| deletion.name.to_string())).collect::<Vec<_>>()
+        };
+        assert_eq!(requests.iter().map(users).collect::<Vec<_>>(), [["alice", "bob"], ["alice", "bob"]]);
+        assert_eq!(requests[1].deletions.len(), 1, "a user's new password is there before the old mechanism goes");
+        assert_eq!(one_change_per_user(Vec::new(), Vec::new()).len(), 1);
+    }
+
+    #[test]
+    fn upserts_have_fresh_salts_and_debug_hides_the_password() {
+        let upsert = ScramUpsert {
+            user: "alice".into(),
+            mechanism: ScramMechanism::Sha512,
+            iterations: DEFAULT_ITERATIONS,
+            password: "hunter2".into(),
+        };
+        assert!(!format!("{upsert:?}").contains("hunter2"));
+        assert_ne!(encode_upsert(&upsert).salt, encode_upsert(&upsert).salt);
+    }
+
+    #[test]
+    fn check_refuses_few_iterations_and_empty_passwords() {
+        let upsert = |iterations, password: &str| ScramUpsert {
+            user: "alice".into(),
+            mechanism: ScramMechanism::Sha512,
+            iterations,
+            password: password.into(),
+        };
+        assert!(upsert(4095, "x").check().is_err());
+        assert!(upsert(4096, "").check().is_err());
+        assert!(upsert(4096, "x").check().is_ok());
+    }
+}

@@ -1,0 +1,78 @@
+//! TLS to a broker, whose certificate is always verified.
+
+use std::sync::Arc;
+
+use lockgate_common::pem;
+use lockgate_common::pem::PemError;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use super::ConnectionError;
+use super::stream::Socket;
+use lockgate_common::Secret;
+
+/// What a TLS connection needs, as PEM text.
+#[derive(Clone, Debug)]
+pub(crate) struct TlsCredentials {
+    pub(crate) ca_pem: String,
+    /// Certificate and key that the client shows.
+    pub(crate) client: Option<(String, Secret)>,
+    /// The name in the servers' certificates, when it is not the host that is dialled.
+    pub(crate) server_name: Option<String>,
+}
+
+impl TlsCredentials {
+    fn connector(&self) -> Result<TlsConnector, ConnectionError> {
+        let pem_error =
+            |error: PemError| ConnectionError::Settings(format!("The TLS settings cannot be used: {error}."));
+        let tls_error =
+            |error: rustls::Error| ConnectionError::Settings(format!("The TLS settings cannot be used: {error}."));
+        let mut authorities = RootCertStore::empty();
+        for certificate in pem::certificates(&self.ca_pem).map_err(pem_error)? {
+            authorities.add(certificate).map_err(tls_error)?;
+        }
+        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(tls_error)?
+            .with_root_certificates(authorities);
+        let config = match &self.client {
+            Some((certificate, key)) => {
+                let chain = pem::certificates(certificate).map_err(pem_error)?;
+                let key = pem::private_key(key.expose()).map_err(pem_error)?;
+                config.with_client_auth_cert(chain, key).map_err(tls_error)?
+            }
+            None => config.with_no_client_auth(),
+        };
+        Ok(TlsConnector::from(Arc::new(config)))
+    }
+
+    /// Does the handshake with the server, which was dialled as `host:port`.
+    pub(super) async fn connect<S: Socket>(&self, server: &str, socket: S) -> Result<TlsStream<S>, ConnectionError> {
+        let name = self.server_name.as_deref().unwrap_or_else(|| host(server));
+        let server_name = ServerName::try_from(name.to_owned())
+            // The name may be set with a port, too.
+            .or_else(|_| ServerName::try_from(host(name).to_owned()))
+            .map_err(|_| ConnectionError::Settings(format!("{name:?} cannot be the TLS server name.")))?;
+        Ok(self.connector()?.connect(server_name, socket).await?)
+    }
+}
+
+/// The host of `host:port`, without the brackets of an IPv6 address.
+fn host(server: &str) -> &str {
+    let host = server.rsplit_once(':').map_or(server, |(host, _)| host);
+    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_of_server_has_no_port_and_no_brackets() {
+        for (server, expected) in [("b1:9093", "b1"), ("[::1]:9093", "::1"), ("10.0.0.1:9093", "10.0.0.1")] {
+            assert_eq!(host(server), expected);
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Reads the files below a cluster URL: bootstrap addresses and CA for all clients, admin credentials for operators.
+
+use lockgate_bucket::{Bucket, ClusterUrl, ReadError};
+use serde::Deserialize;
+
+use crate::error::{Error, Result};
+use crate::profile::{Credential, SaslMechanism};
+use crate::settings::AdminUser;
+use lockgate_common::Secret;
+
+const CLUSTER: &str = "public/cluster.json";
+const CA: &str = "public/ca.pem";
+/// Written by the jump host that the Terraform modules make.
+const JUMP_HOST_KEY: &str = "public/jump_host.pub";
+const METRICS_TOKEN: &str = "admin/metrics.token";
+const PUBLIC_ROLE: &str = "clients, operators and brokers may read what is under public/; run as one of them";
+const ADMIN_ROLE: &str = "only operators and brokers may read what is under admin/; run as one of them, or name the servers and your own user \
+     with bootstrap_servers, tls and sasl";
+const NOT_STARTED: &str =
+    "the broker writes it at its first start; check the cluster URL, and that the broker has started once";
+
+const METRICS_ROLE: &str = "operators, brokers and who has this one object's right may read it; run as one of them";
+const NO_TOKEN: &str = "brokers make one where http.bind is beyond loopback and http.token_file is not set";
+
+/// The contents of `public/` and `admin/`.
+#[derive(Debug)]
+pub(crate) struct ClusterFiles {
+    pub(crate) cluster_id: String,
+    pub(crate) bootstrap_servers: Vec<String>,
+    pub(crate) ca_pem: String,
+    /// Current first, then next.
+    pub(crate) credentials: Vec<Credential>,
+}
+
+#[derive(Deserialize)]
+struct ClusterFile {
+    cluster_id: String,
+    bootstrap_servers: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct AdminFile {
+    username: String,
+    mechanism: String,
+    current: Password,
+    #[serde(default)]
+    next: Option<Password>,
+}
+
+#[derive(Deserialize)]
+struct Password {
+    password: Secret,
+}
+
+/// The certificate authorities that clients have to trust, as PEM. Needs the right to `public/` alone.
+pub async fn authorities(url: &ClusterUrl) -> Result<String> {
+    read(&url.open().await?, CA, "cluster CA", PUBLIC_ROLE).await
+}
+
+/// The SSH host key of the cluster's own jump host, if there is one and it can be read.
+pub(crate) async fn jump_host_key(url: &ClusterUrl) -> Option<String> {
+    url.open().await.ok()?.text(JUMP_HOST_KEY).await.ok()
+}
+
+/// The token that brokers demand before they show their metrics to other machines.
+pub async fn metrics_token(url: &ClusterUrl) -> Result<Secret> {
+    let token = read_with_hint(&url.open().await?, METRICS_TOKEN, "token for metrics", METRICS_ROLE, NO_TOKEN).await?;
+    Ok(token.into())
+}
+
+/// Reads what a client of the cluster needs, all at once.
+pub(crate) async fn discover(url: &ClusterUrl, user: AdminUser) -> Result<ClusterFiles> {
+    let bucket = url.open().await?;
+    let (cluster, ca, admin) = tokio::join!(
+        read(&bucket, CLUSTER, "cluster description", PUBLIC_ROLE),
+        read(&bucket, CA, "cluster CA", PUBLIC_ROLE),
+        read(&bucket, user.file(), "admin credential", ADMIN_ROLE),
+    );
+    let cluster: ClusterFile = parse(&cluster?, &bucket, CLUSTER, "cluster description")?;
+    if cluster.bootstrap_servers.is_empty() {
+        // A first start writes the description before it knows its listeners.
+        return Err(Error::Missing { what: "bootstrap address", place: bucket.object_url(CLUSTER), hint: NOT_STARTED });
+    }
+    let ca_pem = ca?;
+    let admin: AdminFile = parse(&admin?, &bucket, user.file(), "admin credential")?;
+    let mechanism: SaslMechanism = admin.mechanism.parse().map_err(|reason| Error::Unusable {
+        what: "admin credential",
+        place: bucket.object_url(user.file()),
+        reason,
+    })?;
+    let credentials = std::iter::once(admin.current)
+        .chain(admin.next)
+        .map(|Password { password }| Credential { mechanism, username: admin.username.clone(), password })
+        .collect();
+    Ok(ClusterFiles {
+        cluster_id: cluster.cluster_id,
+        bootstrap_servers: cluster.bootstrap_servers,
+        ca_pem,
+        credentials,
+    })
+}
+
+async fn read(bucket: &Bucket, name: &str, what: &'static str, who: &'static str) -> Result<String> {
+    read_with_hint(bucket, name, what, who, NOT_STARTED).await
+}
+
+/// `hint`: why it may be missing.
+async fn read_with_hint(
+    bucket: &Bucket,
+    name: &str,
+    what: &'static str,
+    who: &'static str,
+    hint: &'static str,
+) -> Result<String> {
+    let place = || bucket.object_url(name);
+    bucket.text(name).await.map_err(|error| match error {
+        ReadError::Missing => Error::Missing { what, place: place(), hint },
+        ReadError::Denied(reason) => Error::Denied { what, place: place(), reason, who },
+        ReadError::Failed(reason) => Error::Store { what, place: place(), reason },
+        ReadError::Unusable(reason) => Error::Unusable { what, place: place(), reason: reason.to_owned() },
+    })
+}
+
+/// serde_json quotes the offending text in some messages, so only its place is passed on.
+fn parse<T: for<'de> Deserialize<'de>>(text: &str, bucket: &Bucket, name: &str, what: &'static str) -> Result<T> {
+    serde_json::from_str(text).map_err(|error| {
+        let kind = if error.is_data() { "a field is missing or of the wrong type" } else { "it is not JSON" };
+        let reason = format!("{kind} (line {}, column {})", error.line(), error.column());
+        Error::Unusable { what, place: bucket.object_url(name), reason }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cluster() -> (tempfile::TempDir, ClusterUrl) {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        for folder in ["public", "admin"] {
+            std::fs::create_dir(dir.path().join(folder)).expect("a folder");
+        }
+        let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("a file");
+        write("public/cluster.json", r#"{"cluster_id":"abc","bootstrap_servers":["127.0.0.1:9093"]}"#);
+        write("public/ca.pem", "CA");
+        write(
+            "admin/admin.json",
+            r#"{"username":"admin","mechanism":"SCRAM-SHA-512","current":{"password":"one"},"next":{"password":"two"}}"#,
+        );
+        write(
+            "admin/terraform.json",
+            r#"{"username":"terraform","mechanism":"SCRAM-SHA-512","current":{"password":"tf"},"next":null}"#,
+        );
+        let url = format!("file://{}", dir.path().display()).parse().expect("a URL");
+        (dir, url)
+    }
+
+    #[tokio::test]
+    async fn discover_returns_current_password_first() {
+        let (_dir, url) = cluster();
+        let found = discover(&url, AdminUser::Admin).await.expect("complete");
+        assert_eq!(found.cluster_id, "abc");
+        assert_eq!(found.bootstrap_servers, ["127.0.0.1:9093"]);
+        let passwords: Vec<_> = found.credentials.iter().map(|c| c.password.expose()).collect();
+        assert_eq!(passwords, ["one", "two"]);
+        assert!(!format!("{found:?}").contains("\"one\""));
+        let found = discover(&url, AdminUser::Terraform).await.expect("complete");
+        assert_eq!((found.credentials.len(), found.credentials[0].username.as_str()), (1, "terraform"));
+    }
+
+    #[tokio::test]
+    async fn discover_without_ca_names_the_file() {
+        let (dir, url) = cluster();
+        std::fs::remove_file(dir.path().join("public/ca.pem")).expect("removed");
+        let error = discover(&url, AdminUser::Admin).await.expect_err("no CA");
+        assert!(error.is_transient());
+        let text = error.to_string();
+        assert!(text.contains("public/ca.pem") && text.contains("first start"), "{text}");
+    }
+
+    #[tokio::test]
+    async fn discover_during_first_start_fails_for_now() {
+        let (dir, url) = cluster();
+        let early = r#"{"cluster_id":"abc","bootstrap_servers":[]}"#;
+        std::fs::write(dir.path().join("public/cluster.json"), early).expect("written");
+        let error = discover(&url, AdminUser::Admin).await.expect_err("no addresses yet");
+        assert!(error.is_transient());
+        assert!(error.to_string().contains("no bootstrap address"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn discover_error_hides_the_credential() {
+        let (dir, url) = cluster();
+        std::fs::write(dir.path().join("admin/admin.json"), r#"{"username":"admin","current":"hunter2"}"#)
+            .expect("written");
+        let text = discover(&url, AdminUser::Admin).await.expect_err("broken").to_string();
+        assert!(text.contains("admin/admin.json") && !text.contains("hunter2"), "{text}");
+    }
+}

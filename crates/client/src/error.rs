@@ -1,0 +1,407 @@
+//! Everything that can go wrong between a user's settings and a broker's answer. Each text says what was tried, where it
+//! stopped and what to do; the command line and the provider print it as it is. No text carries a secret.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use kafka_protocol::protocol::StrBytes;
+use krafka::KrafkaError;
+use krafka::error::ErrorCode;
+use lockgate_bucket::UrlError;
+use lockgate_ssh::SshError;
+
+use crate::connection::ConnectionError;
+use crate::tunnel::TunnelError;
+
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// What stopped a call.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The settings contradict each other or lack something.
+    #[error("{0}")]
+    Settings(String),
+    #[error("The cluster URL {:?} cannot be used: {}.", .0.url, .0.reason)]
+    ClusterUrl(#[from] UrlError),
+    /// A file, or an object under the cluster URL; `place` is its path or URL.
+    #[error("There is no {what} at {place}: {hint}.")]
+    Missing { what: &'static str, place: String, hint: &'static str },
+    #[error("The {what} at {place} may not be read ({reason}): {who}.")]
+    Denied { what: &'static str, place: String, reason: String, who: &'static str },
+    #[error("The {what} at {place} cannot be used: {reason}.")]
+    Unusable { what: &'static str, place: String, reason: String },
+    /// The object store is out of reach, or fails.
+    #[error("The {what} at {place} cannot be read: {reason}.")]
+    Store { what: &'static str, place: String, reason: String },
+    /// No server took a connection; one line of causes.
+    #[error(
+        "No server could be reached; tried {}. Check the addresses, that the broker runs, and the firewall.",
+        join(tried)
+    )]
+    Unreachable { tried: Vec<(String, String)> },
+    /// The SSH host between us and the brokers cannot be reached or used.
+    #[error("The brokers cannot be reached through SSH: {}", sentence(&.0.to_string()))]
+    Ssh(#[from] SshError),
+    #[error("The TLS handshake with {server} failed: {reason}. {hint}")]
+    Tls { server: String, reason: String, hint: &'static str },
+    #[error(
+        "{server} refused to authenticate the user {user:?} with {mechanism}: {reason}. Check the user name, the password \
+         and the mechanism."
+    )]
+    Authentication { server: String, user: String, mechanism: &'static str, reason: String },
+    /// The broker did not answer in time; a change may or may not have been made.
+    #[error("{server} did not answer {what} within {}.", human(*after))]
+    Timeout { what: String, server: String, after: Duration },
+    /// The connection broke while a request was under way.
+    #[error("The connection to {server} broke during {what}: {reason}.")]
+    Connection { what: String, server: String, reason: String },
+    #[error("{server} does not offer the request {what} in a version that this client speaks.")]
+    Unsupported { what: String, server: String },
+    /// The broker answered something that makes no sense.
+    #[error("The answer of {server} to {what} cannot be understood: {reason}.")]
+    Answer { what: String, server: String, reason: String },
+    /// Producing or consuming cannot go on.
+    #[error("Stopped while {what}: {reason}.")]
+    Failed { what: String, reason: String },
+    /// The broker answered with an error.
+    #[error("{0}")]
+    Broker(#[from] BrokerError),
+
+    #[error("{0}")]
+    Registry(#[from] crate::registry::RegistryError),
+}
+
+impl Error {
+    /// A file that a user has named cannot be read.
+    pub(crate) fn of_file(what: &'static str, path: &Path, error: &io::Error) -> Self {
+        let (place, reason) = (path.display().to_string(), error.to_string());
+        match error.kind() {
+            io::ErrorKind::NotFound => Self::Missing { what, place, hint: "check the path" },
+            io::ErrorKind::PermissionDenied => {
+                Self::Denied { what, place, reason, who: "change its owner or mode, or become another user" }
+            }
+            _ => Self::Unusable { what, place, reason },
+        }
+    }
+
+    /// The broker's error code, when a broker answered.
+    pub fn code(&self) -> Option<ErrorCode> {
+        match self {
+            Self::Broker(error) => Some(error.code),
+            _ => None,
+        }
+    }
+
+    /// No ACL allows it.
+    pub fn is_denied(&self) -> bool {
+        matches!(
+            self.code(),
+            Some(
+                ErrorCode::TopicAuthorizationFailed
+                    | ErrorCode::GroupAuthorizationFailed
+                    | ErrorCode::ClusterAuthorizationFailed
+                    | ErrorCode::TransactionalIdAuthorizationFailed
+            )
+        )
+    }
+
+    /// The thing named does not exist, and the broker said so in as many words.
+    pub fn is_not_found(&self) -> bool {
+        matches!(
+            self.code(),
+            Some(
+                ErrorCode::UnknownTopicOrPartition
+                    | ErrorCode::ResourceNotFound
+                    | ErrorCode::GroupIdNotFound
+                    | ErrorCode::TransactionalIdNotFound
+            )
+        )
+    }
+
+    /// Waiting may help: the cluster is starting, moving, or out of reach for now.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Missing { .. }
+            | Self::Store { .. }
+            | Self::Unreachable { .. }
+            | Self::Timeout { .. }
+            | Self::Connection { .. } => true,
+            Self::Ssh(error) => error.may_pass(),
+            Self::ClusterUrl(error) => error.transient,
+            Self::Broker(error) => error.code.is_retriable() && !self.is_not_found(),
+            _ => false,
+        }
+    }
+}
+
+/// An error that the broker answered, with its message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BrokerError {
+    pub code: ErrorCode,
+    /// The broker's own words, when it sent any.
+    pub message: Option<String>,
+}
+
+impl std::error::Error for BrokerError {}
+
+impl std::fmt::Display for BrokerError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let name = code_name(self.code);
+        match (&self.message, advice(self.code)) {
+            (Some(message), Some(advice)) => write!(f, "{name}: {}. {advice}", message.trim_end_matches('.')),
+            (Some(message), None) => write!(f, "{name}: {}.", message.trim_end_matches('.')),
+            (None, Some(advice)) => write!(f, "{name}. {advice}"),
+            (None, None) => write!(f, "The broker answered {name}."),
+        }
+    }
+}
+
+/// Fails when a response has an error code. `message` is the broker's own, if there is one.
+pub(crate) fn check_code(code: i16, message: Option<StrBytes>) -> Result<()> {
+    if code == 0 {
+        return Ok(());
+    }
+    let message = message.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
+    Err(Error::Broker(BrokerError { code: ErrorCode::from_i16(code), message }))
+}
+
+/// Kafka's name of a code, such as `TOPIC_ALREADY_EXISTS`.
+pub fn code_name(code: ErrorCode) -> String {
+    let special = match code {
+        ErrorCode::NotLeaderForPartition => "NOT_LEADER_OR_FOLLOWER",
+        ErrorCode::InvalidTopic => "INVALID_TOPIC_EXCEPTION",
+        ErrorCode::KafkaStorageException => "KAFKA_STORAGE_ERROR",
+        _ => "",
+    };
+    if !special.is_empty() {
+        return special.to_owned();
+    }
+    let mut name = String::new();
+    for letter in format!("{code:?}").chars() {
+        if letter.is_ascii_uppercase() && !name.is_empty() && !name.ends_with('(') {
+            name.push('_');
+        }
+        name.push(letter.to_ascii_uppercase());
+    }
+    name
+}
+
+/// What to do about a code, where the code alone leaves people guessing.
+fn advice(code: ErrorCode) -> Option<&'static str> {
+    Some(match code {
+        ErrorCode::TopicAuthorizationFailed
+        | ErrorCode::GroupAuthorizationFailed
+        | ErrorCode::ClusterAuthorizationFailed
+        | ErrorCode::TransactionalIdAuthorizationFailed => {
+            "The user is known but no ACL allows this; ask an admin for one (lockgate acl create)."
+        }
+        ErrorCode::SecurityDisabled => "The broker has no authorizer, so it keeps no ACLs.",
+        ErrorCode::GroupIdNotFound => "There is no such group.",
+        ErrorCode::TransactionalIdNotFound => "There is no such transactional id, or it has expired.",
+        ErrorCode::NonEmptyGroup => "The group still has members; stop its consumers first.",
+        ErrorCode::UnknownTopicOrPartition => "There is no such topic or partition, or the user may not see it.",
+        ErrorCode::NotController | ErrorCode::NotCoordinator | ErrorCode::NotLeaderForPartition => {
+            "This cluster answers the request at another of its brokers; add that broker's address to the bootstrap servers."
+        }
+        _ => return None,
+    })
+}
+
+/// What an error of a connection or of krafka does not say itself.
+pub(crate) struct ErrorContext<'a> {
+    pub(crate) server: &'a str,
+    /// What was being done, such as the name of a request.
+    pub(crate) operation: &'a str,
+    /// User and mechanism of the login.
+    pub(crate) user: Option<(&'a str, &'static str)>,
+    pub(crate) timeout: Duration,
+}
+
+impl ErrorContext<'_> {
+    pub(crate) fn connection_error(&self, error: ConnectionError) -> Error {
+        let (server, what) = (self.server.to_owned(), self.operation.to_owned());
+        match error {
+            ConnectionError::NotSent => {
+                Error::Connection { what, server, reason: "the server closed the connection".to_owned() }
+            }
+            ConnectionError::Io(error) => Error::Connection { what, server, reason: error.to_string() },
+            ConnectionError::Timeout => Error::Timeout { what, server, after: self.timeout },
+            ConnectionError::Tls(reason) => tls_error(server, &reason),
+            ConnectionError::Authentication(reason) => self.authentication_error(&reason),
+            ConnectionError::Malformed(reason) => Error::Answer { what, server, reason },
+            ConnectionError::Settings(reason) => Error::Settings(reason),
+            ConnectionError::Tunnel(TunnelError::Host(error)) => Error::Ssh(error),
+            ConnectionError::Tunnel(TunnelError::Broker(reason)) => {
+                Error::Unreachable { tried: vec![(server, reason)] }
+            }
+        }
+    }
+
+    pub(crate) fn krafka_error(&self, error: &KrafkaError) -> Error {
+        let (server, what) = (self.server.to_owned(), self.operation.to_owned());
+        match error {
+            KrafkaError::Auth { message, source: None } if self.user.is_some() => {
+                let mut reason = message.trim_end_matches(['.', ' ', '-']);
+                for prefix in
+                    ["SASL authentication failed: ", "SASL authentication step failed: ", "SASL handshake failed: "]
+                {
+                    reason = reason.trim_start_matches(prefix);
+                }
+                self.authentication_error(reason.trim_start_matches("SaslAuthenticationFailed - "))
+            }
+            KrafkaError::Auth { message, .. } => tls_error(server, message),
+            KrafkaError::Network(io) if io.to_string().contains("alert") => tls_error(server, &io.to_string()),
+            KrafkaError::Network(io) => Error::Connection { what, server, reason: io.to_string() },
+            KrafkaError::Timeout { .. } => Error::Timeout { what, server, after: self.timeout },
+            // krafka's text here is its own advice to programmers; the broker's code says it better.
+            KrafkaError::Broker { code, .. } => {
+                Error::Broker(BrokerError { code: *code, message: Some(format!("refused while {what}")) })
+            }
+            KrafkaError::UnknownTopic { topic } => Error::Broker(BrokerError {
+                code: ErrorCode::UnknownTopicOrPartition,
+                message: Some(format!("the topic {topic}")),
+            }),
+            KrafkaError::Config { message } => Error::Settings(format!("{message}.")),
+            KrafkaError::Protocol { message, .. } => Error::Answer { what, server, reason: message.clone() },
+            other => Error::Failed { what, reason: other.to_string() },
+        }
+    }
+
+    fn authentication_error(&self, reason: &str) -> Error {
+        let (user, mechanism) = self.user.unwrap_or(("", ""));
+        let reason = reason.trim_end_matches(['.', ' ']).to_owned();
+        Error::Authentication { server: self.server.to_owned(), user: user.to_owned(), mechanism, reason }
+    }
+}
+
+fn tls_error(server: String, message: &str) -> Error {
+    let reason = message.trim_start_matches("TLS handshake failed: ").trim_end_matches('.').to_owned();
+    let hint = if reason.contains("UnknownIssuer") || reason.contains("BadSignature") {
+        "The server's certificate is not signed by the CA in use: check the CA file, and that the address belongs to this cluster."
+    } else if reason.contains("not valid for name") || reason.contains("NotValidForName") {
+        "The server's certificate is for another name: dial that name, or set the TLS server name."
+    } else if reason.contains("xpired") {
+        "The certificate has expired: renew it, and check this machine's clock."
+    } else if reason.contains("CertificateRequired") || reason.contains("alert: HandshakeFailure") {
+        "The server may ask for a client certificate: set client certificate and key."
+    } else if reason.contains("BadCertificate") || reason.contains("UnknownCA") || reason.contains("CertificateUnknown")
+    {
+        "The server does not accept the client certificate."
+    } else if reason.contains("corrupt message") || reason.contains("InvalidContentType") {
+        "The server does not speak TLS on this port: check the port, or switch TLS off."
+    } else {
+        "Check that the port is a TLS listener and that the CA and certificates are this cluster's."
+    };
+    Error::Tls { server, reason, hint }
+}
+
+/// The message with a full stop; one that ends with a line to copy keeps that line alone.
+fn sentence(message: &str) -> String {
+    let end = if message.contains('\n') { '\n' } else { '.' };
+    format!("{}{end}", message.trim_end_matches('.'))
+}
+
+fn join(tried: &[(String, String)]) -> String {
+    tried.iter().map(|(server, cause)| format!("{server} ({cause})")).collect::<Vec<_>>().join(", ")
+}
+
+fn human(duration: Duration) -> String {
+    if duration.subsec_millis() == 0 {
+        format!("{} s", duration.as_secs())
+    } else {
+        format!("{} ms", duration.as_millis())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn context<'a>() -> ErrorContext<'a> {
+        ErrorContext {
+            server: "b1:9093",
+            operation: "Metadata",
+            user: Some(("alice", "SCRAM-SHA-512")),
+            timeout: Duration::from_secs(3),
+        }
+    }
+
+    #[test]
+    fn code_name_is_kafkas() {
+        for (code, name) in [
+            (ErrorCode::TopicAlreadyExists, "TOPIC_ALREADY_EXISTS"),
+            (ErrorCode::UnknownTopicOrPartition, "UNKNOWN_TOPIC_OR_PARTITION"),
+            (ErrorCode::NotLeaderForPartition, "NOT_LEADER_OR_FOLLOWER"),
+        ] {
+            assert_eq!(code_name(code), name);
+        }
+    }
+
+    #[test]
+    fn broker_error_shows_message_and_advice() {
+        let error = check_code(ErrorCode::ClusterAuthorizationFailed.to_i16(), Some("Not allowed to Create.".into()))
+            .expect_err("error");
+        let text = error.to_string();
+        assert!(text.starts_with("CLUSTER_AUTHORIZATION_FAILED: Not allowed to Create. The user is known"), "{text}");
+    }
+
+    #[test]
+    fn authentication_error_names_server_user_and_mechanism() {
+        let text = context()
+            .krafka_error(&KrafkaError::auth("SASL authentication failed: SaslAuthenticationFailed - "))
+            .to_string();
+        for part in ["b1:9093", "alice", "SCRAM-SHA-512", "password"] {
+            assert!(text.contains(part), "{part} in {text}");
+        }
+    }
+
+    #[test]
+    fn tls_error_says_what_to_do() {
+        for (cause, hint) in [
+            ("invalid peer certificate: UnknownIssuer", "not signed by the CA"),
+            ("invalid peer certificate: certificate not valid for name \"x\"", "set the TLS server name"),
+            ("received corrupt message of type InvalidContentType", "does not speak TLS"),
+        ] {
+            let io = std::io::Error::other(cause);
+            let krafka = KrafkaError::auth_with_source(format!("TLS handshake failed: {cause}"), io);
+            for error in
+                [context().krafka_error(&krafka), context().connection_error(ConnectionError::Tls(cause.to_owned()))]
+            {
+                assert!(matches!(error, Error::Tls { .. }), "{error:?}");
+                assert!(error.to_string().contains(hint), "{error}");
+            }
+        }
+    }
+
+    #[test]
+    fn unreachable_error_lists_each_server_with_its_cause() {
+        let tried =
+            vec![("a:1".to_owned(), "connection refused".to_owned()), ("b:2".to_owned(), "timed out".to_owned())];
+        let text = Error::Unreachable { tried }.to_string();
+        assert!(text.contains("a:1 (connection refused), b:2 (timed out)"), "{text}");
+    }
+
+    #[test]
+    fn ssh_error_with_line_to_copy_ends_with_that_line() {
+        for (message, end) in [
+            ("it refuses", "it refuses."),
+            ("It refuses.", "It refuses."),
+            ("add:\nbastion AAAA", "add:\nbastion AAAA\n"),
+        ] {
+            let text = Error::Ssh(SshError::HostKey(message.to_owned())).to_string();
+            assert!(text.ends_with(end), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn transient_errors_are_those_that_waiting_heals() {
+        let broker = |code| Error::Broker(BrokerError { code, message: None });
+        assert!(broker(ErrorCode::CoordinatorLoadInProgress).is_transient());
+        assert!(!broker(ErrorCode::UnknownTopicOrPartition).is_transient());
+        assert!(broker(ErrorCode::UnknownTopicOrPartition).is_not_found());
+        assert!(!broker(ErrorCode::TopicAuthorizationFailed).is_transient());
+        assert!(Error::Ssh(SshError::Unreachable("it starts".to_owned())).is_transient());
+        assert!(!Error::Ssh(SshError::Login("no key".to_owned())).is_transient());
+    }
+}

@@ -1,0 +1,34 @@
+//! How the command line and the Terraform provider reach a cluster: a [`Profile`] has the addresses and credentials, an [`Admin`]
+//! reads and changes the cluster, and every [`Error`] says what was tried and what to do.
+//!
+//! Admin calls go to the bootstrap addresses alone, so that they work through a tunnel or where only the load balancer is
+//! reachable. Lists of groups and transactions are the exception: each broker of a cluster has a part of them.
+//! With [`Settings::ssh`], all connections to brokers go through an SSH host.
+
+pub mod admin;
+mod connection;
+pub mod discovery;
+mod error;
+#[cfg(test)]
+mod mock_broker;
+mod profile;
+pub mod properties;
+mod records;
+pub mod registry;
+mod scram;
+mod settings;
+mod tunnel;
+
+pub use admin::Admin;
+pub use error::{BrokerError, Error, Result, code_name};
+pub use lockgate_bucket::{self as bucket, ClusterUrl};
+pub use lockgate_common::Secret;
+pub use lockgate_common::names::FIRST_USERS;
+pub use lockgate_common::{crypto, pem, text};
+pub use lockgate_ssh::{HostKeyPolicy, SshAddress, SshKeyPair, SshSettings};
+pub use profile::{Profile, SaslMechanism};
+pub use settings::{AdminUser, SaslSettings, Settings, TlsSettings, split_servers};
+pub use tunnel::SshTunnel;
+
+pub use krafka::consumer::IsolationLevel;
+pub use krafka::error::ErrorCode;

@@ -1,0 +1,423 @@
+//! A [`Profile`]: everything needed to open a connection, read and checked.
+
+use std::fmt;
+use std::path::Path;
+use std::str::FromStr;
+use std::time::Duration;
+
+use krafka::auth::{AuthConfig, TlsConfig};
+use lockgate_bucket::ClusterUrl;
+use lockgate_common::pem;
+use lockgate_common::pem::PemError;
+use lockgate_common::text;
+
+use crate::connection::InProcessBroker;
+use crate::connection::TlsCredentials;
+use crate::discovery;
+use crate::error::{Error, Result};
+use crate::settings::{SaslSettings, Settings, TlsSettings};
+use crate::tunnel::SharedSshSession;
+use lockgate_common::Secret;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Addresses of the servers, and the credentials of both sides.
+#[derive(Clone, Debug)]
+pub struct Profile {
+    servers: Vec<String>,
+    tls: Option<TlsCredentials>,
+    /// Tried in order; empty means no SASL.
+    credentials: Vec<Credential>,
+    cluster: Option<ClusterUrl>,
+    cluster_id: Option<String>,
+    /// The way to the servers, if it is not direct.
+    pub(crate) ssh: Option<SharedSshSession>,
+    pub(crate) in_process: Option<InProcessBroker>,
+    pub(crate) connect_timeout: Duration,
+    pub(crate) request_timeout: Duration,
+}
+
+/// A user with a password.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Credential {
+    pub(crate) mechanism: SaslMechanism,
+    pub(crate) username: String,
+    pub(crate) password: Secret,
+}
+
+/// SASL mechanisms that carry a name and a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SaslMechanism {
+    Plain,
+    ScramSha256,
+    ScramSha512,
+}
+
+impl SaslMechanism {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "PLAIN",
+            Self::ScramSha256 => "SCRAM-SHA-256",
+            Self::ScramSha512 => "SCRAM-SHA-512",
+        }
+    }
+}
+
+impl fmt::Display for SaslMechanism {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl FromStr for SaslMechanism {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        [Self::Plain, Self::ScramSha256, Self::ScramSha512]
+            .into_iter()
+            .find(|mechanism| mechanism.name().eq_ignore_ascii_case(text))
+            .ok_or_else(|| format!("{text:?} is not one of PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512"))
+    }
+}
+
+impl Profile {
+    /// Fills `settings` from the process's environment, then finds and reads everything they name.
+    pub async fn resolve(settings: Settings) -> Result<Self> {
+        let env = Settings::from_env(|name| std::env::var(name).ok())?;
+        Self::from_settings(settings.or(env)?).await
+    }
+
+    /// The same, without the environment.
+    pub async fn from_settings(settings: Settings) -> Result<Self> {
+        let connect_timeout = settings.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
+        let request_timeout = settings.request_timeout.unwrap_or(REQUEST_TIMEOUT).max(connect_timeout);
+        let cluster: Option<ClusterUrl> = settings.cluster.as_deref().map(str::parse).transpose()?;
+        let ssh = settings.ssh.clone().map(|tunnel| SharedSshSession::new(tunnel, cluster.clone())).transpose()?;
+        let profile = match cluster {
+            Some(url) => Self::from_cluster(url, &settings).await?,
+            None => Self::from_servers(&settings).await?,
+        };
+        for server in &profile.servers {
+            check_server(server)?;
+        }
+        Ok(Self { ssh, connect_timeout, request_timeout, ..profile })
+    }
+
+    async fn from_cluster(url: ClusterUrl, settings: &Settings) -> Result<Self> {
+        let found = discovery::discover(&url, settings.admin_user).await?;
+        let server_name = settings.tls.as_ref().and_then(|tls| tls.server_name.clone());
+        Ok(Self {
+            servers: settings.bootstrap_servers.clone().unwrap_or(found.bootstrap_servers),
+            tls: Some(TlsCredentials { ca_pem: found.ca_pem, client: None, server_name }),
+            credentials: found.credentials,
+            cluster: Some(url),
+            cluster_id: Some(found.cluster_id),
+            ssh: None,
+            in_process: None,
+            connect_timeout: CONNECT_TIMEOUT,
+            request_timeout: REQUEST_TIMEOUT,
+        })
+    }
+
+    async fn from_servers(settings: &Settings) -> Result<Self> {
+        let servers = settings.bootstrap_servers.clone().unwrap_or_default();
+        if servers.is_empty() {
+            return Err(Error::Settings(
+                "No cluster is named: give a cluster URL (LOCKGATE_CLUSTER), or bootstrap servers \
+                 (LOCKGATE_BOOTSTRAP_SERVERS) with TLS and SASL."
+                    .to_owned(),
+            ));
+        }
+        let tls = match &settings.tls {
+            Some(tls) => Some(load_tls(tls)?),
+            None => None,
+        };
+        let credentials = match &settings.sasl {
+            Some(sasl) => vec![Credential::from_settings(sasl)?],
+            None => Vec::new(),
+        };
+        Ok(Self {
+            servers,
+            tls,
+            credentials,
+            cluster: None,
+            cluster_id: None,
+            ssh: None,
+            in_process: None,
+            connect_timeout: CONNECT_TIMEOUT,
+            request_timeout: REQUEST_TIMEOUT,
+        })
+    }
+
+    /// A broker in this process. `connect` returns a connection that is authenticated already.
+    pub fn in_process(connect: impl Fn() -> tokio::io::DuplexStream + Send + Sync + 'static) -> Self {
+        Self {
+            servers: vec!["the broker".to_owned()],
+            tls: None,
+            credentials: Vec::new(),
+            cluster: None,
+            cluster_id: None,
+            ssh: None,
+            in_process: Some(InProcessBroker(std::sync::Arc::new(connect))),
+            connect_timeout: CONNECT_TIMEOUT,
+            request_timeout: REQUEST_TIMEOUT,
+        }
+    }
+
+    /// The same servers, and the same way there, for another user.
+    pub fn with_user(&self, sasl: &SaslSettings) -> Result<Self> {
+        Ok(Self { credentials: vec![Credential::from_settings(sasl)?], ..self.clone() })
+    }
+
+    /// The addresses to try, in order.
+    pub fn servers(&self) -> &[String] {
+        &self.servers
+    }
+
+    /// The cluster id that the cluster URL promises.
+    pub fn cluster_id(&self) -> Option<&str> {
+        self.cluster_id.as_deref()
+    }
+
+    pub fn cluster(&self) -> Option<&ClusterUrl> {
+        self.cluster.as_ref()
+    }
+
+    /// The CA that the servers' certificates are checked against.
+    pub fn ca_pem(&self) -> Option<&str> {
+        self.tls.as_ref().map(|tls| tls.ca_pem.as_str())
+    }
+
+    /// The user that authenticates, if any.
+    pub fn username(&self) -> Option<&str> {
+        self.credentials.first().map(|credential| credential.username.as_str())
+    }
+
+    /// Whether both log in with the same credentials.
+    pub(crate) fn has_credentials_of(&self, other: &Self) -> bool {
+        self.credentials == other.credentials
+    }
+
+    /// How many credentials there are to try (at least one attempt, without SASL too).
+    pub(crate) fn attempts(&self) -> usize {
+        self.credentials.len().max(1)
+    }
+
+    pub(crate) fn tls(&self) -> Option<&TlsCredentials> {
+        self.tls.as_ref()
+    }
+
+    /// The credential of the attempt.
+    pub(crate) fn credential(&self, attempt: usize) -> Option<&Credential> {
+        self.credentials.get(attempt)
+    }
+
+    /// User and mechanism of the attempt.
+    pub(crate) fn user(&self, attempt: usize) -> Option<(&str, &'static str)> {
+        self.credentials.get(attempt).map(|credential| (credential.username.as_str(), credential.mechanism.name()))
+    }
+
+    /// The security settings of the attempt for krafka's producers and consumers.
+    pub fn security(&self, attempt: usize) -> AuthConfig {
+        let tls = self.tls.as_ref().map(krafka_tls);
+        let Some(credential) = self.credentials.get(attempt) else {
+            return tls.map_or_else(AuthConfig::plaintext, AuthConfig::ssl);
+        };
+        let (username, password) = (credential.username.as_str(), credential.password.expose());
+        let sasl = match credential.mechanism {
+            SaslMechanism::Plain => AuthConfig::sasl_plain(username, password),
+            SaslMechanism::ScramSha256 => AuthConfig::sasl_scram_sha256(username, password),
+            SaslMechanism::ScramSha512 => AuthConfig::sasl_scram_sha512(username, password),
+        };
+        match tls {
+            Some(tls) => sasl.with_tls(tls),
+            None => sasl,
+        }
+    }
+}
+
+fn load_tls(settings: &TlsSettings) -> Result<TlsCredentials> {
+    let (ca_pem, ca_file) = (settings.ca_pem.as_deref(), settings.ca_file.as_deref());
+    let ca = read_pem("CA", ca_pem, ca_file, pem::certificate_bundle)?.ok_or_else(|| {
+        Error::Settings(
+            "TLS needs the CA that signed the servers' certificates: set the CA file or its PEM text.".to_owned(),
+        )
+    })?;
+    let (cert_pem, cert_file) = (settings.client_cert_pem.as_deref(), settings.client_cert_file.as_deref());
+    let cert = read_pem("client certificate", cert_pem, cert_file, pem::certificate_bundle)?;
+    let (key_pem, key_file) = (settings.client_key_pem.as_ref(), settings.client_key_file.as_deref());
+    let key = read_pem("client key", key_pem.map(Secret::expose), key_file, |text| {
+        pem::private_key(text).map(|key| pem::private_key_text(&key))
+    })?;
+    let client = match (cert, key) {
+        (Some(cert), Some(key)) => Some((cert, Secret::new(key))),
+        (None, None) => None,
+        (Some(_), None) => {
+            return Err(Error::Settings("The client certificate has no client key beside it.".into()));
+        }
+        (None, Some(_)) => {
+            return Err(Error::Settings("The client key has no client certificate beside it.".into()));
+        }
+    };
+    Ok(TlsCredentials { ca_pem: ca, client, server_name: settings.server_name.clone() })
+}
+
+fn krafka_tls(tls: &TlsCredentials) -> TlsConfig {
+    let mut config = TlsConfig::new().with_ca_cert_pem(tls.ca_pem.as_bytes());
+    if let Some((cert, key)) = &tls.client {
+        config = config.with_client_cert_pem(cert.as_bytes(), key.expose().as_bytes().to_vec());
+    }
+    if let Some(name) = &tls.server_name {
+        config = config.with_sni_hostname(name);
+    }
+    config
+}
+
+impl Credential {
+    fn from_settings(sasl: &SaslSettings) -> Result<Self> {
+        let missing =
+            |what: &str| Error::Settings(format!("SASL needs a {what} (LOCKGATE_SASL_{}).", what.to_uppercase()));
+        Ok(Self {
+            mechanism: sasl.mechanism.unwrap_or(SaslMechanism::ScramSha512),
+            username: sasl.username.clone().ok_or_else(|| missing("username"))?,
+            password: sasl.password.clone().ok_or_else(|| missing("password"))?,
+        })
+    }
+}
+
+/// Parses inline text or a file.
+fn read_pem(
+    what: &'static str,
+    inline: Option<&str>,
+    file: Option<&Path>,
+    parse: impl Fn(&str) -> Result<String, PemError>,
+) -> Result<Option<String>> {
+    let parsed = match (inline, file) {
+        (Some(_), Some(_)) => {
+            return Err(Error::Settings(format!("The {what} is given both as text and as a file; keep one.")));
+        }
+        (None, None) => return Ok(None),
+        (Some(text), None) => {
+            parse(text).map_err(|error| Error::Settings(format!("The text of the {what} cannot be used: {error}.")))
+        }
+        // Every other message would name the path, and so show the key.
+        (None, Some(path)) if path.to_string_lossy().contains("-----BEGIN") => {
+            return Err(Error::Settings(format!(
+                "The setting for the file of the {what} holds PEM text: put the file's path there, or the text into the setting for \
+                 that."
+            )));
+        }
+        (None, Some(path)) => {
+            let text = text::read(path).map_err(|error| Error::of_file(what, path, &error))?;
+            parse(&text).map_err(|error| Error::Unusable {
+                what,
+                place: path.display().to_string(),
+                reason: error.to_string(),
+            })
+        }
+    };
+    parsed.map(Some)
+}
+
+fn check_server(server: &str) -> Result<()> {
+    let port = server.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port.parse::<u16>());
+    match port {
+        Some(Ok(port)) if port > 0 && !server.contains('@') => Ok(()),
+        // What stands before an @ may be a password.
+        _ => {
+            let shown = server.rsplit('@').next().unwrap_or_default();
+            Err(Error::Settings(format!(
+                "The bootstrap server {shown:?} must be written as host:port, and nothing else."
+            )))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings() -> Settings {
+        Settings { bootstrap_servers: Some(vec!["b1:9093".into()]), ..Settings::default() }
+    }
+
+    async fn settings_error(settings: Settings) -> String {
+        Profile::from_settings(settings).await.expect_err("refused").to_string()
+    }
+
+    #[tokio::test]
+    async fn empty_settings_error_names_the_variable() {
+        assert!(settings_error(Settings::default()).await.contains("LOCKGATE_CLUSTER"));
+    }
+
+    #[tokio::test]
+    async fn tls_without_ca_is_refused() {
+        let text = settings_error(Settings { tls: Some(TlsSettings::default()), ..settings() }).await;
+        assert!(text.contains("CA"), "{text}");
+    }
+
+    #[tokio::test]
+    async fn missing_ca_file_error_names_the_file() {
+        let tls = TlsSettings { ca_file: Some("/nowhere/ca.pem".into()), ..TlsSettings::default() };
+        let text = settings_error(Settings { tls: Some(tls), ..settings() }).await;
+        assert!(text.contains("/nowhere/ca.pem"), "{text}");
+    }
+
+    #[tokio::test]
+    async fn errors_and_debug_hide_the_client_key() {
+        use lockgate_common::pem::testing::{CERTIFICATE, KEY, reformatted};
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = folder.path().join("key.pem");
+        let tls = || TlsSettings {
+            ca_pem: Some(CERTIFICATE.into()),
+            client_cert_pem: Some(CERTIFICATE.into()),
+            ..TlsSettings::default()
+        };
+        let secret = KEY.lines().nth(1).expect("a line");
+        for text in reformatted(KEY) {
+            std::fs::write(&file, &text).expect("written");
+            let inline = TlsSettings { client_key_pem: Some(text.as_str().into()), ..tls() };
+            let in_file = TlsSettings { client_key_file: Some(file.clone()), ..tls() };
+            for tls in [inline, in_file] {
+                let profile = Profile::from_settings(Settings { tls: Some(tls), ..settings() }).await.expect("a key");
+                assert!(!format!("{profile:?}{:?}", profile.security(0)).contains(secret));
+            }
+            let damaged = text.replacen("-----END", "----", 1);
+            std::fs::write(&file, &damaged).expect("written");
+            for tls in [
+                TlsSettings { client_key_pem: Some(damaged.as_str().into()), ..tls() },
+                TlsSettings { client_key_file: Some(file.clone()), ..tls() },
+                TlsSettings { client_key_file: Some(text.as_str().into()), ..tls() },
+                TlsSettings { client_cert_pem: Some(damaged.clone()), ..tls() },
+                TlsSettings { ca_pem: Some(damaged.clone()), ..tls() },
+            ] {
+                let error = settings_error(Settings { tls: Some(tls), ..settings() }).await;
+                assert!(!error.contains(&secret[..10]), "{error}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn server_without_port_is_refused() {
+        let text = settings_error(Settings { bootstrap_servers: Some(vec!["b1".into()]), ..Settings::default() }).await;
+        assert!(text.contains("host:port"), "{text}");
+        let text = settings_error(Settings {
+            bootstrap_servers: Some(vec!["u:hunter2@b1:9093".into()]),
+            ..Settings::default()
+        })
+        .await;
+        assert!(text.contains("host:port") && !text.contains("hunter2"), "{text}");
+    }
+
+    #[tokio::test]
+    async fn sasl_without_password_is_refused() {
+        let sasl = SaslSettings { username: Some("alice".into()), ..SaslSettings::default() };
+        let text = settings_error(Settings { sasl: Some(sasl.clone()), ..settings() }).await;
+        assert!(text.contains("LOCKGATE_SASL_PASSWORD"), "{text}");
+        let sasl = SaslSettings { password: Some("hunter2".into()), ..sasl };
+        let profile = Profile::from_settings(Settings { sasl: Some(sasl), ..settings() }).await.expect("complete");
+        assert_eq!(profile.username(), Some("alice"));
+        assert!(!format!("{profile:?}{:?}", profile.security(0)).contains("hunter2"));
+    }
+}

@@ -1,0 +1,220 @@
+//! A client of the schema registry.
+//!
+//! Lockgate's registry is asked over the connection of [`Admin`], so it needs no address, tunnel or credential of its own.
+
+mod transport;
+
+use std::collections::{HashSet, VecDeque};
+
+use lockgate_schema::framing::SchemaId;
+use lockgate_schema::{CompatibilityLevel, MAX_REFERENCES, ReferencedText, Schema, SchemaReference, SchemaType};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::{Admin, Error, Result};
+pub use lockgate_common::names::REGISTRY_MEDIA_TYPE as MEDIA_TYPE;
+use transport::Transport;
+
+/// An error response.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, thiserror::Error)]
+#[error("{message} (error {error_code} of the schema registry)")]
+pub struct RegistryError {
+    pub error_code: u32,
+    pub message: String,
+}
+
+impl RegistryError {
+    pub const INVALID_SCHEMA: u32 = 42201;
+    /// The broker's registry is not enabled.
+    pub const OFF: u32 = 501;
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SchemaDefinition {
+    #[serde(default, alias = "schemaType")]
+    pub schema_type: SchemaType,
+    pub schema: String,
+    #[serde(default)]
+    pub references: Vec<SchemaReference>,
+}
+
+impl SchemaDefinition {
+    fn body(&self) -> Value {
+        json!({"schemaType": self.schema_type, "schema": self.schema, "references": self.references})
+    }
+}
+
+/// A version of a subject.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegisteredSchema {
+    pub subject: String,
+    pub version: i32,
+    pub id: i32,
+    #[serde(flatten)]
+    pub definition: SchemaDefinition,
+}
+
+#[derive(Clone)]
+pub struct Registry(Transport);
+
+impl Admin {
+    pub fn schema_registry(&self) -> Registry {
+        Registry(Transport::Broker(self.clone()))
+    }
+}
+
+fn escaped(text: &str) -> String {
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+/// The path of a subject. An empty name would turn it into another route.
+fn path(route: &str, subject: &str) -> Result<String> {
+    if subject.is_empty() {
+        Err(Error::Settings("The name of the subject is empty.".to_owned()))
+    } else {
+        Ok(format!("{route}/{}", escaped(subject)))
+    }
+}
+
+/// `None` if the registry says that the subject, version, schema or setting does not exist, or is deleted.
+pub fn optional<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(Error::Registry(RegistryError { error_code: 40401..=40404 | 40406 | 40408, .. })) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+impl Registry {
+    /// Any registry with Confluent's API. `user_info` is `user:password`.
+    pub fn at_url(url: &str, user_info: Option<&str>) -> Result<Self> {
+        Transport::http(url, user_info).map(Self)
+    }
+
+    async fn call<T: DeserializeOwned>(&self, method: &str, target: &str, body: Option<Value>) -> Result<T> {
+        let (status, body) = self.0.send(method, target, body.map(|body| body.to_string()).unwrap_or_default()).await?;
+        let unreadable = |error| Error::Answer {
+            what: format!("{method} {target}"),
+            server: "the schema registry".to_owned(),
+            reason: format!("status {status}, {error}"),
+        };
+        match status {
+            200 => serde_json::from_slice(&body).map_err(unreadable),
+            _ => Err(Error::Registry(serde_json::from_slice(&body).map_err(unreadable)?)),
+        }
+    }
+
+    pub async fn subjects(&self, with_deleted: bool) -> Result<Vec<String>> {
+        self.call("GET", &format!("/subjects?deleted={with_deleted}"), None).await
+    }
+
+    pub async fn versions(&self, subject: &str, with_deleted: bool) -> Result<Vec<i32>> {
+        self.call("GET", &format!("{}/versions?deleted={with_deleted}", path("/subjects", subject)?), None).await
+    }
+
+    /// Without a number, the latest version.
+    pub async fn version(&self, subject: &str, version: Option<i32>) -> Result<RegisteredSchema> {
+        let version = version.map_or_else(|| "latest".to_owned(), |version| version.to_string());
+        self.call("GET", &format!("{}/versions/{version}", path("/subjects", subject)?), None).await
+    }
+
+    /// `subject` selects the context if several have the id, and may be empty.
+    pub async fn by_id(&self, id: SchemaId, subject: &str) -> Result<RegisteredSchema> {
+        let target = match id {
+            SchemaId::Id(id) => format!("/schemas/ids/{id}?subject={}", escaped(subject)),
+            SchemaId::Guid(guid) => format!("/schemas/guids/{:032x}", u128::from_be_bytes(guid)),
+        };
+        self.call("GET", &target, None).await
+    }
+
+    /// The version with an equivalent schema.
+    pub async fn look_up(&self, subject: &str, schema: &SchemaDefinition) -> Result<Option<RegisteredSchema>> {
+        optional(self.call("POST", &path("/subjects", subject)?, Some(schema.body())).await)
+    }
+
+    /// Returns the new version, or the one with an equivalent schema.
+    pub async fn register(&self, subject: &str, schema: &SchemaDefinition) -> Result<RegisteredSchema> {
+        self.call("POST", &format!("{}/versions", path("/subjects", subject)?), Some(schema.body())).await
+    }
+
+    /// Why a new version would be refused, at this level or else at the subject's.
+    pub async fn incompatibilities(
+        &self,
+        subject: &str,
+        schema: &SchemaDefinition,
+        level: Option<CompatibilityLevel>,
+    ) -> Result<Vec<String>> {
+        #[derive(Deserialize)]
+        struct Tested {
+            messages: Vec<String>,
+        }
+        let level = level.map(|level| format!("&compatibility={}", level.name())).unwrap_or_default();
+        let target = format!("{}/versions?verbose=true{level}", path("/compatibility/subjects", subject)?);
+        self.call::<Tested>("POST", &target, Some(schema.body())).await.map(|tested| tested.messages)
+    }
+
+    /// Deletes one version or all, and returns their numbers.
+    pub async fn delete(&self, subject: &str, version: Option<i32>, permanent: bool) -> Result<Vec<i32>> {
+        let path = path("/subjects", subject)?;
+        match version {
+            None => self.call("DELETE", &format!("{path}?permanent={permanent}"), None).await,
+            Some(version) => {
+                Ok(vec![self.call("DELETE", &format!("{path}/versions/{version}?permanent={permanent}"), None).await?])
+            }
+        }
+    }
+
+    /// The subject's own level. An empty subject is the whole registry.
+    pub async fn compatibility(&self, subject: &str) -> Result<Option<CompatibilityLevel>> {
+        let config: Option<Value> = optional(self.call("GET", &format!("/config/{}", escaped(subject)), None).await)?;
+        Ok(config.and_then(|config| config["compatibilityLevel"].as_str()?.parse().ok()))
+    }
+
+    /// Without a level, the subject's config is removed.
+    pub async fn set_compatibility(&self, subject: &str, level: Option<CompatibilityLevel>) -> Result<()> {
+        let (method, body) = level.map_or(("DELETE", None), |level| ("PUT", Some(json!({"compatibility": level}))));
+        optional(self.call::<Value>(method, &path("/config", subject)?, body).await).map(drop)
+    }
+
+    /// Lets Lockgate write to a topic that another registry has written. Returns the numbers of `subjects` and `versions`.
+    pub async fn take_over(&self) -> Result<Value> {
+        self.call("POST", "/lockgate/take-over", None).await
+    }
+
+    /// Fetches all that a schema refers to, and parses it.
+    pub async fn parse(&self, schema: &RegisteredSchema) -> Result<Schema> {
+        let (mut texts, mut names) = (Vec::new(), HashSet::new());
+        let mut pending: VecDeque<_> = schema.qualified_references().collect();
+        while let Some(SchemaReference { name, subject, version }) =
+            pending.pop_front().filter(|_| texts.len() < MAX_REFERENCES)
+        {
+            if names.insert(name.clone()) {
+                let target = format!("{}/versions/{version}?deleted=true", path("/subjects", &subject)?);
+                let referenced: RegisteredSchema = self.call("GET", &target, None).await?;
+                pending.extend(referenced.qualified_references());
+                texts.push(ReferencedText { name, text: referenced.definition.schema });
+            }
+        }
+        let parsed = Schema::parse(schema.definition.schema_type, &schema.definition.schema, &texts);
+        parsed.map_err(|error| Error::Unusable {
+            what: "schema",
+            place: format!("id {}", schema.id),
+            reason: error.to_string(),
+        })
+    }
+}
+
+impl RegisteredSchema {
+    /// The references, each with the context of this subject unless it names its own.
+    fn qualified_references(&self) -> impl Iterator<Item = SchemaReference> {
+        let context = self.subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map(|(context, _)| context);
+        self.definition.references.iter().cloned().map(move |reference| match context {
+            Some(context) if !reference.subject.starts_with(":.") => {
+                SchemaReference { subject: format!(":.{context}:{}", reference.subject), ..reference }
+            }
+            _ => reference,
+        })
+    }
+}

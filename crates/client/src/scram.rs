@@ -1,0 +1,272 @@
+//! SCRAM, the client's side (RFC 5802, RFC 7677), without channel binding. Neither the password nor its hash is sent.
+
+use std::fmt;
+use std::num::NonZeroU32;
+use std::str::FromStr;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use rand::Rng;
+use rand::distr::Alphanumeric;
+use ring::{digest, hmac, pbkdf2};
+use serde::Serialize;
+
+use lockgate_common::Secret;
+
+/// Says that there is no channel binding and no other identity.
+const GS2_HEADER: &str = "n,,";
+/// Characters of the client's part of the nonce.
+const NONCE_LENGTH: usize = 32;
+/// Fewer would let a hostile server find the password from the proof; more would keep the client busy.
+const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=1_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+pub enum ScramMechanism {
+    #[serde(rename = "SCRAM-SHA-256")]
+    Sha256,
+    #[serde(rename = "SCRAM-SHA-512")]
+    Sha512,
+}
+
+impl ScramMechanism {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Sha256 => "SCRAM-SHA-256",
+            Self::Sha512 => "SCRAM-SHA-512",
+        }
+    }
+
+    /// `Hi` of RFC 5802: the expensive part.
+    pub(crate) fn salt_password(self, password: &Secret, salt: &[u8], iterations: u32) -> Vec<u8> {
+        let (algorithm, length) = match self {
+            Self::Sha256 => (pbkdf2::PBKDF2_HMAC_SHA256, digest::SHA256_OUTPUT_LEN),
+            Self::Sha512 => (pbkdf2::PBKDF2_HMAC_SHA512, digest::SHA512_OUTPUT_LEN),
+        };
+        let mut salted = vec![0; length];
+        let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
+        pbkdf2::derive(algorithm, iterations, salt, password.expose().as_bytes(), &mut salted);
+        salted
+    }
+
+    fn hmac_key(self, key: &[u8]) -> hmac::Key {
+        let algorithm = match self {
+            Self::Sha256 => hmac::HMAC_SHA256,
+            Self::Sha512 => hmac::HMAC_SHA512,
+        };
+        hmac::Key::new(algorithm, key)
+    }
+
+    fn hash(self, message: &[u8]) -> digest::Digest {
+        let algorithm = match self {
+            Self::Sha256 => &digest::SHA256,
+            Self::Sha512 => &digest::SHA512,
+        };
+        digest::digest(algorithm, message)
+    }
+}
+
+impl fmt::Display for ScramMechanism {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+impl FromStr for ScramMechanism {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        [Self::Sha256, Self::Sha512]
+            .into_iter()
+            .find(|mechanism| mechanism.name().eq_ignore_ascii_case(text))
+            .ok_or_else(|| format!("{text:?} is not a SCRAM mechanism; it is one of SCRAM-SHA-256, SCRAM-SHA-512"))
+    }
+}
+
+/// A login that has begun.
+pub(crate) struct ScramClient {
+    mechanism: ScramMechanism,
+    password: Secret,
+    nonce: String,
+    /// User and nonce, as the server gets them.
+    first_message_bare: String,
+}
+
+/// What a client sends last, and how it knows the server.
+#[derive(Debug)]
+pub(crate) struct ScramProof {
+    pub(crate) final_message: String,
+    pub(crate) verifier: ServerVerifier,
+}
+
+/// Knows the signature that only a server with the user's credential can make.
+#[derive(Debug)]
+pub(crate) struct ServerVerifier {
+    server_key: hmac::Key,
+    auth_message: String,
+}
+
+impl ScramClient {
+    pub(crate) fn new(mechanism: ScramMechanism, username: &str, password: Secret) -> Self {
+        let nonce = rand::rng().sample_iter(Alphanumeric).take(NONCE_LENGTH).map(char::from).collect();
+        Self::with_nonce(mechanism, username, password, nonce)
+    }
+
+    fn with_nonce(mechanism: ScramMechanism, username: &str, password: Secret, nonce: String) -> Self {
+        let username = username.replace('=', "=3D").replace(',', "=2C");
+        Self { mechanism, password, first_message_bare: format!("n={username},r={nonce}"), nonce }
+    }
+
+    pub(crate) fn first_message(&self) -> String {
+        format!("{GS2_HEADER}{}", self.first_message_bare)
+    }
+
+    /// Answers the server's first message. Takes a while.
+    pub(crate) fn prove(&self, challenge: &[u8]) -> Result<ScramProof, String> {
+        let text = std::str::from_utf8(challenge).map_err(|_| "the server's first message is not UTF-8")?;
+        let Challenge { nonce, salt, iterations } = Challenge::parse(text)?;
+        // Without a part of its own a server could repeat an earlier login.
+        if nonce.strip_prefix(&self.nonce).is_none_or(str::is_empty) {
+            return Err("the server's nonce does not continue the client's".to_owned());
+        }
+        if !ITERATIONS.contains(&iterations) {
+            let (min, max) = (ITERATIONS.start(), ITERATIONS.end());
+            return Err(format!("the server asks for {iterations} iterations, not {min} to {max}"));
+        }
+        let mechanism = self.mechanism;
+        let salted_password = mechanism.salt_password(&self.password, &salt, iterations);
+        let client_key = hmac::sign(&mechanism.hmac_key(&salted_password), b"Client Key");
+        let final_message_bare = format!("c={},r={nonce}", BASE64_STANDARD.encode(GS2_HEADER));
+        let auth_message = format!("{},{text},{final_message_bare}", self.first_message_bare);
+        let stored_key = mechanism.hmac_key(mechanism.hash(client_key.as_ref()).as_ref());
+        let signature = hmac::sign(&stored_key, auth_message.as_bytes());
+        let proof: Vec<u8> = client_key.as_ref().iter().zip(signature.as_ref()).map(|(key, byte)| key ^ byte).collect();
+        Ok(ScramProof {
+            final_message: format!("{final_message_bare},p={}", BASE64_STANDARD.encode(proof)),
+            verifier: ServerVerifier::new(mechanism, &salted_password, auth_message),
+        })
+    }
+}
+
+impl ServerVerifier {
+    /// `auth_message` is made of the messages of both sides.
+    pub(crate) fn new(mechanism: ScramMechanism, salted_password: &[u8], auth_message: String) -> Self {
+        let server_key = hmac::sign(&mechanism.hmac_key(salted_password), b"Server Key");
+        Self { server_key: mechanism.hmac_key(server_key.as_ref()), auth_message }
+    }
+
+    /// The last message of a server that knows the credential.
+    #[cfg(test)]
+    pub(crate) fn expected_message(&self) -> String {
+        let signature = hmac::sign(&self.server_key, self.auth_message.as_bytes());
+        format!("v={}", BASE64_STANDARD.encode(signature))
+    }
+
+    /// Fails when the server's last message does not prove that it knows the user's credential.
+    pub(crate) fn verify(&self, message: &[u8]) -> Result<(), String> {
+        let text = std::str::from_utf8(message).map_err(|_| "the server's last message is not UTF-8")?;
+        if let Some(error) = text.strip_prefix("e=") {
+            return Err(error.to_owned());
+        }
+        let signature = text.strip_prefix("v=").map(|rest| rest.split(',').next().unwrap_or_default());
+        let signature = signature.and_then(|signature| BASE64_STANDARD.decode(signature).ok()).unwrap_or_default();
+        hmac::verify(&self.server_key, self.auth_message.as_bytes(), &signature)
+            .map_err(|_| "the server did not prove that it knows the user's credential".to_owned())
+    }
+}
+
+/// The server's first message.
+struct Challenge<'a> {
+    nonce: &'a str,
+    salt: Vec<u8>,
+    iterations: u32,
+}
+
+impl<'a> Challenge<'a> {
+    fn parse(text: &'a str) -> Result<Self, String> {
+        if let Some(error) = text.strip_prefix("e=") {
+            return Err(error.to_owned());
+        }
+        let mut attributes = text.split(',');
+        let mut attribute = |name: &str| attributes.next().and_then(|attribute| attribute.strip_prefix(name));
+        let nonce = attribute("r=").ok_or("the server's first message has no nonce")?;
+        let salt = attribute("s=").and_then(|salt| BASE64_STANDARD.decode(salt).ok());
+        let salt = salt.ok_or("the server's first message has no salt")?;
+        let iterations = attribute("i=").and_then(|iterations| iterations.parse().ok());
+        let iterations = iterations.ok_or("the server's first message has no iterations")?;
+        Ok(Self { nonce, salt, iterations })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngCore, SeedableRng};
+
+    use super::*;
+
+    /// The example of RFC 7677.
+    const NONCE: &str = "rOprNGfwEbeRWgbNEkqO";
+    const SERVER_FIRST: &str = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
+    const SERVER_FINAL: &str = "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=";
+
+    fn client() -> ScramClient {
+        ScramClient::with_nonce(ScramMechanism::Sha256, "user", "pencil".into(), NONCE.to_owned())
+    }
+
+    #[test]
+    fn exchange_agrees_with_the_standards_example() {
+        let client = client();
+        assert_eq!(client.first_message(), "n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
+        let proof = client.prove(SERVER_FIRST.as_bytes()).expect("valid");
+        assert_eq!(
+            proof.final_message,
+            "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="
+        );
+        assert_eq!(proof.verifier.verify(SERVER_FINAL.as_bytes()), Ok(()));
+        assert_eq!(proof.verifier.verify(b"e=other-error"), Err("other-error".to_owned()));
+        for forged in ["", "v=", "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G5=", "v=AAAA", "6rri"] {
+            proof.verifier.verify(forged.as_bytes()).expect_err(forged);
+        }
+    }
+
+    #[test]
+    fn prove_hostile_challenge_fails() {
+        let salt = "s=W22ZaJ0SNY7soEsUEjb6gQ==";
+        for (challenge, reason) in [
+            (format!("r={NONCE},{salt},i=4096"), "nonce"),
+            (format!("r=other{NONCE}x,{salt},i=4096"), "nonce"),
+            (format!("r={NONCE}x,{salt},i=4095"), "iterations"),
+            (format!("r={NONCE}x,{salt},i=1000001"), "iterations"),
+            (format!("r={NONCE}x,{salt},i=99999999999"), "iterations"),
+            (format!("r={NONCE}x,s=?,i=4096"), "salt"),
+            (format!("m=must,r={NONCE}x,{salt},i=4096"), "nonce"),
+            ("e=unknown-user".to_owned(), "unknown-user"),
+            (String::new(), "nonce"),
+        ] {
+            let error = client().prove(challenge.as_bytes()).expect_err(&challenge);
+            assert!(error.contains(reason), "{challenge}: {error}");
+        }
+    }
+
+    #[test]
+    fn prove_any_message_returns() {
+        let mut random = StdRng::seed_from_u64(3);
+        for _ in 0..5_000 {
+            // Too few iterations, so that nothing is computed.
+            let mut message = format!("r={NONCE}x,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=7").into_bytes();
+            for _ in 0..random.random_range(1..4) {
+                let at = random.random_range(0..message.len());
+                message[at] = random.next_u32() as u8;
+            }
+            message.truncate(random.random_range(0..=message.len()));
+            client().prove(&message).expect_err("no iterations");
+        }
+    }
+
+    #[test]
+    fn first_message_escapes_the_user_name() {
+        let client = ScramClient::new(ScramMechanism::Sha512, "a=b,c", "x".into());
+        assert!(client.first_message().starts_with("n,,n=a=3Db=2Cc,r="));
+        assert_ne!(client.nonce, ScramClient::new(ScramMechanism::Sha512, "a=b,c", "x".into()).nonce);
+    }
+}

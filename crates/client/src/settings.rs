@@ -1,0 +1,347 @@
+//! What a user may set to name a cluster, where each value comes from, and which settings go together.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use krafka::consumer::IsolationLevel;
+
+use crate::error::{Error, Result};
+use crate::profile::SaslMechanism;
+use crate::tunnel::SshTunnel;
+use lockgate_common::Secret;
+
+/// Settings as given by flags, a provider block or a properties file; `None` means not set.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Settings {
+    /// Cluster URL; stands alone but for `bootstrap_servers` and `tls.server_name`.
+    pub cluster: Option<String>,
+    /// `host:port` of each server to try.
+    pub bootstrap_servers: Option<Vec<String>>,
+    /// `Some` switches TLS on, even when empty (then the CA must be named too).
+    pub tls: Option<TlsSettings>,
+    pub sasl: Option<SaslSettings>,
+    /// The way to the brokers, not to the files under the cluster URL. It goes with all other settings.
+    pub ssh: Option<SshTunnel>,
+    /// Which of the admin credentials under the cluster URL to use.
+    pub admin_user: AdminUser,
+    /// Bound on reaching one server: TCP, TLS and SASL each.
+    pub connect_timeout: Option<Duration>,
+    /// Bound on one request.
+    pub request_timeout: Option<Duration>,
+    /// Whether consumers see records of open and aborted transactions.
+    pub isolation_level: Option<IsolationLevel>,
+}
+
+/// Inline PEM and files exclude each other, per item.
+#[derive(Clone, Default, PartialEq)]
+pub struct TlsSettings {
+    pub ca_pem: Option<String>,
+    pub ca_file: Option<PathBuf>,
+    pub client_cert_pem: Option<String>,
+    pub client_cert_file: Option<PathBuf>,
+    pub client_key_pem: Option<Secret>,
+    pub client_key_file: Option<PathBuf>,
+    /// Name that the server's certificate must carry, when it is not the host that is dialled.
+    pub server_name: Option<String>,
+}
+
+/// Without the PEM texts: a certificate's may have the key beside it.
+impl fmt::Debug for TlsSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = |pem: bool| if pem { "given" } else { "none" };
+        f.debug_struct("TlsSettings")
+            .field("ca_pem", &text(self.ca_pem.is_some()))
+            .field("ca_file", &self.ca_file)
+            .field("client_cert_pem", &text(self.client_cert_pem.is_some()))
+            .field("client_cert_file", &self.client_cert_file)
+            .field("client_key_pem", &text(self.client_key_pem.is_some()))
+            .field("client_key_file", &self.client_key_file)
+            .field("server_name", &self.server_name)
+            .finish()
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SaslSettings {
+    /// SCRAM-SHA-512 when not set.
+    pub mechanism: Option<SaslMechanism>,
+    pub username: Option<String>,
+    pub password: Option<Secret>,
+}
+
+/// An admin credential under the cluster URL.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AdminUser {
+    /// `admin/admin.json`, for people.
+    #[default]
+    Admin,
+    /// `admin/terraform.json`, for the provider.
+    Terraform,
+}
+
+impl AdminUser {
+    pub(crate) fn file(self) -> &'static str {
+        match self {
+            Self::Admin => "admin/admin.json",
+            Self::Terraform => "admin/terraform.json",
+        }
+    }
+}
+
+impl TlsSettings {
+    fn has_only_server_name(&self) -> bool {
+        Self { server_name: None, ..self.clone() } == Self::default()
+    }
+}
+
+impl Settings {
+    /// Reads the `LOCKGATE_…` variables. Empty variables count as not set. The end of a line, which files of variables with Windows
+    /// line ends leave in them, belongs to no value.
+    pub fn from_env(env: impl Fn(&str) -> Option<String>) -> Result<Self> {
+        let get = |name: &str| {
+            let value = env(name)?;
+            Some(value.trim_end_matches(['\r', '\n']).to_owned()).filter(|value| !value.is_empty())
+        };
+        let path = |name: &str| get(name).map(PathBuf::from);
+        let tls = TlsSettings {
+            ca_pem: get("LOCKGATE_TLS_CA_PEM"),
+            ca_file: path("LOCKGATE_TLS_CA_FILE"),
+            client_cert_pem: get("LOCKGATE_TLS_CLIENT_CERT_PEM"),
+            client_cert_file: path("LOCKGATE_TLS_CLIENT_CERT_FILE"),
+            client_key_pem: get("LOCKGATE_TLS_CLIENT_KEY_PEM").map(Secret::from),
+            client_key_file: path("LOCKGATE_TLS_CLIENT_KEY_FILE"),
+            server_name: get("LOCKGATE_TLS_SERVER_NAME"),
+        };
+        let mechanism = get("LOCKGATE_SASL_MECHANISM")
+            .map(|text| {
+                text.parse()
+                    .map_err(|reason| Error::Settings(format!("The variable LOCKGATE_SASL_MECHANISM: {reason}.")))
+            })
+            .transpose()?;
+        let sasl = SaslSettings {
+            mechanism,
+            username: get("LOCKGATE_SASL_USERNAME"),
+            password: get("LOCKGATE_SASL_PASSWORD").map(Secret::from),
+        };
+        Ok(Self {
+            cluster: get("LOCKGATE_CLUSTER"),
+            bootstrap_servers: get("LOCKGATE_BOOTSTRAP_SERVERS").map(|list| split_servers(&list)),
+            tls: (tls != TlsSettings::default()).then_some(tls),
+            sasl: (sasl != SaslSettings::default()).then_some(sasl),
+            ssh: SshTunnel::from_env(get)?,
+            ..Self::default()
+        })
+    }
+
+    /// Fills what these settings leave open from `env`, group by group, so that a value never meets one from another
+    /// source that was meant for another cluster:
+    /// with `cluster` here, nothing else is taken; with explicit servers, TLS or SASL here, `cluster` is not taken; a TLS
+    /// group comes from one place only, and so does SASL, but for a password that is missing for the same user. SSH is taken from
+    /// `env` in every case, because it does not name a cluster.
+    pub fn or(mut self, mut env: Settings) -> Result<Self> {
+        let ssh = SshTunnel::merge(self.ssh.take(), env.ssh.take())?;
+        Ok(Self { ssh, ..self.or_cluster(env)? })
+    }
+
+    fn or_cluster(mut self, env: Settings) -> Result<Self> {
+        self.check("the settings")?;
+        if self.cluster.is_some() {
+            return Ok(self);
+        }
+        if self.bootstrap_servers.is_none() && self.tls.is_none() && self.sasl.is_none() {
+            env.check("the LOCKGATE_ environment variables")?;
+            let Self { admin_user, connect_timeout, request_timeout, isolation_level, .. } = self;
+            return Ok(Self { admin_user, connect_timeout, request_timeout, isolation_level, ..env });
+        }
+        self.bootstrap_servers = self.bootstrap_servers.or(env.bootstrap_servers);
+        if self.bootstrap_servers.is_none() && env.cluster.is_some() {
+            return Err(Error::Settings(
+                "LOCKGATE_CLUSTER brings its own CA and credential, and is not used beside TLS or SASL settings: name \
+                 bootstrap servers with these."
+                    .to_owned(),
+            ));
+        }
+        self.tls = self.tls.or(env.tls);
+        self.sasl = match (self.sasl, env.sasl) {
+            (Some(mut own), Some(env)) => {
+                let same_user = env.username.is_none() || own.username.is_none() || env.username == own.username;
+                if own.password.is_none() && same_user {
+                    own.password = env.password;
+                    own.username = own.username.or(env.username);
+                    own.mechanism = own.mechanism.or(env.mechanism);
+                }
+                Some(own)
+            }
+            (own, env) => own.or(env),
+        };
+        Ok(self)
+    }
+
+    /// Whether nothing names a cluster.
+    pub fn is_empty(&self) -> bool {
+        self.cluster.is_none() && self.bootstrap_servers.is_none()
+    }
+
+    fn check(&self, source: &str) -> Result<()> {
+        if self.cluster.is_none() {
+            return Ok(());
+        }
+        let beside = if self.sasl.is_some() {
+            "sasl"
+        } else if self.tls.as_ref().is_some_and(|tls| !tls.has_only_server_name()) {
+            "tls (other than server_name)"
+        } else {
+            return Ok(());
+        };
+        Err(Error::Settings(format!(
+            "In {source}, cluster and {beside} exclude each other: the cluster URL brings its own CA and credential. Keep \
+             cluster (bootstrap_servers and the TLS server name may stand beside it), or name bootstrap_servers, tls and \
+             sasl instead."
+        )))
+    }
+}
+
+/// `a:9092, b:9092` as a list. Kafka's clients take `SASL_SSL://a:9092` for the same, and so does this.
+pub fn split_servers(list: &str) -> Vec<String> {
+    let servers = list.split(',').map(|server| server.split_once("://").map_or(server, |(_, server)| server).trim());
+    servers.filter(|server| !server.is_empty()).map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn env(pairs: &[(&str, &str)]) -> Settings {
+        Settings::from_env(|name| pairs.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned()))
+            .expect("valid variables")
+    }
+
+    fn servers(list: &str) -> Settings {
+        Settings { bootstrap_servers: Some(split_servers(list)), ..Settings::default() }
+    }
+
+    #[test]
+    fn from_env_trims_line_ends() {
+        let sasl =
+            env(&[("LOCKGATE_SASL_PASSWORD", "secret \r\n"), ("LOCKGATE_SASL_USERNAME", "\r")]).sasl.expect("sasl");
+        assert_eq!((sasl.username, sasl.password), (None, Some("secret ".into())));
+    }
+
+    #[test]
+    fn split_servers_drops_protocols() {
+        assert_eq!(split_servers("SASL_SSL://a:1, b:2,,PLAINTEXT://[::1]:3"), ["a:1", "b:2", "[::1]:3"]);
+    }
+
+    #[test]
+    fn or_fills_empty_settings_from_variables() {
+        let merged = Settings::default().or(env(&[("LOCKGATE_CLUSTER", "file:///c")])).expect("no conflict");
+        assert_eq!(merged.cluster.as_deref(), Some("file:///c"));
+        let merged = Settings::default()
+            .or(env(&[("LOCKGATE_BOOTSTRAP_SERVERS", "a:1, b:2"), ("LOCKGATE_TLS_CA_FILE", "/ca")]))
+            .expect("no conflict");
+        assert_eq!(merged.bootstrap_servers, Some(vec!["a:1".into(), "b:2".into()]));
+        assert_eq!(merged.tls.expect("tls").ca_file, Some("/ca".into()));
+    }
+
+    #[test]
+    fn or_with_cluster_ignores_variables() {
+        let given = Settings { cluster: Some("file:///given".into()), ..Settings::default() };
+        let merged = given
+            .clone()
+            .or(env(&[
+                ("LOCKGATE_BOOTSTRAP_SERVERS", "a:1"),
+                ("LOCKGATE_SASL_PASSWORD", "x"),
+                ("LOCKGATE_CLUSTER", "file:///e"),
+            ]))
+            .expect("no conflict");
+        assert_eq!(merged, given);
+    }
+
+    #[test]
+    fn or_takes_ssh_variables_beside_every_cluster() {
+        let variables = || env(&[("LOCKGATE_SSH", "admin@bastion"), ("LOCKGATE_CLUSTER", "file:///e")]);
+        for given in
+            [Settings::default(), servers("a:1"), Settings { cluster: Some("file:///c".into()), ..Settings::default() }]
+        {
+            assert_eq!(given.or(variables()).expect("no conflict").ssh, variables().ssh);
+        }
+        assert!(variables().ssh.is_some());
+    }
+
+    #[test]
+    fn or_with_servers_ignores_cluster_variable() {
+        let merged = servers("a:1").or(env(&[("LOCKGATE_CLUSTER", "file:///e")])).expect("no conflict");
+        assert_eq!(merged.cluster, None);
+        let user = SaslSettings { username: Some("alice".into()), ..SaslSettings::default() };
+        let alone = Settings { sasl: Some(user), ..Settings::default() };
+        let error = alone.or(env(&[("LOCKGATE_CLUSTER", "file:///e")])).expect_err("no servers").to_string();
+        assert!(error.contains("name bootstrap servers"), "{error}");
+    }
+
+    #[test]
+    fn or_takes_password_for_the_same_user_only() {
+        let given = |user: &str| Settings {
+            sasl: Some(SaslSettings { username: Some(user.into()), ..SaslSettings::default() }),
+            ..servers("a:1")
+        };
+        let variables = || env(&[("LOCKGATE_SASL_USERNAME", "alice"), ("LOCKGATE_SASL_PASSWORD", "secret")]);
+        let alice = given("alice").or(variables()).expect("no conflict");
+        assert_eq!(alice.sasl.expect("sasl").password, Some("secret".into()));
+        let bob = given("bob").or(variables()).expect("no conflict");
+        assert_eq!(bob.sasl.expect("sasl").password, None);
+    }
+
+    #[test]
+    fn or_takes_tls_settings_from_one_source() {
+        let given = Settings {
+            tls: Some(TlsSettings { ca_file: Some("/given".into()), ..TlsSettings::default() }),
+            ..servers("a:1")
+        };
+        let merged = given.or(env(&[("LOCKGATE_TLS_SERVER_NAME", "other")])).expect("no conflict");
+        assert_eq!(merged.tls.expect("tls").server_name, None);
+    }
+
+    #[test]
+    fn or_refuses_cluster_beside_sasl_or_ca() {
+        let refused = Settings {
+            cluster: Some("file:///c".into()),
+            sasl: Some(SaslSettings { username: Some("u".into()), ..SaslSettings::default() }),
+            ..Settings::default()
+        };
+        let error = refused.or(Settings::default()).expect_err("conflict").to_string();
+        assert!(error.contains("cluster and sasl exclude each other"), "{error}");
+        let tunnel = Settings {
+            cluster: Some("file:///c".into()),
+            tls: Some(TlsSettings { server_name: Some("broker".into()), ..TlsSettings::default() }),
+            ..servers("localhost:19092")
+        };
+        tunnel.or(Settings::default()).expect("a tunnel is allowed");
+        let error = Settings::default()
+            .or(env(&[("LOCKGATE_CLUSTER", "file:///c"), ("LOCKGATE_TLS_CA_FILE", "/ca")]))
+            .expect_err("conflict")
+            .to_string();
+        assert!(error.contains("LOCKGATE_ environment variables"), "{error}");
+    }
+
+    #[test]
+    fn debug_hides_secrets() {
+        let settings = env(&[
+            ("LOCKGATE_SASL_PASSWORD", "hunter2"),
+            ("LOCKGATE_TLS_CLIENT_KEY_PEM", "hunter2"),
+            ("LOCKGATE_TLS_CLIENT_CERT_PEM", "hunter2"),
+            ("LOCKGATE_SSH_PRIVATE_KEY", "hunter2"),
+            ("LOCKGATE_SSH_PASSPHRASE", "hunter2"),
+            ("LOCKGATE_BOOTSTRAP_SERVERS", "a:1"),
+        ]);
+        assert!(!format!("{settings:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn from_env_error_names_known_mechanisms() {
+        let error = Settings::from_env(|name| (name == "LOCKGATE_SASL_MECHANISM").then(|| "GSSAPI".into()))
+            .expect_err("refused")
+            .to_string();
+        assert!(error.contains("SCRAM-SHA-512") && error.contains("GSSAPI"), "{error}");
+    }
+}

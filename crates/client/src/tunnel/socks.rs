@@ -1,0 +1,258 @@
+//! A SOCKS5 server (RFC 1928, RFC 1929) on a port of this machine, since krafka's clients can use a proxy but no other kind of
+//! connection. Its password keeps other users of the machine out.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use krafka::ProxyConfig;
+use lockgate_common::Secret;
+use rand::distr::{Alphanumeric, SampleString};
+use subtle::ConstantTimeEq;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional_with_sizes};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::{SharedSshSession, TunnelError};
+use crate::error::Error;
+
+const USERNAME: &str = "lockgate";
+/// Far beyond guessing.
+const PASSWORD_LETTERS: usize = 32;
+/// For what a client says first. It is on the same machine.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
+/// The size of an SSH packet (bytes).
+const BUFFER: usize = 32 << 10;
+
+const SOCKS_VERSION: u8 = 5;
+const LOGIN_VERSION: u8 = 1;
+const PASSWORD_METHOD: u8 = 2;
+const NO_METHOD: u8 = 0xFF;
+const CONNECT: u8 = 1;
+
+/// How the server answers a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SocksReply {
+    Succeeded = 0,
+    GeneralFailure = 1,
+    HostUnreachable = 4,
+    CommandNotSupported = 7,
+}
+
+/// Connects its clients through an SSH session. It takes no new ones after it is dropped.
+pub(crate) struct SocksServer {
+    address: SocketAddr,
+    password: Secret,
+    accepting: JoinHandle<()>,
+    failure: Arc<Mutex<Option<Error>>>,
+}
+
+impl SocksServer {
+    /// `connect_timeout` is for the SSH host's connection to a broker.
+    pub(crate) async fn start(session: SharedSshSession, connect_timeout: Duration) -> io::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let address = listener.local_addr()?;
+        let password = Secret::new(Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_LETTERS));
+        let failure = Arc::<Mutex<Option<Error>>>::default();
+        let tunnel = SocksTunnel { session, connect_timeout, password: password.clone(), failure: failure.clone() };
+        let accepting = tokio::spawn(accept_clients(listener, tunnel));
+        Ok(Self { address, password, accepting, failure })
+    }
+
+    pub(crate) fn proxy_config(&self) -> ProxyConfig {
+        ProxyConfig::with_credentials(self.address.to_string(), USERNAME, self.password.expose())
+    }
+
+    /// Why the last connection failed, unless one has succeeded since. SOCKS has only a number for that.
+    pub(crate) fn last_failure(&self) -> Option<Error> {
+        self.failure.lock().expect("nothing panics while it holds the lock").clone()
+    }
+}
+
+impl Drop for SocksServer {
+    fn drop(&mut self) {
+        self.accepting.abort();
+    }
+}
+
+/// What a connection of a client needs.
+#[derive(Clone)]
+struct SocksTunnel {
+    session: SharedSshSession,
+    connect_timeout: Duration,
+    password: Secret,
+    failure: Arc<Mutex<Option<Error>>>,
+}
+
+async fn accept_clients(listener: TcpListener, tunnel: SocksTunnel) {
+    loop {
+        match listener.accept().await {
+            Ok((client, _)) => {
+                let tunnel = tunnel.clone();
+                tokio::spawn(async move {
+                    if let Err(error) = tunnel.serve(client).await {
+                        tracing::debug!(%error, "connection through SSH ended");
+                    }
+                });
+            }
+            Err(error) => {
+                // Such as too many open files. Without the pause this would take all of a processor.
+                tracing::debug!(%error, "connection not accepted");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+}
+
+impl SocksTunnel {
+    async fn serve(&self, mut client: TcpStream) -> io::Result<()> {
+        client.set_nodelay(true)?;
+        let Some(server) = timeout(GREETING_TIMEOUT, read_request(&mut client, &self.password)).await?? else {
+            return Ok(());
+        };
+        let connected = self.session.open_tcp(&server, self.connect_timeout).await;
+        let (failure, connected) = match connected {
+            Ok(broker) => (None, Ok(broker)),
+            Err(TunnelError::Host(error)) => (Some(Error::Ssh(error)), Err(SocksReply::GeneralFailure)),
+            Err(TunnelError::Broker(reason)) => {
+                (Some(Error::Unreachable { tried: vec![(server, reason)] }), Err(SocksReply::HostUnreachable))
+            }
+        };
+        *self.failure.lock().expect("nothing panics while it holds the lock") = failure;
+        match connected {
+            Ok(mut broker) => {
+                reply(&mut client, SocksReply::Succeeded).await?;
+                copy_bidirectional_with_sizes(&mut client, &mut broker, BUFFER, BUFFER).await.map(drop)
+            }
+            Err(failure) => reply(&mut client, failure).await,
+        }
+    }
+}
+
+/// Lets the client log in and reads where it wants to connect to: `host:port`. `None` if it was refused.
+async fn read_request(
+    client: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    password: &Secret,
+) -> io::Result<Option<String>> {
+    if client.read_u8().await? != SOCKS_VERSION {
+        return Err(invalid("a greeting of another protocol"));
+    }
+    if !read_bytes(client).await?.contains(&PASSWORD_METHOD) {
+        client.write_all(&[SOCKS_VERSION, NO_METHOD]).await?;
+        return Ok(None);
+    }
+    client.write_all(&[SOCKS_VERSION, PASSWORD_METHOD]).await?;
+    client.read_u8().await?;
+    let login = (read_bytes(client).await?, read_bytes(client).await?);
+    let is_known = login.0 == USERNAME.as_bytes() && bool::from(login.1.ct_eq(password.expose().as_bytes()));
+    client.write_all(&[LOGIN_VERSION, u8::from(!is_known)]).await?;
+    if !is_known {
+        return Ok(None);
+    }
+    let [_version, command, _reserved] = read_array(client).await?;
+    let server = read_server(client).await?;
+    if command != CONNECT {
+        reply(client, SocksReply::CommandNotSupported).await?;
+        return Ok(None);
+    }
+    Ok(Some(server))
+}
+
+/// An address of any of the three kinds, as `host:port`.
+async fn read_server(client: &mut (impl AsyncRead + Unpin)) -> io::Result<String> {
+    let host = match client.read_u8().await? {
+        1 => Ipv4Addr::from(read_array(client).await?).to_string(),
+        3 => String::from_utf8(read_bytes(client).await?).map_err(|_| invalid("a host name that is not UTF-8"))?,
+        4 => format!("[{}]", Ipv6Addr::from(read_array::<16>(client).await?)),
+        _ => return Err(invalid("an address of an unknown kind")),
+    };
+    Ok(format!("{host}:{}", client.read_u16().await?))
+}
+
+/// The address in the reply is that of the connection's other end, which SSH does not tell and clients ignore.
+async fn reply(client: &mut (impl AsyncWrite + Unpin), reply: SocksReply) -> io::Result<()> {
+    client.write_all(&[SOCKS_VERSION, reply as u8, 0, 1, 0, 0, 0, 0, 0, 0]).await
+}
+
+/// Bytes with their number in front.
+async fn read_bytes(client: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; client.read_u8().await?.into()];
+    client.read_exact(&mut bytes).await?;
+    Ok(bytes)
+}
+
+async fn read_array<const N: usize>(client: &mut (impl AsyncRead + Unpin)) -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    client.read_exact(&mut bytes).await?;
+    Ok(bytes)
+}
+
+fn invalid(reason: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::duplex;
+    use tokio_socks::Error as SocksError;
+    use tokio_socks::tcp::Socks5Stream;
+
+    use super::*;
+
+    /// What the server has read, and whether the client is connected.
+    async fn connect(target: &str, password: &str, answer: SocksReply) -> (Option<String>, Result<(), SocksError>) {
+        let (client, mut server) = duplex(1024);
+        let serve = async {
+            let request = read_request(&mut server, &"correct".into()).await.expect("a request");
+            if request.is_some() {
+                reply(&mut server, answer).await.expect("sent");
+            }
+            request
+        };
+        let connect = Socks5Stream::connect_with_password_and_socket(client, target, USERNAME, password);
+        let (request, connected) = tokio::join!(serve, connect);
+        (request, connected.map(drop))
+    }
+
+    #[tokio::test]
+    async fn request_of_each_address_kind_is_read_as_host_and_port() {
+        for target in ["broker-1.example:9093", "10.0.0.1:9093", "[fd00::1]:9093"] {
+            let (request, connected) = connect(target, "correct", SocksReply::Succeeded).await;
+            assert_eq!(request.as_deref(), Some(target));
+            connected.expect("connected");
+        }
+    }
+
+    #[tokio::test]
+    async fn client_learns_that_host_is_unreachable() {
+        let (_, connected) = connect("b1:9093", "correct", SocksReply::HostUnreachable).await;
+        assert!(matches!(connected, Err(SocksError::HostUnreachable)), "{connected:?}");
+    }
+
+    #[tokio::test]
+    async fn client_with_wrong_password_is_refused() {
+        for password in ["wrong", "correct ", "corrects", "c"] {
+            let (request, connected) = connect("b1:9093", password, SocksReply::Succeeded).await;
+            assert_eq!(request, None);
+            assert!(matches!(connected, Err(SocksError::PasswordAuthFailure(_))), "{connected:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn client_without_password_is_refused() {
+        let ((client, mut server), password) = (duplex(1024), Secret::new("correct"));
+        let connect = Socks5Stream::connect_with_socket(client, "b1:9093");
+        let (request, connected) = tokio::join!(read_request(&mut server, &password), connect);
+        assert_eq!(request.expect("a greeting"), None);
+        assert!(matches!(connected, Err(SocksError::NoAcceptableAuthMethods)), "{connected:?}");
+    }
+
+    #[tokio::test]
+    async fn other_protocol_is_an_error() {
+        let (mut client, mut server) = duplex(1024);
+        client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("sent");
+        read_request(&mut server, &"correct".into()).await.expect_err("no SOCKS5");
+    }
+}

@@ -1,0 +1,53 @@
+//! Lockgate's extensions of the Kafka protocol: tagged fields of Kafka's requests, and what they contain.
+//!
+//! Other brokers and clients ignore tagged fields that they do not know. `docs/protocol-extensions.md` describes each.
+
+mod rotation;
+mod status;
+
+pub use rotation::{AuthorityProgress, AuthorityStage, AuthorityStep, Rotation};
+pub use status::{ActiveVersions, BrokerStatus, ClusterStatus, ShardStatus};
+
+macro_rules! tagged_fields {
+    ($($(#[$doc:meta])* $name:ident = $tag:literal;)*) => {
+        $($(#[$doc])* pub const $name: i32 = $tag;)*
+
+        #[cfg(test)]
+        const TAGS: &[i32] = &[$($name),*];
+    };
+}
+
+// Kafka numbers its own fields from 0. A number is never reused.
+tagged_fields! {
+    /// In DescribeCluster, asks for the [`ClusterStatus`]. In ElectLeaders, drains a broker. In responses, has the result of
+    /// every extension.
+    LOCKGATE_TAG = 10_000;
+    /// In ElectLeaders: a [`Rotation`] as JSON.
+    ROTATION_TAG = 10_001;
+    /// In DescribeCluster: a request for one broker, with its id (4 bytes), the API key and version (2 bytes each), and the body.
+    RELAY_TAG = 10_002;
+    /// In ElectLeaders: the address of a lost broker.
+    FORGET_TAG = 10_003;
+    /// In DescribeCluster: a request of the registry's REST API, with method, target and body separated by spaces. The response has
+    /// the status (2 bytes) and the body.
+    REGISTRY_TAG = 10_004;
+    /// In the filters of DescribeAcls and DeleteAcls: "any resource type" includes subjects, which Kafka's tools do not know.
+    SUBJECT_ACLS_TAG = 10_005;
+    /// In DescribeCluster: a request for a page of the console, as JSON.
+    CONSOLE_TAG = 10_006;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::TAGS;
+
+    #[test]
+    fn tags_are_unique_and_documented() {
+        assert!(TAGS.is_sorted_by(|a, b| a < b), "tags must be unique and in ascending order");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/protocol-extensions.md");
+        let page = std::fs::read_to_string(path).expect("the page exists");
+        for tag in TAGS {
+            assert!(page.contains(&format!("\n| {tag} |")), "docs/protocol-extensions.md has no row for {tag}");
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Commands that rotate the certificate authority and the first users' passwords.
+
+use serde::{Deserialize, Serialize};
+
+/// What is to be replaced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Rotation {
+    /// The certificate authority, a step of it.
+    Authority(AuthorityStep),
+    /// Nothing yet: asks for a certificate signing request for the next authority. The answer is PEM text.
+    AuthorityRequest,
+    /// The certificate authority: its first step, with the certificate that another PKI has made for the request. PEM text,
+    /// with the issuers behind it.
+    AuthorityCertificate(String),
+    /// The password of a user whose credential lies below the cluster's URL.
+    Password(String),
+}
+
+/// Steps of replacing the certificate authority, in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AuthorityStep {
+    /// Make the next one, and trust both.
+    Begin,
+    /// Have the next one sign the brokers' certificates.
+    Switch,
+    /// Trust the former one no more.
+    Finish,
+}
+
+/// How far the certificate authority is replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AuthorityStage {
+    /// There is one.
+    Settled,
+    /// The next one is there and trusted, and the former still signs.
+    Begun,
+    /// The new one signs, and the former is still trusted.
+    Switched,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuthorityProgress {
+    pub stage: AuthorityStage,
+    /// Not 0: the step is still to be done, and can be after this time (seconds). Until then a broker may not have heard of the
+    /// one before.
+    pub wait_seconds: u64,
+}

@@ -1,0 +1,70 @@
+//! The status of a cluster, as `lockgate cluster status` shows it.
+
+use serde::{Deserialize, Serialize};
+
+/// A cluster as its controller knows it, or a broker that is its whole cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterStatus {
+    pub cluster_id: String,
+    /// The broker that leads the catalog.
+    pub controller: Option<i32>,
+    /// Every broker is heard, every shard is served, and none is to be moved.
+    pub balanced: bool,
+    pub catalog_version: u64,
+    /// Versions that all brokers of the cluster have activated; empty for a single broker.
+    pub active_versions: Option<ActiveVersions>,
+    /// By id.
+    pub brokers: Vec<BrokerStatus>,
+    /// By number, the catalog's first; empty for a single broker.
+    pub shards: Vec<ShardStatus>,
+}
+
+/// Raised once every broker of the cluster supports more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ActiveVersions {
+    /// Of what brokers say to each other.
+    pub protocol: u32,
+    /// Of the catalog's records.
+    pub catalog: u32,
+}
+
+/// One broker that is registered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrokerStatus {
+    pub id: i32,
+    pub zone: String,
+    /// The version of Lockgate that it runs.
+    pub release: String,
+    /// Where other brokers reach it.
+    pub address: Option<String>,
+    /// One life of the process.
+    pub incarnation: Option<String>,
+    pub up_seconds: u64,
+    /// It hands its shards over, or has done so, and takes none.
+    pub draining: bool,
+    /// How much of the catalog it has applied.
+    pub catalog_version: u64,
+    /// How far its clock is ahead of the controller's; negative when behind.
+    pub clock_ahead_ms: i64,
+}
+
+/// One shard of the bucket, with the partitions that lie in it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardStatus {
+    /// 0 holds the catalog.
+    pub shard: u32,
+    /// The broker that serves it, when one does.
+    pub owner: Option<i32>,
+    /// The leader epoch of its partitions.
+    pub epoch: Option<u64>,
+    pub partitions: u64,
+    /// How long its oldest write waits to be durable; 0 when none waits.
+    pub oldest_write_ms: u64,
+}
+
+impl ClusterStatus {
+    /// The shards that a broker serves.
+    pub fn shards_of(&self, broker: i32) -> Vec<u32> {
+        self.shards.iter().filter(|shard| shard.owner == Some(broker)).map(|shard| shard.shard).collect()
+    }
+}

@@ -1,0 +1,14 @@
+//! What the broker, the command line and the provider share. It depends on none of our other crates.
+
+pub mod clock;
+pub mod crypto;
+pub mod extensions;
+pub mod hcl;
+pub mod limits;
+pub mod names;
+pub mod pem;
+mod secret;
+pub mod text;
+pub mod version;
+
+pub use secret::Secret;

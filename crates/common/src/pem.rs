@@ -1,0 +1,237 @@
+//! Certificates and private keys as PEM text, also in the forms that environment variables and CI systems make of it: with line
+//! breaks that are written as `\n`, are spaces, or are missing.
+//!
+//! The parsers of libraries quote the text in their errors, and so would show a private key. No error here does.
+
+use base64::Engine;
+use base64::alphabet::STANDARD;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use thiserror::Error;
+
+/// Why a text has no certificate or key that can be used. No message quotes it.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+pub enum PemError {
+    #[error("it is not PEM text: there is no -----BEGIN line")]
+    NoBlock,
+    #[error(
+        "a PEM block in it is cut off or damaged; copy the whole text, from -----BEGIN to the end of the -----END line"
+    )]
+    Damaged,
+    #[error("it holds no certificate (-----BEGIN CERTIFICATE-----)")]
+    NoCertificate,
+    #[error(
+        "it holds no private key (-----BEGIN PRIVATE KEY-----); an SSH key is of another format, and a certificate is no key"
+    )]
+    NoKey,
+    #[error(
+        "the private key has a password, which is not supported: write the key without one with `openssl pkey -in \
+         KEY -out NEW-KEY`, and let only its user read the new file"
+    )]
+    Encrypted,
+    #[error(
+        "the private key is of a kind that is not supported here: make one with `openssl genpkey -algorithm EC -pkeyopt \
+         ec_paramgen_curve:P-256 -out KEY`, and a certificate for it (P-384, Ed25519 and RSA from 2048 bits do as well)"
+    )]
+    UnsupportedKey,
+}
+
+/// The part between a BEGIN and an END line.
+struct Block<'a> {
+    label: &'a str,
+    body: &'a str,
+}
+
+/// With or without `=` at the end, since some programs leave it out.
+const LENIENT: GeneralPurpose = GeneralPurpose::new(
+    &STANDARD,
+    GeneralPurposeConfig::new()
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent)
+        .with_decode_allow_trailing_bits(true),
+);
+
+/// All certificates, at least one. Text around the blocks and blocks of other kinds are passed over.
+pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, PemError> {
+    let blocks = blocks(text)?;
+    let certificates = blocks.iter().filter(|block| matches!(block.label, "CERTIFICATE" | "X509 CERTIFICATE"));
+    let certificates: Vec<_> =
+        certificates.map(|block| block.der().map(CertificateDer::from)).collect::<Result<_, _>>()?;
+    if certificates.is_empty() { Err(PemError::NoCertificate) } else { Ok(certificates) }
+}
+
+/// The first private key, if TLS can use it.
+pub fn private_key(text: &str) -> Result<PrivateKeyDer<'static>, PemError> {
+    for block in blocks(text)? {
+        // OpenSSL's old form says so in a header line.
+        if block.label == "ENCRYPTED PRIVATE KEY" || block.body.contains("ENCRYPTED") {
+            return Err(PemError::Encrypted);
+        }
+        let key = match block.label {
+            "PRIVATE KEY" => PrivateKeyDer::Pkcs8(block.der()?.into()),
+            "RSA PRIVATE KEY" => PrivateKeyDer::Pkcs1(block.der()?.into()),
+            "EC PRIVATE KEY" => PrivateKeyDer::Sec1(block.der()?.into()),
+            _ => continue,
+        };
+        return match rustls::crypto::ring::sign::any_supported_type(&key) {
+            Ok(_) => Ok(key),
+            Err(_) => Err(PemError::UnsupportedKey),
+        };
+    }
+    Err(PemError::NoKey)
+}
+
+/// The certificates as text that every parser takes, and nothing else of the text. One that is such stays as it is.
+pub fn certificate_bundle(text: &str) -> Result<String, PemError> {
+    let certificates = certificates(text)?;
+    let plain = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
+    match plain.is_ok_and(|plain| plain == certificates) && !text.contains("PRIVATE KEY") {
+        true => Ok(text.to_owned()),
+        false => Ok(certificate_text(&certificates)),
+    }
+}
+
+/// PEM text as every parser takes it.
+pub fn certificate_text(certificates: &[CertificateDer<'_>]) -> String {
+    certificates.iter().map(|certificate| encode("CERTIFICATE", certificate)).collect()
+}
+
+/// The same of a key, which is secret.
+pub fn private_key_text(key: &PrivateKeyDer<'_>) -> String {
+    let label = match key {
+        PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
+        PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
+        _ => "PRIVATE KEY",
+    };
+    encode(label, key.secret_der())
+}
+
+fn encode(label: &str, der: &[u8]) -> String {
+    let base64 = base64::prelude::BASE64_STANDARD.encode(der);
+    let mut text = format!("-----BEGIN {label}-----\n");
+    for line in base64.as_bytes().chunks(64) {
+        text.extend(line.iter().map(|letter| char::from(*letter)));
+        text.push('\n');
+    }
+    text + "-----END " + label + "-----\n"
+}
+
+fn blocks(text: &str) -> Result<Vec<Block<'_>>, PemError> {
+    const BEGIN: &str = "-----BEGIN ";
+    const END: &str = "-----END ";
+    const DASHES: &str = "-----";
+    let mut blocks = Vec::new();
+    let mut rest = text;
+    while let Some((_, begun)) = rest.split_once(BEGIN) {
+        let (label, begun) = begun.split_once(DASHES).ok_or(PemError::Damaged)?;
+        let (body, ended) = begun.split_once(END).ok_or(PemError::Damaged)?;
+        let (end, after) = ended.split_once(DASHES).ok_or(PemError::Damaged)?;
+        if end != label || body.contains(BEGIN) {
+            return Err(PemError::Damaged);
+        }
+        blocks.push(Block { label, body });
+        rest = after;
+    }
+    if blocks.is_empty() { Err(PemError::NoBlock) } else { Ok(blocks) }
+}
+
+impl Block<'_> {
+    fn der(&self) -> Result<Vec<u8>, PemError> {
+        // Header lines have a colon, which base64 does not.
+        let lines = self.body.lines().filter(|line| !line.contains(':'));
+        let mut base64 = String::with_capacity(self.body.len());
+        for line in lines {
+            let mut letters = line.chars().peekable();
+            while let Some(letter) = letters.next() {
+                match letter {
+                    // `\n`, `\r\n`, `\\n`, or one that joins lines.
+                    '\\' => drop(letters.next_if(|next| matches!(next, 'n' | 'r'))),
+                    letter if letter.is_whitespace() => {}
+                    letter => base64.push(letter),
+                }
+            }
+        }
+        match LENIENT.decode(base64) {
+            Ok(der) if !der.is_empty() => Ok(der),
+            _ => Err(PemError::Damaged),
+        }
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::testing::{CERTIFICATE, KEY, reformatted};
+    use super::*;
+
+    #[test]
+    fn parsers_accept_any_line_breaks() {
+        let (key, certificate) = (private_key(KEY).expect("a key"), certificates(CERTIFICATE).expect("a certificate"));
+        assert_eq!(private_key_text(&key), KEY);
+        assert_eq!(certificate_text(&certificate), CERTIFICATE);
+        for text in reformatted(KEY) {
+            assert_eq!(private_key(&text), Ok(key.clone_key()), "{text}");
+        }
+        for text in reformatted(CERTIFICATE) {
+            assert_eq!(certificates(&text).as_ref(), Ok(&certificate), "{text}");
+            assert_eq!(certificates(&(text.clone() + &text)).map(|found| found.len()), Ok(2), "{text}");
+        }
+    }
+
+    #[test]
+    fn certificate_bundle_changes_only_irregular_text() {
+        let commented = format!("# our CA\r\n{CERTIFICATE}");
+        assert_eq!(certificate_bundle(&commented).as_ref(), Ok(&commented));
+        for text in [format!("{KEY}{CERTIFICATE}"), CERTIFICATE.replace('\n', "\\n")] {
+            assert_eq!(certificate_bundle(&text).as_deref(), Ok(CERTIFICATE));
+        }
+    }
+
+    #[test]
+    fn parse_error_names_the_mistake() {
+        let label = |label: &str| KEY.replace("PRIVATE KEY", label);
+        let old = KEY.replacen("-----\n", "-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n", 1);
+        for (text, error) in [
+            ("hunter2".to_owned(), PemError::NoBlock),
+            (KEY[..KEY.len() - 20].to_owned(), PemError::Damaged),
+            (KEY.replace("M", "!"), PemError::Damaged),
+            (CERTIFICATE.to_owned(), PemError::NoKey),
+            (label("OPENSSH PRIVATE KEY"), PemError::NoKey),
+            (label("ENCRYPTED PRIVATE KEY"), PemError::Encrypted),
+            (old.clone(), PemError::Encrypted),
+            (old.replace('\n', "\\n"), PemError::Encrypted),
+            (label("RSA PRIVATE KEY"), PemError::UnsupportedKey),
+        ] {
+            assert_eq!(private_key(&text), Err(error), "{text}");
+        }
+        assert_eq!(certificates(KEY), Err(PemError::NoCertificate));
+    }
+
+    #[test]
+    fn parse_error_never_quotes_the_text() {
+        let mut random = StdRng::seed_from_u64(1);
+        let secret: Vec<&str> = KEY.lines().filter(|line| !line.starts_with('-')).collect();
+        for _ in 0..500 {
+            let texts = reformatted(KEY);
+            let mut text: Vec<char> = texts[random.random_range(0..texts.len())].chars().collect();
+            for _ in 0..random.random_range(1..4) {
+                let at = random.random_range(0..text.len());
+                match random.random_range(0..3) {
+                    0 => drop(text.remove(at)),
+                    1 => text.insert(at, random.random()),
+                    _ => text.truncate(at.max(1)),
+                }
+            }
+            let text: String = text.into_iter().collect();
+            for error in [private_key(&text).err(), certificates(&text).err()].into_iter().flatten() {
+                let shown = format!("{error} {error:?}");
+                assert!(secret.iter().all(|line| !shown.contains(&line[..8])), "{shown}");
+            }
+        }
+    }
+}

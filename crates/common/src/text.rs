@@ -1,0 +1,285 @@
+//! Reads small text files in the encodings that editors save: UTF-8 with or without a byte order mark, or UTF-16 with one, as
+//! Windows Notepad and PowerShell write it. All text inputs of users are read here.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::Path;
+
+/// Far above any password, key, CA bundle or config file (bytes).
+const MAX_BYTES: u64 = 16 << 20;
+/// Read at once when UTF-16 is converted (bytes).
+const CHUNK: usize = 64 << 10;
+const UTF8_MARK: [u8; 3] = [0xEF, 0xBB, 0xBF];
+const UTF16_LE_MARK: [u8; 2] = [0xFF, 0xFE];
+const UTF16_BE_MARK: [u8; 2] = [0xFE, 0xFF];
+
+/// The whole text of a small file. No error repeats any of it.
+pub fn read(path: &Path) -> io::Result<String> {
+    decode_text(read_bytes(path)?)
+}
+
+/// A properties file: Java reads those as ISO 8859-1, so what is not UTF-8 is that.
+pub fn read_java(path: &Path) -> io::Result<String> {
+    let bytes = read_bytes(path)?;
+    match std::str::from_utf8(&bytes) {
+        Err(_) if !bytes.contains(&0) => Ok(bytes.into_iter().map(char::from).collect()),
+        _ => decode_text(bytes),
+    }
+}
+
+/// The password or token that a file holds, without the last line's end. It may have several lines, as `openssl rand -base64 64`
+/// writes them.
+pub fn read_secret(path: &Path) -> io::Result<String> {
+    Ok(read(path)?.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// The first line of `input`, without its end.
+pub fn first_line(input: impl Read) -> io::Result<String> {
+    let mut line = Vec::new();
+    BufReader::new(Utf8Reader::new(input).take(MAX_BYTES)).read_until(b'\n', &mut line)?;
+    let line = decode_text(line)?;
+    Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    Utf8Reader::new(File::open(path)?).take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
+    match bytes.len() as u64 > MAX_BYTES {
+        true => Err(invalid(format!("it is longer than {} MiB", MAX_BYTES >> 20))),
+        false => Ok(bytes),
+    }
+}
+
+fn decode_text(bytes: Vec<u8>) -> io::Result<String> {
+    let line_at = |at: usize, bytes: &[u8]| bytes[..at].iter().filter(|byte| **byte == b'\n').count() + 1;
+    if let Some(at) = bytes.iter().position(|byte| *byte == 0) {
+        let line = line_at(at, &bytes);
+        return Err(invalid(format!("it is binary, or text in another encoding than UTF-8 (line {line})")));
+    }
+    String::from_utf8(bytes).map_err(|error| {
+        let line = line_at(error.utf8_error().valid_up_to(), error.as_bytes());
+        invalid(format!("line {line} is not UTF-8; save the file as UTF-8"))
+    })
+}
+
+fn invalid(reason: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason.into())
+}
+
+/// Removes the byte order mark from the text of another reader, and converts UTF-16 to UTF-8. Input without a mark passes unchanged,
+/// and so may be binary.
+pub struct Utf8Reader<R> {
+    inner: R,
+    encoding: Encoding,
+    /// Read from `inner`, and not yet converted.
+    raw: Vec<u8>,
+    /// Converted; those before `at` are already read.
+    ready: Vec<u8>,
+    at: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Encoding {
+    Unknown,
+    /// No conversion.
+    Bytes,
+    Utf16 {
+        big_endian: bool,
+    },
+}
+
+impl<R: Read> Utf8Reader<R> {
+    pub fn new(inner: R) -> Self {
+        Self { inner, encoding: Encoding::Unknown, raw: Vec::new(), ready: Vec::new(), at: 0 }
+    }
+
+    /// Detects the mark. Reads no more than it must: the first line of a terminal may be shorter than a mark.
+    fn detect(&mut self) -> io::Result<()> {
+        loop {
+            let marks: [(&[u8], Encoding); 3] = [
+                (&UTF8_MARK, Encoding::Bytes),
+                (&UTF16_LE_MARK, Encoding::Utf16 { big_endian: false }),
+                (&UTF16_BE_MARK, Encoding::Utf16 { big_endian: true }),
+            ];
+            if let Some((mark, encoding)) = marks.into_iter().find(|(mark, _)| self.raw.starts_with(mark)) {
+                self.encoding = encoding;
+                self.raw.drain(..mark.len());
+                break;
+            }
+            let undecided = marks.iter().any(|(mark, _)| mark.starts_with(&self.raw));
+            if !undecided || self.fill()? == 0 {
+                self.encoding = Encoding::Bytes;
+                break;
+            }
+        }
+        if self.encoding == Encoding::Bytes {
+            self.ready = std::mem::take(&mut self.raw);
+        }
+        Ok(())
+    }
+
+    /// Reads more into `raw`.
+    fn fill(&mut self) -> io::Result<usize> {
+        let before = self.raw.len();
+        self.raw.resize(before + CHUNK, 0);
+        let read = loop {
+            match self.inner.read(&mut self.raw[before..]) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                read => break read,
+            }
+        };
+        self.raw.truncate(before + read.as_ref().copied().unwrap_or(0));
+        read
+    }
+
+    /// Converts the complete characters of `raw`; half a unit or surrogate pair waits for the rest.
+    fn convert(&mut self, big_endian: bool, ended: bool) -> io::Result<()> {
+        let unit = |pair: &[u8]| match big_endian {
+            true => u16::from_be_bytes([pair[0], pair[1]]),
+            false => u16::from_le_bytes([pair[0], pair[1]]),
+        };
+        let mut complete = self.raw.len() & !1;
+        let is_high = |unit: u16| (0xD800..0xDC00).contains(&unit);
+        if !ended && complete >= 2 && is_high(unit(&self.raw[complete - 2..])) {
+            complete -= 2;
+        }
+        if ended && self.raw.len() % 2 == 1 {
+            return Err(invalid("it begins like UTF-16, and its last character is incomplete"));
+        }
+        let text: Result<String, _> = char::decode_utf16(self.raw[..complete].chunks_exact(2).map(unit)).collect();
+        let text = text.map_err(|_| invalid("it begins like UTF-16, and is none; save it as UTF-8"))?;
+        self.raw.drain(..complete);
+        (self.ready, self.at) = (text.into_bytes(), 0);
+        Ok(())
+    }
+}
+
+impl<R: Read> Read for Utf8Reader<R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if into.is_empty() {
+            return Ok(0);
+        }
+        if self.encoding == Encoding::Unknown {
+            self.detect()?;
+        }
+        while self.at == self.ready.len() {
+            let Encoding::Utf16 { big_endian } = self.encoding else { return self.inner.read(into) };
+            let ended = self.fill()? == 0;
+            if ended && self.raw.is_empty() {
+                return Ok(0);
+            }
+            self.convert(big_endian, ended)?;
+        }
+        let length = into.len().min(self.ready.len() - self.at);
+        into[..length].copy_from_slice(&self.ready[self.at..self.at + length]);
+        self.at += length;
+        Ok(length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    /// The text in each encoding.
+    fn encodings(text: &str) -> [Vec<u8>; 4] {
+        let utf16 = |mark: [u8; 2], bytes: fn(u16) -> [u8; 2]| {
+            mark.into_iter().chain(text.encode_utf16().flat_map(bytes)).collect::<Vec<u8>>()
+        };
+        [
+            text.as_bytes().to_vec(),
+            [&UTF8_MARK, text.as_bytes()].concat(),
+            utf16(UTF16_LE_MARK, u16::to_le_bytes),
+            utf16(UTF16_BE_MARK, u16::to_be_bytes),
+        ]
+    }
+
+    fn file(bytes: &[u8]) -> tempfile::NamedTempFile {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(file.path(), bytes).expect("written");
+        file
+    }
+
+    #[test]
+    fn read_secret_accepts_every_encoding() {
+        for end in ["", "\n", "\r\n", "\n\n"] {
+            for bytes in encodings(&format!("pä😀ss {end}")) {
+                assert_eq!(read_secret(file(&bytes).path()).expect("text"), "pä😀ss ", "{bytes:?}");
+                assert_eq!(first_line(&*bytes).expect("text"), "pä😀ss ", "{bytes:?}");
+            }
+        }
+    }
+
+    /// Gives its bytes in pieces of random length, as pipes do.
+    struct Pieces<'a>(&'a [u8], StdRng);
+
+    impl Read for Pieces<'_> {
+        fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+            let most = self.1.random_range(1..5).min(into.len());
+            self.0.read(&mut into[..most])
+        }
+    }
+
+    #[test]
+    fn utf8_reader_converts_any_text_in_any_pieces() {
+        let mut random = StdRng::seed_from_u64(8);
+        for round in 0..300 {
+            let length = random.random_range(0..20);
+            // The byte order mark itself is a character too, but no text begins with it.
+            let text: String =
+                (0..length).map(|_| random.random::<char>()).filter(|letter| *letter != '\u{feff}').collect();
+            for bytes in encodings(&text) {
+                let mut read = Vec::new();
+                let pieces = Pieces(&bytes, StdRng::seed_from_u64(round));
+                Utf8Reader::new(pieces).read_to_end(&mut read).expect("readable");
+                assert_eq!(read, text.as_bytes(), "{bytes:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn read_java_accepts_latin_1() {
+        assert_eq!(read_java(file(b"# \xE4\n").path()).expect("text"), "# ä\n");
+        assert_eq!(read_java(file("# ä\n".as_bytes()).path()).expect("text"), "# ä\n");
+        read_java(file(b"PK\0\xE4").path()).expect_err("binary");
+    }
+
+    #[test]
+    fn utf8_reader_passes_binary_data_without_mark() {
+        for bytes in [&b"\xEF\xBB"[..], b"\xFF", b"\x00\xFF\xFE", b"\xEF\xBBx\xBF", b""] {
+            let mut read = Vec::new();
+            Utf8Reader::new(bytes).read_to_end(&mut read).expect("readable");
+            assert_eq!(read, bytes);
+        }
+    }
+
+    #[test]
+    fn first_line_does_not_wait_for_a_second() {
+        struct Terminal(bool);
+        impl Read for Terminal {
+            fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+                assert!(!std::mem::replace(&mut self.0, true), "a second line was waited for");
+                into[..2].copy_from_slice(b"x\n");
+                Ok(2)
+            }
+        }
+        assert_eq!(first_line(Terminal(false)).expect("a line"), "x");
+    }
+
+    #[test]
+    fn read_secret_of_binary_file_fails_without_its_content() {
+        for (bytes, reason) in [
+            (&b"one\nhunter2\xE4\n"[..], "line 2 is not UTF-8"),
+            (b"hunter2\0", "binary"),
+            (b"\xFF\xFEh\0u", "incomplete"),
+            (b"\xFF\xFE\x00\xDCx\0", "save it as UTF-8"),
+        ] {
+            let error = read_secret(file(bytes).path()).expect_err(reason).to_string();
+            assert!(error.contains(reason) && !error.contains("hunter"), "{error}");
+        }
+        assert_eq!(read_secret(file(b"two\nlines\n").path()).expect("text"), "two\nlines");
+    }
+}

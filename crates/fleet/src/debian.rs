@@ -1,0 +1,130 @@
+//! A `.deb` made of the program itself, for machines that install the broker at their first start.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::path::Path;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use tar::{Builder, EntryType, Header};
+
+use crate::files::{NEEDRESTART, SERVICE_FILES};
+use crate::payload::{Payload, PayloadKind};
+
+const DEFAULT_CONFIG: (&str, &str) = ("/etc/lockgate/lockgate.toml", include_str!("../../../packaging/lockgate.toml"));
+const PROGRAM: &str = "/usr/bin/lockgate";
+const SCRIPTS: [(&str, &str); 3] = [
+    ("postinst", include_str!("../../../packaging/deb/postinst")),
+    ("prerm", include_str!("../../../packaging/deb/prerm")),
+    ("postrm", include_str!("../../../packaging/deb/postrm")),
+];
+
+/// The packages of `make dist` additionally contain manuals and completions.
+pub(crate) fn package(program: &Payload) -> io::Result<Vec<u8>> {
+    let mut data = Archive::default();
+    for (path, text) in SERVICE_FILES.into_iter().chain([NEEDRESTART, DEFAULT_CONFIG]) {
+        data.add(path, 0o644, text.as_bytes())?;
+    }
+    data.add(PROGRAM, 0o755, program.content())?;
+    let mut control = Archive::default();
+    control.add("/control", 0o644, control_file(program).as_bytes())?;
+    control.add("/conffiles", 0o644, include_bytes!("../../../packaging/deb/conffiles"))?;
+    for (name, text) in SCRIPTS {
+        control.add(&format!("/{name}"), 0o755, text.as_bytes())?;
+    }
+    let mut package = b"!<arch>\n".to_vec();
+    for (name, content) in
+        [("debian-binary", b"2.0\n".to_vec()), ("control.tar.gz", control.finish()?), ("data.tar.gz", data.finish()?)]
+    {
+        writeln!(package, "{name:<16}{:<12}{:<6}{:<6}{:<8}{:<10}`", 0, 0, 0, 100_644, content.len())?;
+        package.extend_from_slice(&content);
+        if content.len() % 2 == 1 {
+            package.push(b'\n');
+        }
+    }
+    Ok(package)
+}
+
+fn control_file(program: &Payload) -> String {
+    let PayloadKind::Program { glibc } = program.kind else { panic!("a package is not packed again") };
+    let (major, minor) = glibc.unwrap_or((2, 0));
+    let architecture = if program.architecture == Some("aarch64") { "arm64" } else { "amd64" };
+    include_str!("../../../packaging/deb/control")
+        .replace("@VERSION@", &program.version)
+        .replace("@GLIBC@", &format!("{major}.{minor}"))
+        .replace("@SIZE@", &program.size.div_ceil(1024).to_string())
+        .replace("@ARCHITECTURE@", architecture)
+}
+
+/// A compressed tar archive with the folders of its files. The same files always make the same bytes.
+struct Archive {
+    tar: Builder<GzEncoder<Vec<u8>>>,
+    folders: BTreeSet<String>,
+}
+
+impl Default for Archive {
+    fn default() -> Self {
+        let tar = Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
+        Self { tar, folders: BTreeSet::new() }
+    }
+}
+
+impl Archive {
+    fn add(&mut self, path: &str, mode: u32, content: &[u8]) -> io::Result<()> {
+        let folders: Vec<_> = Path::new(path).ancestors().skip(1).map(|folder| folder.display().to_string()).collect();
+        for folder in folders.into_iter().rev().filter(|folder| folder != "/") {
+            if self.folders.insert(folder.clone()) {
+                self.append(&format!(".{folder}/"), EntryType::Directory, 0o755, &[])?;
+            }
+        }
+        self.append(&format!(".{path}"), EntryType::Regular, mode, content)
+    }
+
+    fn append(&mut self, path: &str, kind: EntryType, mode: u32, content: &[u8]) -> io::Result<()> {
+        let mut header = Header::new_gnu();
+        header.set_entry_type(kind);
+        header.set_mode(mode);
+        header.set_size(content.len() as u64);
+        self.tar.append_data(&mut header, path, content)
+    }
+
+    fn finish(self) -> io::Result<Vec<u8>> {
+        self.tar.into_inner()?.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+    use crate::package::{PackageDescription, PackageFormat};
+
+    #[test]
+    fn package_is_read_by_dpkg_and_by_the_reader_of_packages() {
+        let program = Payload::script("1.2.3", "#!/bin/sh\n");
+        let content = package(&program).expect("packed");
+        assert_eq!(content, package(&program).expect("packed"), "the checksum changes");
+        let expected = PackageDescription {
+            format: PackageFormat::Deb,
+            name: "lockgate".to_owned(),
+            version: "1.2.3".to_owned(),
+            architecture: Some("x86_64"),
+        };
+        assert_eq!(crate::package::read(&content), Ok(expected));
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = folder.path().join("lockgate.deb");
+        std::fs::write(&file, content).expect("written");
+        let Ok(unpacked) = Command::new("dpkg-deb").arg("--raw-extract").arg(&file).arg(folder.path()).output() else {
+            return println!("SKIPPED: needs dpkg-deb");
+        };
+        assert!(unpacked.status.success(), "{}", String::from_utf8_lossy(&unpacked.stderr));
+        let read = |path: &str| std::fs::read_to_string(folder.path().join(path)).expect(path);
+        assert_eq!(read("usr/bin/lockgate"), "#!/bin/sh\n");
+        assert!(read("DEBIAN/control").contains("Depends: libc6 (>= 2.34),"));
+        assert!(read("usr/lib/systemd/system/lockgate.service").contains("ExecStart=/usr/bin/lockgate serve"));
+        for conffile in read("DEBIAN/conffiles").lines() {
+            assert!(!read(&conffile[1..]).is_empty());
+        }
+    }
+}

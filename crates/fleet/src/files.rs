@@ -1,0 +1,245 @@
+//! The files of a host: the same bytes as the Ansible role `broker` writes for the same settings.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use lockgate_ssh::Secret;
+use toml::{Table, Value};
+
+use crate::definition::{DEFAULT_DATA, FleetDefinition, with_port};
+use crate::payload::sha256;
+
+pub(crate) const CONFIG: &str = "/etc/lockgate/lockgate.toml";
+pub(crate) const ENVIRONMENT: &str = "/etc/lockgate/environment";
+pub(crate) const METRICS_TOKEN: &str = "/etc/lockgate/secrets/metrics.token";
+pub(crate) const DATA_DROP_IN: &str = "/etc/systemd/system/lockgate.service.d/data.conf";
+/// Noted when a file that the broker had read was removed.
+pub(crate) const REMOVED: &str = "/run/lockgate-removed";
+/// Files that a broker reads when it starts.
+pub(crate) const READ_AT_START: [&str; 4] = [CONFIG, ENVIRONMENT, DATA_DROP_IN, REMOVED];
+
+const HEADER: &str = "# Written by `lockgate fleet` or Ansible. The next run replaces changes that are made here.
+# docs/configuration.md in the sources describes all settings.
+";
+const CLIENTS: &str = "clients";
+
+/// Files that a package has and an uploaded program needs, too.
+pub(crate) const SERVICE_FILES: [(&str, &str); 3] = [
+    ("/usr/lib/systemd/system/lockgate.service", include_str!("../../../packaging/lockgate.service")),
+    ("/usr/lib/sysusers.d/lockgate.conf", include_str!("../../../packaging/sysusers.conf")),
+    ("/usr/lib/tmpfiles.d/lockgate.conf", include_str!("../../../packaging/tmpfiles.conf")),
+];
+/// Only on Debian and Ubuntu.
+pub(crate) const NEEDRESTART: (&str, &str) =
+    ("/etc/needrestart/conf.d/lockgate.conf", include_str!("../../../packaging/deb/needrestart.conf"));
+
+/// A file as it has to be. Its content may be secret.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct HostFile {
+    pub path: &'static str,
+    /// As `stat` prints them: `644 root root`.
+    pub permissions: &'static str,
+    /// `None`: there must be no such file.
+    pub content: Option<Secret>,
+}
+
+impl HostFile {
+    pub(crate) fn public(path: &'static str, content: &str) -> Self {
+        Self { path, permissions: "644 root root", content: Some(content.into()) }
+    }
+
+    pub(crate) fn sha256(&self) -> Option<String> {
+        self.content.as_ref().map(|content| sha256(content.expose().as_bytes()))
+    }
+
+    /// The line with which the shell function `write_files` writes or removes it.
+    pub(crate) fn line(&self) -> String {
+        let mut permissions = self.permissions.split(' ');
+        let (mode, group) = (permissions.next().unwrap_or_default(), permissions.nth(1).unwrap_or_default());
+        match &self.content {
+            Some(content) => file_line(self.path, mode, group, content),
+            None => format!("{} - - -\n", self.path),
+        }
+    }
+
+    /// The line that writes it to another folder, which only root may read. `None` if there is nothing to write.
+    pub(crate) fn line_in(&self, folder: &str) -> Option<String> {
+        let name = self.path.rsplit('/').next().unwrap_or_default();
+        Some(file_line(&format!("{folder}/{name}"), "600", "root", self.content.as_ref()?))
+    }
+}
+
+fn file_line(path: &str, mode: &str, group: &str, content: &Secret) -> String {
+    format!("{path} {mode} {group} {}\n", STANDARD.encode(content.expose()))
+}
+
+/// All configuration of one host.
+#[derive(Clone, Debug)]
+pub(crate) struct HostFiles {
+    pub config: Table,
+    /// With [`CONFIG`] as the first one.
+    pub files: Vec<HostFile>,
+}
+
+/// What the files of all hosts have in common.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CommonFiles {
+    pub environment: BTreeMap<String, Secret>,
+    pub metrics_token: Option<Secret>,
+}
+
+impl HostFiles {
+    pub(crate) fn new(definition: &FleetDefinition, name: &str, common: &CommonFiles) -> Self {
+        let text = config_text(definition, name, common.metrics_token.is_some());
+        let config = text.parse().expect("a configuration written as TOML");
+        let environment = environment_text(&common.environment);
+        let mut files = vec![
+            HostFile::public(CONFIG, &text),
+            HostFile { path: ENVIRONMENT, permissions: "600 root root", content: environment },
+            HostFile { path: METRICS_TOKEN, permissions: "640 root lockgate", content: common.metrics_token.clone() },
+        ];
+        if definition.cluster.is_none() && definition.data() != DEFAULT_DATA {
+            let content = format!("[Service]\nReadWritePaths={}\n", definition.data().display());
+            files.push(HostFile::public(DATA_DROP_IN, &content));
+        }
+        Self { config, files }
+    }
+}
+
+/// As systemd reads it. Names are sorted as Ansible sorts them.
+fn environment_text(variables: &BTreeMap<String, Secret>) -> Option<Secret> {
+    let mut variables: Vec<_> = variables.iter().collect();
+    variables.sort_by_key(|(name, _)| name.to_lowercase());
+    let line = |(name, value): (&String, &Secret)| {
+        format!("{name}=\"{}\"\n", value.expose().replace('\\', "\\\\").replace('"', "\\\""))
+    };
+    (!variables.is_empty()).then(|| variables.into_iter().map(line).collect::<String>().into())
+}
+
+fn config_text(definition: &FleetDefinition, name: &str, has_token: bool) -> String {
+    let host = &definition.hosts[name];
+    let advertised = host.advertised_host(name);
+    let mut settings = Vec::new();
+    let mut set = |name: &str, value: Value| settings.push((name.to_owned(), value));
+    if definition.cluster.is_none() {
+        set("data", definition.data().to_string_lossy().into_owned().into());
+    }
+    if has_token {
+        set("http.bind", format!("0.0.0.0:{}", definition.http_port()).into());
+        set("http.tls", true.into());
+        set("http.token_file", METRICS_TOKEN.into());
+    } else {
+        set("http.bind", format!("127.0.0.1:{}", definition.http_port()).into());
+    }
+    if let Some(url) = &definition.cluster {
+        set("cluster.url", url.as_str().into());
+        set("cluster.bind", format!("0.0.0.0:{}", definition.peer_port()).into());
+        set("cluster.advertised", with_port(&advertised, definition.peer_port()).into());
+        set("cluster.zone", host.zone.clone().unwrap_or_default().into());
+    }
+    let mut listeners = Vec::new();
+    let mut clients = vec![
+        ("name".to_owned(), CLIENTS.into()),
+        ("bind".to_owned(), format!("0.0.0.0:{}", definition.port()).into()),
+        ("advertised".to_owned(), with_port(&advertised, definition.port()).into()),
+        ("protocol".to_owned(), "SASL_SSL".into()),
+    ];
+    for (name, value) in flatten(&definition.config) {
+        match value {
+            Value::Array(own) if name == "listeners" => {
+                for listener in own.iter().filter_map(Value::as_table) {
+                    let keys = listener.iter().map(|(key, value)| (quote_key(key), value.clone()));
+                    match is_clients(listener) {
+                        true => keys.for_each(|(key, value)| replace(&mut clients, key, value)),
+                        false => listeners.push(keys.collect()),
+                    }
+                }
+            }
+            value => replace(&mut settings, name, value.clone()),
+        }
+    }
+    listeners.push(clients);
+    let line = |(name, value): &(String, Value)| format!("{name} = {}\n", value_text(value));
+    let mut text = HEADER.to_owned();
+    text.extend(settings.iter().map(line));
+    for listener in &listeners {
+        text.push_str("\n[[listeners]]\n");
+        text.extend(listener.iter().map(line));
+    }
+    text
+}
+
+/// Why the settings of a definition cannot be written together, such as a section that is a number.
+pub(crate) fn conflict(definition: &FleetDefinition) -> Option<String> {
+    let name = definition.hosts.keys().next()?;
+    // With a token, there are more of the settings that others can be in conflict with.
+    let error = config_text(definition, name, true).parse::<Table>().err()?;
+    Some(error.message().replace('\n', ", "))
+}
+
+/// Whether this is the listener that every broker has.
+pub(crate) fn is_clients(listener: &Table) -> bool {
+    listener.get("name").and_then(Value::as_str) == Some(CLIENTS)
+}
+
+fn replace(settings: &mut Vec<(String, Value)>, name: String, value: Value) {
+    match settings.iter_mut().find(|(known, _)| *known == name) {
+        Some((_, present)) => *present = value,
+        None => settings.push((name, value)),
+    }
+}
+
+/// Settings by their dotted names, without sections.
+pub(crate) fn flatten(table: &Table) -> BTreeMap<String, &Value> {
+    let mut settings = BTreeMap::new();
+    let mut sections = vec![(String::new(), table)];
+    while let Some((prefix, table)) = sections.pop() {
+        for (key, value) in table {
+            let name = format!("{prefix}{}", quote_key(key));
+            match value {
+                Value::Table(section) => sections.push((format!("{name}."), section)),
+                value => drop(settings.insert(name, value)),
+            }
+        }
+    }
+    settings
+}
+
+fn quote_key(key: &str) -> String {
+    let is_bare = !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if is_bare { key.to_owned() } else { quote_string(key) }
+}
+
+/// TOML on one line, with strings as Ansible's filter `to_json` writes them.
+pub(crate) fn value_text(value: &Value) -> String {
+    match value {
+        Value::String(text) => quote_string(text),
+        Value::Array(items) => format!("[{}]", items.iter().map(value_text).collect::<Vec<_>>().join(", ")),
+        Value::Table(table) => {
+            let entries = table.iter().map(|(key, value)| format!("{} = {}", quote_key(key), value_text(value)));
+            format!("{{{}}}", entries.collect::<Vec<_>>().join(", "))
+        }
+        other => other.to_string(),
+    }
+}
+
+fn quote_string(text: &str) -> String {
+    let mut quoted = String::from('"');
+    for character in text.chars() {
+        match character {
+            '"' | '\\' => quoted.extend(['\\', character]),
+            '\n' => quoted.push_str("\\n"),
+            '\r' => quoted.push_str("\\r"),
+            '\t' => quoted.push_str("\\t"),
+            ' '..='~' => quoted.push(character),
+            _ if u32::from(character) <= 0xFFFF => quoted.push_str(&format!("\\u{:04x}", u32::from(character))),
+            _ => quoted.push_str(&format!("\\U{:08x}", u32::from(character))),
+        }
+    }
+    quoted.push('"');
+    quoted
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,134 @@
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+
+use super::*;
+
+fn definition(text: &str) -> FleetDefinition {
+    toml::from_str(text).expect("a definition")
+}
+
+fn common(token: Option<&str>) -> CommonFiles {
+    let environment = [("b", "1"), ("AWS_KEY", "a \"b\" \\c $d")].map(|(name, value)| (name.to_owned(), value.into()));
+    CommonFiles { environment: environment.into(), metrics_token: token.map(Into::into) }
+}
+
+fn text<'a>(files: &'a HostFiles, path: &str) -> &'a str {
+    let file = files.files.iter().find(|file| file.path == path).expect("a file");
+    file.content.as_ref().map_or("", Secret::expose)
+}
+
+#[test]
+fn config_of_single_broker_has_the_bytes_of_ansible() {
+    let definition = definition("hosts.a.address = \"root@10.0.0.1:2222\"");
+    let files = HostFiles::new(&definition, "a", &common(None));
+    let expected = r#"
+data = "/var/lib/lockgate"
+http.bind = "127.0.0.1:9644"
+
+[[listeners]]
+name = "clients"
+bind = "0.0.0.0:9093"
+advertised = "10.0.0.1:9093"
+protocol = "SASL_SSL"
+"#;
+    assert_eq!(text(&files, CONFIG), format!("{}{}", HEADER, expected.trim_start()));
+    assert_eq!(text(&files, ENVIRONMENT), "AWS_KEY=\"a \\\"b\\\" \\\\c $d\"\nb=\"1\"\n");
+    assert_eq!(files.files[2].content, None);
+}
+
+#[test]
+fn config_in_cluster_has_the_bytes_of_ansible() {
+    let definition = definition(
+        "cluster = \"s3://b/k\"\npeer_port = 1\nhttp_port = 2\nport = 3\nconfig.limits.connections = 5
+        hosts.a = {advertised = \"kafka\", zone = \"z\u{e9}\"}",
+    );
+    let files = HostFiles::new(&definition, "a", &common(Some("token")));
+    let expected = r#"
+http.bind = "0.0.0.0:2"
+http.tls = true
+http.token_file = "/etc/lockgate/secrets/metrics.token"
+cluster.url = "s3://b/k"
+cluster.bind = "0.0.0.0:1"
+cluster.advertised = "kafka:1"
+cluster.zone = "z\u00e9"
+limits.connections = 5
+
+[[listeners]]
+name = "clients"
+bind = "0.0.0.0:3"
+advertised = "kafka:3"
+protocol = "SASL_SSL"
+"#;
+    assert_eq!(text(&files, CONFIG), format!("{}{}", HEADER, expected.trim_start()));
+    assert_eq!(text(&files, METRICS_TOKEN), "token");
+}
+
+#[test]
+fn header_is_that_of_the_ansible_template() {
+    let template = include_str!("../../../../ansible/roles/broker/templates/lockgate.toml.j2");
+    assert!(template.starts_with(HEADER), "{template}");
+}
+
+#[test]
+fn config_merges_settings_of_clients_listener_and_of_http() {
+    let definition = definition(
+        "hosts.a = {}\n[config]\nhttp.bind = \"[::1]:9\"\ntopic_defaults.\"retention.ms\" = \"1\"
+        listeners = [{name = \"clients\", mechanisms = [\"PLAIN\"], protocol = \"SASL_PLAINTEXT\"}, {name = \"b\", bind = \"0.0.0.0:5\"}]",
+    );
+    let config = HostFiles::new(&definition, "a", &common(None)).config;
+    assert_eq!(config["http"]["bind"].as_str(), Some("[::1]:9"));
+    assert_eq!(config["topic_defaults"]["retention.ms"].as_str(), Some("1"));
+    let listeners = config["listeners"].as_array().expect("listeners");
+    let names: Vec<_> = listeners.iter().filter_map(|listener| listener["name"].as_str()).collect();
+    assert_eq!(names, ["b", "clients"]);
+    assert_eq!(listeners[1]["protocol"].as_str(), Some("SASL_PLAINTEXT"));
+    assert_eq!(listeners[1]["advertised"].as_str(), Some("a:9093"));
+}
+
+fn random_text(random: &mut StdRng) -> String {
+    let special: Vec<char> = "\"'\\$`.#=[]{}\n\t\r\0\u{7f} ab1-_é😀".chars().collect();
+    (0..random.random_range(0..8)).filter_map(|_| special.choose(random)).collect()
+}
+
+fn random_value(random: &mut StdRng, depth: u32) -> Value {
+    match random.random_range(0..if depth == 0 { 4 } else { 6 }) {
+        0 => random.random::<i64>().into(),
+        1 => random.random::<bool>().into(),
+        2 => f64::from(random.random::<i32>()).into(),
+        3 => random_text(random).into(),
+        4 => (0..random.random_range(0..3)).map(|_| random_value(random, depth - 1)).collect::<Vec<_>>().into(),
+        _ => random_table(random, depth - 1).into(),
+    }
+}
+
+fn random_table(random: &mut StdRng, depth: u32) -> Table {
+    // Empty sections mean nothing, and are not written.
+    (0..random.random_range(1..4)).map(|_| (random_text(random), random_value(random, depth))).collect()
+}
+
+#[test]
+fn config_with_random_settings_keeps_them_all() {
+    let mut random = StdRng::seed_from_u64(5);
+    for _ in 0..500 {
+        let mut definition = definition("hosts.a = {}");
+        definition.config.insert("section".to_owned(), random_table(&mut random, 3).into());
+        let config = HostFiles::new(&definition, "a", &common(None)).config;
+        let (written, read) = (flatten(&definition.config), flatten(&config));
+        for (name, value) in written {
+            assert_eq!(read.get(&name), Some(&value), "{name}");
+        }
+    }
+}
+
+#[test]
+fn line_has_content_in_base64() {
+    let file = HostFile { path: METRICS_TOKEN, permissions: "640 root lockgate", content: Some("a b".into()) };
+    assert_eq!(file.line(), "/etc/lockgate/secrets/metrics.token 640 lockgate YSBi\n");
+    assert_eq!(file.line_in("/run/x"), Some("/run/x/metrics.token 600 root YSBi\n".to_owned()));
+    let removed = HostFile { content: None, ..file };
+    assert_eq!(
+        (removed.line(), removed.line_in("/a")),
+        ("/etc/lockgate/secrets/metrics.token - - -\n".to_owned(), None)
+    );
+}

@@ -1,0 +1,256 @@
+//! [`Fleet`]: the operations.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockgate_ssh::{HostKeyPolicy, Secret, SshSettings};
+use tokio::io::AsyncWrite;
+use tokio::sync::OnceCell;
+
+use crate::definition::{FleetDefinition, HostDefinition, NewHosts, with_home};
+use crate::environment;
+use crate::error::FleetError;
+use crate::files::{CommonFiles, HostFiles};
+use crate::payload::Payload;
+use crate::plan::{FleetPlan, HostStatus};
+use crate::planning::Scope;
+use crate::progress::Progress;
+use crate::run::{Member, Run};
+use crate::ssh_host::SshHost;
+use crate::{bundle, import, logs, settings_check};
+
+/// A definition with the means to reach its hosts.
+pub struct Fleet {
+    definition: FleetDefinition,
+    /// The `lockgate` to upload if no package is named.
+    program: PathBuf,
+    payload: OnceCell<Arc<Payload>>,
+    members: BTreeMap<String, Member>,
+    holder: String,
+}
+
+/// Secrets that no definition contains.
+#[derive(Clone, Debug, Default)]
+pub struct FleetSecrets {
+    /// Text of the SSH key, instead of a file.
+    pub private_key: Option<Secret>,
+    /// Of the SSH key, if it is encrypted.
+    pub passphrase: Option<Secret>,
+    /// Environment variables of the brokers. They replace those of `environment_file`.
+    pub environment: Option<BTreeMap<String, Secret>>,
+    pub metrics_token: Option<Secret>,
+}
+
+#[derive(Clone, Debug)]
+pub struct LogOptions {
+    /// Of each host; all if empty.
+    pub hosts: Vec<String>,
+    pub lines: u32,
+    /// Continue with new lines until the future is dropped.
+    pub follow: bool,
+}
+
+impl Fleet {
+    /// Checks the definition, and reads the files that it names. `program` is the `lockgate` to upload if no package is named.
+    pub fn new(definition: FleetDefinition, secrets: FleetSecrets, program: PathBuf) -> Result<Self, FleetError> {
+        definition.validate()?;
+        let common = common_files(&definition, &secrets).map_err(FleetError::Definition)?;
+        let mut members = BTreeMap::new();
+        for (name, host) in &definition.hosts {
+            let settings =
+                ssh_settings(&definition, host, &secrets).map_err(|problem| FleetError::Definition(vec![problem]))?;
+            let address = host.ssh_address(name).map_err(|problem| FleetError::Definition(vec![problem]))?;
+            let data = definition.data().to_string_lossy().into_owned();
+            let host = Arc::new(SshHost::new(address, settings, definition.cluster_url(), data));
+            let member = Member { name: name.clone(), host, files: HostFiles::new(&definition, name, &common) };
+            members.insert(name.clone(), member);
+        }
+        Ok(Self { definition, program, payload: OnceCell::new(), members, holder: holder() })
+    }
+
+    /// Whether hosts get the program itself, because the definition names no package.
+    pub fn uploads_program(&self) -> bool {
+        self.definition.package.is_none()
+    }
+
+    /// Waits until all hosts accept an SSH login, for machines that were created a moment ago. Hosts with a wrong key are reported at
+    /// once.
+    pub async fn wait_until_reachable(&self, limit: Duration, progress: &dyn Progress) -> Result<(), FleetError> {
+        self.run(progress).wait_until_reachable(limit).await
+    }
+
+    /// The definition with the cluster, ports, zones and settings that the hosts have now, for imports and for finding differences.
+    pub async fn read_definition(&self) -> Result<FleetDefinition, FleetError> {
+        let found = self.run(&()).inspect(self.members.values()).await;
+        if !found.problems.is_empty() {
+            return Err(FleetError::Refused(found.problems));
+        }
+        import::read_definition(&self.definition, &found.results)
+    }
+
+    /// What [`Self::apply`] would do. Changes nothing.
+    pub async fn plan(&self, progress: &dyn Progress) -> Result<FleetPlan, FleetError> {
+        let payload = self.payload().await?;
+        self.run(progress).preview(&payload).await
+    }
+
+    /// Makes the hosts what the definition says. Returns what has changed.
+    pub async fn apply(&self, progress: &dyn Progress) -> Result<FleetPlan, FleetError> {
+        let payload = self.payload().await?;
+        self.run(progress).apply(&payload, Scope::Everything).await
+    }
+
+    /// Installs the program or package on all hosts that have a broker of another version, and restarts these. Configs stay.
+    pub async fn upgrade(&self, progress: &dyn Progress) -> Result<FleetPlan, FleetError> {
+        let payload = self.payload().await?;
+        self.run(progress).apply(&payload, Scope::Version).await
+    }
+
+    /// Restarts all brokers, one after the other.
+    pub async fn restart(&self, progress: &dyn Progress) -> Result<(), FleetError> {
+        self.run(progress).restart().await
+    }
+
+    /// Moves the shards of a host's broker to the others, stops it and disables it. The data stays.
+    pub async fn remove(&self, host: &str, progress: &dyn Progress) -> Result<(), FleetError> {
+        self.run(progress).remove(self.member(host)?).await
+    }
+
+    /// Stops and disables all brokers. The data stays.
+    pub async fn stop(&self, progress: &dyn Progress) -> Result<(), FleetError> {
+        self.run(progress).stop().await
+    }
+
+    pub async fn status(&self) -> Result<BTreeMap<String, HostStatus>, FleetError> {
+        Ok(self.run(&()).status().await)
+    }
+
+    /// Writes `HOST: line` for each line of the brokers' logs.
+    pub async fn logs(
+        &self,
+        options: &LogOptions,
+        output: &mut (dyn AsyncWrite + Send + Unpin),
+    ) -> Result<(), FleetError> {
+        let members = match options.hosts.is_empty() {
+            true => self.members.values().collect(),
+            false => options.hosts.iter().map(|name| self.member(name)).collect::<Result<Vec<_>, _>>()?,
+        };
+        logs::write(&self.run(&()), members, options, output).await
+    }
+
+    /// A `.tar.gz` with logs, status, versions and configs of all hosts. Secrets in configs are replaced.
+    pub async fn support_bundle(&self, progress: &dyn Progress) -> Result<Vec<u8>, FleetError> {
+        bundle::collect(&self.run(progress)).await
+    }
+
+    /// Public keys of the hosts that were connected, by name.
+    pub fn host_keys(&self) -> BTreeMap<String, String> {
+        let key = |member: &Member| Some((member.name.clone(), member.host.host_key()?));
+        self.members.values().filter_map(key).collect()
+    }
+
+    fn run<'a>(&'a self, progress: &'a dyn Progress) -> Run<'a> {
+        Run {
+            members: &self.members,
+            progress,
+            ready_limit: self.definition.ready_limit(),
+            is_cluster: self.definition.cluster.is_some(),
+            holder: &self.holder,
+        }
+    }
+
+    fn member(&self, name: &str) -> Result<&Member, FleetError> {
+        self.members.get(name).ok_or_else(|| {
+            let known = self.members.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+            FleetError::Definition(vec![format!("there is no host {name:?}; the fleet has {known}")])
+        })
+    }
+
+    /// Reads the program or package once. Other operations work without it, also on systems where brokers do not run.
+    async fn payload(&self) -> Result<Arc<Payload>, FleetError> {
+        let read = || async {
+            let (definition, program) = (self.definition.clone(), self.program.clone());
+            let config = self.members.values().next().map(|member| member.files.config.to_string()).unwrap_or_default();
+            let read = tokio::task::spawn_blocking(move || read_payload(&definition, &program, &config));
+            read.await.unwrap_or_else(|error| Err(vec![error.to_string()])).map(Arc::new)
+        };
+        self.payload.get_or_try_init(read).await.cloned().map_err(FleetError::Definition)
+    }
+}
+
+fn read_payload(definition: &FleetDefinition, program: &std::path::Path, config: &str) -> Result<Payload, Vec<String>> {
+    let payload = match &definition.package {
+        Some(package) => Payload::package(&with_home(package)),
+        None => Payload::program(program),
+    };
+    let payload = payload.map_err(|problem| vec![problem])?;
+    if let Some(wanted) = definition.version.as_ref().filter(|wanted| **wanted != payload.version) {
+        let remedy = if payload.is_package() { "name another package" } else { "use `lockgate` of that version" };
+        return Err(vec![format!("version: the fleet is to run {wanted}, and this is {}; {remedy}", payload.version)]);
+    }
+    if !payload.is_package() {
+        settings_check::check(program, config)?;
+    }
+    Ok(payload)
+}
+
+fn common_files(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result<CommonFiles, Vec<String>> {
+    let read = |path: &PathBuf, setting: &str| {
+        let text = std::fs::read_to_string(with_home(path));
+        text.map_err(|error| vec![format!("{setting}: {} cannot be read: {error}", path.display())])
+    };
+    let environment = match (&secrets.environment, &definition.environment_file) {
+        (Some(environment), _) => environment.clone(),
+        (None, Some(file)) => environment::parse(&read(file, "environment_file")?).map_err(|problems| {
+            problems.iter().map(|problem| format!("{} {problem}", file.display())).collect::<Vec<_>>()
+        })?,
+        (None, None) => BTreeMap::new(),
+    };
+    environment::check(&environment)?;
+    let metrics_token = match (&secrets.metrics_token, &definition.metrics_token_file) {
+        (Some(token), _) => Some(token.clone()),
+        (None, Some(file)) => Some(read(file, "metrics_token_file")?.into()),
+        (None, None) => None,
+    };
+    let metrics_token = metrics_token.map(|token| Secret::from(token.expose().trim()));
+    if metrics_token.as_ref().is_some_and(|token| token.expose().is_empty()) {
+        return Err(vec!["metrics_token_file: the token is empty, so nobody could read metrics".to_owned()]);
+    }
+    Ok(CommonFiles { environment, metrics_token })
+}
+
+fn ssh_settings(
+    definition: &FleetDefinition,
+    host: &HostDefinition,
+    secrets: &FleetSecrets,
+) -> Result<SshSettings, String> {
+    let ssh = &definition.ssh;
+    let jump_hosts = ssh.jump_hosts.as_ref().map(|hosts| hosts.iter().map(|host| host.parse()).collect());
+    Ok(SshSettings {
+        user: ssh.user.clone(),
+        private_key_file: ssh.private_key_file.as_deref().map(with_home),
+        private_key: secrets.private_key.clone(),
+        passphrase: secrets.passphrase.clone(),
+        jump_hosts: jump_hosts.transpose().map_err(|problem: String| format!("ssh.jump_hosts: {problem}"))?,
+        host_key: match (&host.host_key, ssh.new_hosts) {
+            (Some(key), _) => HostKeyPolicy::Exactly(key.clone()),
+            (None, NewHosts::Pin) => HostKeyPolicy::First,
+            (None, NewHosts::Refuse) => HostKeyPolicy::KnownHosts,
+        },
+        known_hosts_file: ssh.known_hosts_file.as_deref().map(with_home),
+        ..SshSettings::default()
+    })
+}
+
+/// Who runs this, for others that find a host in use.
+fn holder() -> String {
+    let named = ["USER", "LOGNAME"].iter().find_map(|name| std::env::var(name).ok());
+    let user = named.unwrap_or_else(|| format!("user {}", rustix::process::getuid().as_raw()));
+    let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    format!("{user} on {machine}").replace(char::is_control, " ")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,230 @@
+//! What a host is now, as the script `inspect.sh` reports it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lockgate_common::version::ProgramVersion;
+
+use crate::package::PackageFormat;
+
+/// State of a socket that listens, in the kernel's tables.
+const LISTENING: &str = " 0A";
+/// Digits of a time down to microseconds: `2026-12-24 07:49:46.123456`.
+const TIME_LENGTH: usize = 26;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Inspection {
+    /// Seconds since 1970, by the host's clock.
+    pub time: i64,
+    /// How far that is ahead of this machine's clock (seconds). Set by the caller, who knows when the host was asked.
+    pub clock_ahead: i64,
+    pub architecture: String,
+    /// `None` without a glibc.
+    pub glibc: Option<(u32, u32)>,
+    pub has_systemd: bool,
+    pub package_format: Option<PackageFormat>,
+    /// Version of the installed package `lockgate`.
+    pub package: Option<String>,
+    /// Version that the installed program prints.
+    pub version: Option<String>,
+    /// Free space by folder (bytes).
+    pub free: BTreeMap<String, u64>,
+    /// By path.
+    pub files: BTreeMap<String, FileState>,
+    pub marks: BTreeSet<Mark>,
+    pub service: ServiceState,
+    pub listening: BTreeSet<u16>,
+    /// Text of `/etc/lockgate/lockgate.toml`.
+    pub config: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct FileState {
+    pub sha256: String,
+    /// As `stat` prints them: `644 root root`.
+    pub permissions: String,
+    /// In UTC, in a form that sorts by time.
+    pub modified: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ServiceState {
+    pub is_enabled: bool,
+    /// The broker has told systemd that its start is complete.
+    pub is_active: bool,
+    pub has_process: bool,
+    /// In the form of [`FileState::modified`].
+    pub started: String,
+    /// The broker's process runs a program that is no longer there.
+    pub runs_replaced_program: bool,
+    /// What the broker tells systemd about itself.
+    pub status: String,
+}
+
+/// Notes of runs in `/run/lockgate-…`. They outlive the connection, and end with the machine's uptime, as their subject does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Mark {
+    /// This broker is still to be restarted. Shared with the playbook `rolling_restart`.
+    Restart,
+    /// All brokers of the run are marked. Shared with the playbook.
+    Roll,
+    /// The fleet's tools have drained this broker in order to restart it.
+    Drain,
+}
+
+impl Mark {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Restart => "restart",
+            Self::Roll => "roll",
+            Self::Drain => "drain",
+        }
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        [Self::Restart, Self::Roll, Self::Drain].into_iter().find(|mark| mark.name() == name)
+    }
+}
+
+impl Inspection {
+    pub(crate) fn parse(report: &str) -> Self {
+        let mut found = Self::default();
+        let mut rest = report;
+        while let Some((line, following)) = rest.split_once('\n') {
+            rest = following;
+            let Some((name, value)) = line.split_once('=') else { continue };
+            if name == "config" {
+                found.config = Some(rest.to_owned());
+                break;
+            }
+            found.set(name, value);
+        }
+        found
+    }
+
+    fn set(&mut self, name: &str, value: &str) {
+        match name {
+            "time" => self.time = value.parse().unwrap_or_default(),
+            "architecture" => self.architecture = value.to_owned(),
+            "glibc" => self.glibc = value.strip_prefix("glibc ").and_then(two_numbers),
+            "systemd" => self.has_systemd = true,
+            "packages" => {
+                self.package_format = Some(if value == "deb" { PackageFormat::Deb } else { PackageFormat::Rpm });
+            }
+            "package" => self.package = Some(value.to_owned()),
+            "version" => {
+                self.version = Some(ProgramVersion::parse(value).map_or(value, |parsed| parsed.version).to_owned())
+            }
+            "file" => self.add_file(value),
+            "mark" => self.marks.extend(Mark::parse(value)),
+            "sockets" => self.listening.extend(value.split(',').filter_map(listening_port)),
+            "running" => self.service.runs_replaced_program = value != "/usr/bin/lockgate",
+            _ => match name.strip_prefix("free.") {
+                Some(folder) => drop(self.free.insert(folder.to_owned(), value.parse().unwrap_or_default())),
+                None => self.service.set(name, value),
+            },
+        }
+    }
+
+    fn add_file(&mut self, value: &str) {
+        let fields: Vec<_> = value.splitn(6, ' ').collect();
+        if let [path, sha256, mode, user, group, modified] = fields[..] {
+            let state = FileState {
+                sha256: sha256.to_owned(),
+                permissions: format!("{mode} {user} {group}"),
+                modified: modified.chars().take(TIME_LENGTH).collect(),
+            };
+            self.files.insert(path.to_owned(), state);
+        }
+    }
+
+    /// Whether the file has changed after the broker's process has started.
+    pub(crate) fn is_unread(&self, path: &str) -> bool {
+        let started = &self.service.started;
+        // Some releases of systemd print whole seconds only.
+        self.service.has_process
+            && !started.is_empty()
+            && self.files.get(path).is_some_and(|file| file.modified.get(..started.len()) > Some(started.as_str()))
+    }
+}
+
+impl ServiceState {
+    /// Reads one line of `systemctl show`.
+    pub(crate) fn set(&mut self, name: &str, value: &str) {
+        match name {
+            "UnitFileState" => self.is_enabled = value == "enabled",
+            // A broker that reloads its configuration goes on serving.
+            "ActiveState" => self.is_active = matches!(value, "active" | "reloading"),
+            "MainPID" => self.has_process = value != "0",
+            // Such as: Thu 2026-12-24 07:49:46.123456 UTC
+            "ExecMainStartTimestamp" => {
+                let time = value.split_once(' ').map_or("", |(_, time)| time.trim_end_matches(" UTC"));
+                self.started = time.chars().take(TIME_LENGTH).collect();
+            }
+            "StatusText" => self.status = value.to_owned(),
+            _ => {}
+        }
+    }
+}
+
+fn two_numbers(text: &str) -> Option<(u32, u32)> {
+    let (first, second) = text.split_once('.')?;
+    Some((first.parse().ok()?, second.split('.').next()?.parse().ok()?))
+}
+
+fn listening_port(socket: &str) -> Option<u16> {
+    u16::from_str_radix(socket.strip_suffix(LISTENING)?, 16).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const REPORT: &str = "time=1798098586
+architecture=x86_64
+glibc=glibc 2.36
+systemd=yes
+free./usr/bin=123456
+packages=deb
+package=0.1.0
+version=lockgate 0.1.0
+file=/etc/lockgate/lockgate.toml 0a 644 root root 2026-12-24 07:49:46.123457789 +0000
+mark=drain
+ActiveState=active
+UnitFileState=enabled
+MainPID=12
+ExecMainStartTimestamp=Thu 2026-12-24 07:49:46.123456 UTC
+StatusText=a = b
+running=/usr/bin/lockgate (deleted)
+sockets=2385 0A,2386 01,  sl  r,
+sockets=25AC 0A,
+config=
+# first
+data = \"/a\"
+";
+
+    #[test]
+    fn parse_report_returns_all_values() {
+        let found = Inspection::parse(REPORT);
+        assert_eq!((found.time, found.glibc, found.has_systemd), (1_798_098_586, Some((2, 36)), true));
+        assert_eq!((found.package.as_deref(), found.version.as_deref()), (Some("0.1.0"), Some("0.1.0")));
+        assert_eq!(found.free["/usr/bin"], 123_456);
+        assert_eq!(found.files["/etc/lockgate/lockgate.toml"].permissions, "644 root root");
+        assert_eq!(found.marks, BTreeSet::from([Mark::Drain]));
+        assert_eq!(found.listening, BTreeSet::from([9093, 9644]));
+        assert_eq!(found.config.as_deref(), Some("# first\ndata = \"/a\"\n"));
+        let service = &found.service;
+        assert!(service.is_active && service.is_enabled && service.has_process && service.runs_replaced_program);
+        assert_eq!(service.status, "a = b");
+    }
+
+    #[test]
+    fn is_unread_compares_with_start_of_process() {
+        let path = "/etc/lockgate/lockgate.toml";
+        let started = |time: &str| Inspection::parse(&REPORT.replace("07:49:46.123456 UTC", time)).is_unread(path);
+        assert!(started("07:49:46.123456 UTC"));
+        assert!(!started("07:49:46.123457 UTC"));
+        assert!(started("07:49:45 UTC"));
+        assert!(!started("07:49:46 UTC"));
+        assert!(!started("07:49:46.123456 UTC".replace('4', "5").as_str()));
+    }
+}

@@ -1,0 +1,205 @@
+//! What gets installed: the program `lockgate` itself, or a package.
+
+use std::io::{Read, Write};
+use std::path::Path;
+use std::process::Command;
+use std::sync::{Arc, OnceLock};
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use lockgate_common::version::ProgramVersion;
+
+use crate::package::{self, PackageFormat};
+
+/// Far above the size of the program and of its packages (bytes).
+const MAX_BYTES: u64 = 1 << 30;
+
+/// A program or package that hosts get, with what they need for it.
+#[derive(Debug)]
+pub(crate) struct Payload {
+    pub kind: PayloadKind,
+    pub version: String,
+    /// As `uname -m` prints it. `None` for packages that fit all.
+    pub architecture: Option<&'static str>,
+    /// SHA-256 of the installed or uploaded file, in hexadecimal digits.
+    pub sha256: String,
+    /// Size of the file on the host (bytes).
+    pub size: u64,
+    content: Arc<[u8]>,
+    packed: Arc<OnceLock<Arc<[u8]>>>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum PayloadKind {
+    Program {
+        /// The newest version of glibc whose symbols the program uses. `None` if it needs none.
+        glibc: Option<(u32, u32)>,
+    },
+    Package {
+        format: PackageFormat,
+        /// Name of the file, without folders.
+        name: String,
+    },
+}
+
+impl Payload {
+    pub(crate) fn is_package(&self) -> bool {
+        matches!(self.kind, PayloadKind::Package { .. })
+    }
+
+    /// A program that exists in a simulation only.
+    #[cfg(test)]
+    pub(crate) fn simulated(version: &str) -> Self {
+        Self {
+            kind: PayloadKind::Program { glibc: Some((2, 34)) },
+            version: version.to_owned(),
+            architecture: Some("x86_64"),
+            sha256: sha256(version.as_bytes()),
+            size: 1 << 20,
+            content: version.as_bytes().into(),
+            packed: Arc::default(),
+        }
+    }
+
+    /// A script that acts as `lockgate` on a simulated system.
+    #[cfg(test)]
+    pub(crate) fn script(version: &str, text: &str) -> Self {
+        Self { sha256: sha256(text.as_bytes()), content: text.as_bytes().into(), ..Self::simulated(version) }
+    }
+
+    pub(crate) fn content(&self) -> &[u8] {
+        &self.content
+    }
+
+    /// What is sent: the program with gzip, the package as it is. The first call takes a second.
+    pub(crate) async fn upload(&self) -> Arc<[u8]> {
+        if self.is_package() {
+            return self.content.clone();
+        }
+        let (content, packed) = (self.content.clone(), self.packed.clone());
+        let pack = move || packed.get_or_init(|| gzip(&content)).clone();
+        tokio::task::spawn_blocking(pack).await.expect("packing does not panic")
+    }
+
+    /// Reads a `.deb` or `.rpm`.
+    pub(crate) fn package(path: &Path) -> Result<Self, String> {
+        let content = read(path)?;
+        let described = package::read(&content).map_err(|reason| format!("{}: {reason}", path.display()))?;
+        if described.name != "lockgate" {
+            return Err(format!("{} is a package of {:?}; lockgate is needed", path.display(), described.name));
+        }
+        Ok(Self {
+            kind: PayloadKind::Package {
+                format: described.format,
+                name: path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            },
+            version: described.version,
+            architecture: described.architecture,
+            sha256: sha256(&content),
+            size: content.len() as u64,
+            content: content.into(),
+            packed: Arc::default(),
+        })
+    }
+
+    /// Reads a program `lockgate` for Linux, and asks it for its version.
+    pub(crate) fn program(path: &Path) -> Result<Self, String> {
+        let content = read(path)?;
+        let architecture = elf_architecture(&content).ok_or_else(|| {
+            format!(
+                "{} is not a program for Linux on x86_64 or aarch64, so it cannot be installed on the hosts. Set `package` to a \
+                 package of Lockgate",
+                path.display()
+            )
+        })?;
+        Ok(Self {
+            kind: PayloadKind::Program { glibc: needed_glibc(&content) },
+            version: version_of(path)?,
+            architecture: Some(architecture),
+            sha256: sha256(&content),
+            size: content.len() as u64,
+            content: content.into(),
+            packed: Arc::default(),
+        })
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    let mut content = Vec::new();
+    let file = std::fs::File::open(path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut content));
+    file.map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok(content)
+}
+
+/// The version that `lockgate --version` prints.
+fn version_of(program: &Path) -> Result<String, String> {
+    let failed = |reason: String| format!("{} --version fails: {reason}", program.display());
+    let output = command(program).arg("--version").output().map_err(|error| failed(error.to_string()))?;
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let version = ProgramVersion::parse(&printed).filter(|_| output.status.success());
+    version.map(|parsed| parsed.version.to_owned()).ok_or_else(|| failed(format!("it prints {:?}", printed.trim())))
+}
+
+/// Runs this file, also if its path has no slash and would be looked up in PATH.
+pub(crate) fn command(program: &Path) -> Command {
+    Command::new(if program.is_relative() { Path::new(".").join(program) } else { program.to_owned() })
+}
+
+pub(crate) fn sha256(content: &[u8]) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, content);
+    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn gzip(content: &[u8]) -> Arc<[u8]> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    let packed = encoder.write_all(content).and_then(|()| encoder.finish());
+    packed.expect("memory accepts all bytes").into()
+}
+
+/// The machine in the header of an ELF file with 64 bits.
+fn elf_architecture(program: &[u8]) -> Option<&'static str> {
+    let is_elf = program.starts_with(b"\x7fELF\x02\x01");
+    match program.get(18..20)? {
+        [0x3E, 0] if is_elf => Some("x86_64"),
+        [0xB7, 0] if is_elf => Some("aarch64"),
+        _ => None,
+    }
+}
+
+/// Looks for the names of symbol versions, such as `GLIBC_2.34`. They are whole strings in the program's string table.
+fn needed_glibc(program: &[u8]) -> Option<(u32, u32)> {
+    const NAME: &[u8] = b"\0GLIBC_";
+    let versions = memchr::memmem::find_iter(program, NAME).filter_map(|start| {
+        let name = program[start + NAME.len()..].split(|byte| *byte == 0).next()?;
+        let mut numbers = std::str::from_utf8(name).ok()?.split('.');
+        Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+    });
+    versions.max()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn needed_glibc_returns_newest_whole_version_name() {
+        let program = b"text GLIBC_2.99 \0GLIBC_2.2.5\0GLIBC_2.34\0GLIBC_2.9\0GLIBC_PRIVATE\0";
+        assert_eq!(needed_glibc(program), Some((2, 34)));
+        assert_eq!(needed_glibc(b"static"), None);
+    }
+
+    #[test]
+    fn elf_architecture_of_running_program_is_that_of_this_machine() {
+        let program = std::fs::read(std::env::current_exe().expect("a path")).expect("this program");
+        assert_eq!(elf_architecture(&program), Some(std::env::consts::ARCH));
+        assert_eq!(elf_architecture(b"#!/bin/sh"), None);
+    }
+
+    #[test]
+    fn program_that_is_a_script_is_refused_with_advice() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("lockgate");
+        std::fs::write(&path, "#!/bin/sh\necho lockgate 0.1.0, and enough text for a header").expect("a file");
+        assert!(Payload::program(&path).expect_err("a script").contains("Set `package`"));
+    }
+}

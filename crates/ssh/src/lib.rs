@@ -1,0 +1,27 @@
+//! SSH connections to hosts, as OpenSSH makes them: host keys are checked, `~/.ssh/config` applies, and jump hosts are passed.
+
+mod address;
+mod command;
+mod config;
+mod config_file;
+mod connect;
+mod error;
+mod host_key;
+mod jump_host;
+pub mod known_hosts;
+mod login;
+mod private_key;
+mod prompt_socket;
+mod session;
+mod settings;
+mod stream;
+mod transport;
+
+pub use address::SshAddress;
+pub use command::CommandOutput;
+pub use error::SshError;
+pub use lockgate_common::Secret;
+pub use private_key::SshKeyPair;
+pub use session::SshSession;
+pub use settings::{HostKeyPolicy, SshSettings};
+pub use stream::SshStream;

@@ -1,0 +1,276 @@
+//! Private keys as text, also in the forms that environment variables and CI systems make of it: with line breaks that are written as
+//! `\n`, are spaces, or are missing. No error quotes the text.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use lockgate_common::Secret;
+use russh::keys::key::safe_rng;
+use russh::keys::{Algorithm, Error, PrivateKey, PublicKey, decode_secret_key, ssh_key};
+
+use crate::error::SshError;
+
+/// Why a text cannot be used as a key. The message continues a sentence that names the key.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum KeyProblem {
+    #[error("does not exist, only its public key does")]
+    Missing,
+    #[error("cannot be read: {0}")]
+    Unreadable(String),
+    #[error("is no private key: there is no -----BEGIN line")]
+    NotAKey,
+    #[error("is a public key; the private one is in the file without .pub")]
+    PublicKey,
+    #[error("is cut off or damaged; copy the whole text, from -----BEGIN to the end of the -----END line")]
+    Damaged,
+    #[error("is encrypted: set its passphrase, or add the key to the SSH agent with `ssh-add`")]
+    Encrypted(Option<Box<PublicKey>>),
+    #[error("belongs to a security key: add it to the SSH agent with `ssh-add`")]
+    SecurityKey(Box<PublicKey>),
+    #[error("is encrypted, and the passphrase is wrong")]
+    WrongPassphrase,
+    #[error("is of a kind that is not supported ({0}): make a new one with `ssh-keygen -t ed25519`")]
+    Unsupported(String),
+    #[error("is encrypted in a way that is not supported: write it anew with `ssh-keygen -p -f FILE`")]
+    UnsupportedEncryption,
+}
+
+impl KeyProblem {
+    /// Of a key that an agent may have, although it cannot be used itself.
+    pub(crate) fn public_key(&self) -> Option<&PublicKey> {
+        match self {
+            Self::Encrypted(key) => key.as_deref(),
+            Self::SecurityKey(key) => Some(key),
+            _ => None,
+        }
+    }
+}
+
+/// A new key pair for logins.
+pub struct SshKeyPair {
+    /// In OpenSSH's format, without a passphrase.
+    pub private_key: Secret,
+    /// The line for `authorized_keys`.
+    pub public_key: String,
+}
+
+impl SshKeyPair {
+    /// `comment` tells people what the key is for.
+    pub fn generate(comment: &str) -> Result<Self, SshError> {
+        let failed = |error: &dyn std::fmt::Display| SshError::Settings(format!("no SSH key can be made: {error}"));
+        let mut key = PrivateKey::random(&mut safe_rng(), Algorithm::Ed25519).map_err(|error| failed(&error))?;
+        key.set_comment(comment);
+        let private_key = key.to_openssh(ssh_key::LineEnding::LF).map_err(|error| failed(&error))?;
+        let public_key = key.public_key().to_openssh().map_err(|error| failed(&error))?;
+        Ok(Self { private_key: private_key.as_str().into(), public_key })
+    }
+}
+
+/// A key in any of the formats that OpenSSH, OpenSSL and PuTTY write.
+pub(crate) fn read(text: &str, passphrase: Option<&Secret>) -> Result<PrivateKey, KeyProblem> {
+    let text = text.replace("\\r", "").replace("\\n", "\n").replace("\r\n", "\n");
+    let text = text.trim();
+    let passphrase = passphrase.map(Secret::expose).filter(|passphrase| !passphrase.is_empty());
+    if text.starts_with("PuTTY-User-Key-File-") {
+        let encrypted = !text.contains("\nEncryption: none");
+        return decode(text, encrypted, None, passphrase);
+    }
+    let block = Block::find(text).ok_or_else(|| match text.split_whitespace().next() {
+        Some(first) if first.starts_with("ssh-") || first.starts_with("ecdsa-") => KeyProblem::PublicKey,
+        _ if text.contains("-----BEGIN ") => KeyProblem::Damaged,
+        _ => KeyProblem::NotAKey,
+    })?;
+    block.key(passphrase)
+}
+
+/// The part between a BEGIN and an END line.
+struct Block<'a> {
+    label: &'a str,
+    /// Of OpenSSL's old form: how it is encrypted.
+    cipher: Option<&'a str>,
+    base64: String,
+}
+
+impl<'a> Block<'a> {
+    fn find(text: &'a str) -> Option<Self> {
+        let (_, text) = text.split_once("-----BEGIN ")?;
+        let (label, text) = text.split_once("-----")?;
+        let (body, _) = text.split_once("-----END ")?;
+        let mut words = body.split_whitespace();
+        let mut block = Self { label, cipher: None, base64: String::with_capacity(body.len()) };
+        while let Some(word) = words.next() {
+            match word {
+                "Proc-Type:" => drop(words.next()),
+                "DEK-Info:" => block.cipher = words.next(),
+                _ => block.base64.push_str(word),
+            }
+        }
+        Some(block)
+    }
+
+    fn key(&self, passphrase: Option<&str>) -> Result<PrivateKey, KeyProblem> {
+        let Self { label, cipher, base64 } = self;
+        let header = match (*label, cipher) {
+            ("OPENSSH PRIVATE KEY" | "PRIVATE KEY" | "EC PRIVATE KEY" | "RSA PRIVATE KEY", None) => String::new(),
+            ("ENCRYPTED PRIVATE KEY", None) => String::new(),
+            // The only cipher that the library has for it; it is the one that `ssh-keygen -m PEM` takes.
+            ("RSA PRIVATE KEY", Some(cipher)) if cipher.starts_with("AES-128-CBC,") => format!("DEK-Info: {cipher}\n"),
+            ("RSA PRIVATE KEY" | "EC PRIVATE KEY", Some(_)) => return Err(KeyProblem::UnsupportedEncryption),
+            (label, _) if label.ends_with("PUBLIC KEY") => return Err(KeyProblem::PublicKey),
+            (label, _) => return Err(KeyProblem::Unsupported(label.to_lowercase())),
+        };
+        let text = format!("-----BEGIN {label}-----\n{header}{base64}\n-----END {label}-----\n");
+        // This format tells the public key even if the private one is encrypted.
+        let envelope = if *label == "OPENSSH PRIVATE KEY" { Some(openssh(base64)?) } else { None };
+        let encrypted = match &envelope {
+            Some(key) => key.is_encrypted(),
+            None => cipher.is_some() || *label == "ENCRYPTED PRIVATE KEY",
+        };
+        decode(&text, encrypted, envelope.map(|key| Box::new(key.public_key().clone())), passphrase)
+    }
+}
+
+/// A key in OpenSSH's own format, still encrypted if it is.
+fn openssh(base64: &str) -> Result<PrivateKey, KeyProblem> {
+    let bytes = STANDARD.decode(base64).map_err(|_| KeyProblem::Damaged)?;
+    let key = PrivateKey::from_bytes(&bytes).map_err(|error| match error {
+        ssh_key::Error::AlgorithmUnknown => KeyProblem::Unsupported("of an unknown algorithm".to_owned()),
+        ssh_key::Error::AlgorithmUnsupported { algorithm } => KeyProblem::Unsupported(algorithm.to_string()),
+        _ => KeyProblem::Damaged,
+    })?;
+    match key.algorithm() {
+        Algorithm::Ed25519 | Algorithm::Ecdsa { .. } | Algorithm::Rsa { .. } => Ok(key),
+        Algorithm::SkEd25519 | Algorithm::SkEcdsaSha2NistP256 => {
+            Err(KeyProblem::SecurityKey(Box::new(key.public_key().clone())))
+        }
+        algorithm => Err(KeyProblem::Unsupported(algorithm.to_string())),
+    }
+}
+
+fn decode(
+    text: &str,
+    encrypted: bool,
+    public_key: Option<Box<PublicKey>>,
+    passphrase: Option<&str>,
+) -> Result<PrivateKey, KeyProblem> {
+    if !encrypted {
+        return decode_secret_key(text, None).map_err(|error| match error {
+            Error::UnsupportedKeyType { key_type_string, .. } => KeyProblem::Unsupported(key_type_string),
+            Error::UnknownAlgorithm(id) => KeyProblem::Unsupported(id.to_string()),
+            _ => KeyProblem::Damaged,
+        });
+    }
+    let passphrase = passphrase.ok_or(KeyProblem::Encrypted(public_key))?;
+    // With a wrong passphrase, the content is noise, and any error may come of it.
+    decode_secret_key(text, Some(passphrase)).map_err(|_| KeyProblem::WrongPassphrase)
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+    use russh::keys::key::safe_rng;
+    use russh::keys::ssh_key::LineEnding;
+    use russh::keys::{encode_pkcs8_pem, encode_pkcs8_pem_encrypted};
+
+    use super::*;
+
+    fn new_key() -> PrivateKey {
+        PrivateKey::random(&mut safe_rng(), Algorithm::Ed25519).expect("a key")
+    }
+
+    fn openssh_text(key: &PrivateKey) -> String {
+        key.to_openssh(LineEnding::LF).expect("a text").to_string()
+    }
+
+    fn pkcs8(write: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>) -> String {
+        let mut text = Vec::new();
+        write(&mut text).expect("a text");
+        String::from_utf8(text).expect("text")
+    }
+
+    /// What becomes of line breaks on the way through environment variables and files of other systems.
+    fn distorted(text: &str) -> Vec<String> {
+        let crlf = text.replace('\n', "\r\n");
+        vec![
+            format!("\n  {text}\n"),
+            text.replace('\n', "\\n"),
+            crlf.replace("\r\n", "\\r\\n"),
+            crlf,
+            text.replace('\n', " "),
+            text.replace('\n', ""),
+        ]
+    }
+
+    #[test]
+    fn key_is_read_in_each_format_with_any_line_breaks() {
+        let key = new_key();
+        let plain = [openssh_text(&key), pkcs8(|text| encode_pkcs8_pem(&key, text))];
+        let encrypted = [
+            openssh_text(&key.encrypt(&mut safe_rng(), "hunter2").expect("encrypted")),
+            pkcs8(|text| encode_pkcs8_pem_encrypted(&key, b"hunter2", 10, text)),
+        ];
+        let passphrase = Secret::new("hunter2");
+        for text in plain.iter().flat_map(|text| distorted(text)) {
+            // A passphrase that is not needed does no harm.
+            for passphrase in [None, Some(&passphrase)] {
+                let found = read(&text, passphrase).unwrap_or_else(|problem| panic!("{problem}: {text}"));
+                assert_eq!(found.public_key().key_data(), key.public_key().key_data());
+            }
+        }
+        for text in encrypted.iter().flat_map(|text| distorted(text)) {
+            let found = read(&text, Some(&passphrase)).unwrap_or_else(|problem| panic!("{problem}: {text}"));
+            assert_eq!(found.public_key().key_data(), key.public_key().key_data());
+            assert_eq!(read(&text, Some(&Secret::new("other"))), Err(KeyProblem::WrongPassphrase));
+            assert!(matches!(read(&text, None), Err(KeyProblem::Encrypted(_))));
+        }
+        let problem = read(&encrypted[0], Some(&Secret::new(""))).expect_err("encrypted");
+        assert_eq!(problem.public_key().map(PublicKey::key_data), Some(key.public_key().key_data()));
+    }
+
+    #[test]
+    fn text_that_is_no_private_key_is_named() {
+        let key = new_key();
+        let public = key.public_key().to_openssh().expect("a text");
+        let text = openssh_text(&key);
+        for (text, expected) in [
+            ("", KeyProblem::NotAKey),
+            ("~/.ssh/id_ed25519", KeyProblem::NotAKey),
+            (public.as_str(), KeyProblem::PublicKey),
+            ("-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----", KeyProblem::PublicKey),
+            (&text[..text.len() / 2], KeyProblem::Damaged),
+            ("-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----", KeyProblem::Damaged),
+            (
+                "-----BEGIN DSA PRIVATE KEY-----\nAAAA\n-----END DSA PRIVATE KEY-----",
+                KeyProblem::Unsupported("dsa private key".to_owned()),
+            ),
+            (
+                "-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nAA==\n-----END EC PRIVATE KEY-----",
+                KeyProblem::UnsupportedEncryption,
+            ),
+        ] {
+            assert_eq!(read(text, None).expect_err(text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn damaged_key_never_panics_or_shows_itself() {
+        let mut random = StdRng::seed_from_u64(5);
+        let key = new_key();
+        let texts = [openssh_text(&key), pkcs8(|text| encode_pkcs8_pem(&key, text))];
+        for text in &texts {
+            let secret = text.lines().nth(1).expect("the first line of the key")[..16].to_owned();
+            for _ in 0..2_000 {
+                let mut damaged = text.clone().into_bytes();
+                for _ in 0..random.random_range(1..4) {
+                    let at = random.random_range(0..damaged.len());
+                    damaged[at] = random.random_range(b' '..=b'~');
+                }
+                let damaged = String::from_utf8(damaged).expect("ASCII");
+                if let Err(problem) = read(&damaged, None) {
+                    let message = format!("{problem} {problem:?}");
+                    assert!(!message.contains(&secret), "{message}");
+                }
+            }
+        }
+    }
+}

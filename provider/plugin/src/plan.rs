@@ -1,0 +1,168 @@
+//! The part of planning that follows from the schema alone.
+
+use super::{AttributePath, Schema, TypedValue, Value};
+
+/// The plan of a create or update.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ResourcePlan<M> {
+    /// The state before the change; `None` on create.
+    pub prior: Option<M>,
+    /// The configuration, including write-only values.
+    pub config: M,
+    /// The state after the change.
+    pub state: M,
+    /// The changed attributes that make Terraform replace the resource.
+    pub requires_replace: Vec<AttributePath>,
+}
+
+impl<M: PartialEq> ResourcePlan<M> {
+    pub fn is_create(&self) -> bool {
+        self.prior.is_none()
+    }
+
+    /// Whether an apply would change anything.
+    pub fn has_changes(&self) -> bool {
+        self.prior.as_ref() != Some(&self.state)
+    }
+
+    /// Whether an apply would change this attribute.
+    pub fn changes<T: PartialEq>(&self, attribute: impl Fn(&M) -> &T) -> bool {
+        self.prior.as_ref().map(&attribute) != Some(attribute(&self.state))
+    }
+}
+
+impl ResourcePlan<Value> {
+    pub(super) fn to_typed<M: TypedValue>(&self) -> ResourcePlan<M> {
+        ResourcePlan {
+            prior: self.prior.clone().map(M::from_value),
+            config: M::from_value(self.config.clone()),
+            state: M::from_value(self.state.clone()),
+            requires_replace: self.requires_replace.clone(),
+        }
+    }
+}
+
+/// Plans a create or an update: defaults, computed attributes, write-only attributes and replacements.
+///
+/// Only top-level attributes are compared. Computed attributes are unknown when something changes, and keep their values
+/// when nothing does, so that a second plan is empty.
+pub fn plan_by_schema(schema: &Schema, prior: Option<Value>, proposed: &Value, config: Value) -> ResourcePlan<Value> {
+    let prior_attribute = |name: &str| prior.as_ref().map_or(&Value::Null, |prior| prior.attr(name));
+    let mut state = Value::object::<String>([]);
+    let mut computed = Vec::new();
+    for attribute in &schema.attributes {
+        let name = attribute.name;
+        let is_configured = !config.attr(name).is_null();
+        let value = if attribute.write_only {
+            Value::Null
+        } else if is_configured || !attribute.computed {
+            proposed.attr(name).clone()
+        } else if let Some(default) = &attribute.default {
+            default.clone()
+        } else if attribute.keeps_prior && !prior_attribute(name).is_null() {
+            prior_attribute(name).clone()
+        } else {
+            computed.push(name);
+            prior_attribute(name).clone()
+        };
+        state.set_attr(name, value);
+    }
+    if Some(&state) != prior.as_ref() {
+        for name in computed {
+            state.set_attr(name, Value::Unknown);
+        }
+    }
+    let replacing = schema.attributes.iter().filter(|attribute| attribute.replaces && prior.is_some());
+    let replacing = replacing.filter(|attribute| state.attr(attribute.name) != prior_attribute(attribute.name));
+    let requires_replace = replacing.map(|attribute| AttributePath::root(attribute.name)).collect();
+    ResourcePlan { prior, config, state, requires_replace }
+}
+
+/// What Terraform and the schema make of a configuration.
+#[cfg(any(test, feature = "testing"))]
+pub fn plan_model<M: TypedValue + Clone>(schema: &Schema, prior: Option<&M>, config: &M) -> ResourcePlan<M> {
+    let config = config.clone().into_value();
+    plan_by_schema(schema, prior.cloned().map(M::into_value), &config, config.clone()).to_typed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Attribute, Type};
+    use super::*;
+
+    fn schema() -> Schema {
+        Schema::new(
+            "",
+            vec![
+                Attribute::required("name", Type::String, "").replaces(),
+                Attribute::optional("size", Type::Number, "").or_computed().keeps_prior(),
+                Attribute::optional("protection", Type::Bool, "").default(true),
+                Attribute::optional("secret", Type::String, "").write_only(),
+                Attribute::optional("secret_version", Type::Number, ""),
+                Attribute::computed("id", Type::String, "").keeps_prior(),
+                Attribute::computed("updated_at", Type::String, ""),
+            ],
+        )
+    }
+
+    fn state(name: &str) -> Value {
+        Value::object([
+            ("name", Value::from(name)),
+            ("size", Value::from(3)),
+            ("protection", Value::from(true)),
+            ("secret", Value::Null),
+            ("secret_version", Value::from(1)),
+            ("id", Value::from("i-1")),
+            ("updated_at", Value::from("s-1")),
+        ])
+    }
+
+    fn config(name: &str, version: i64) -> Value {
+        let given =
+            [("name", Value::from(name)), ("secret", Value::from("hush")), ("secret_version", Value::from(version))];
+        Value::object(given)
+    }
+
+    #[test]
+    fn a_create_has_defaults_and_unknown_computed_attributes() {
+        let plan = plan_by_schema(&schema(), None, &config("a", 1), config("a", 1));
+        assert!(plan.is_create() && plan.has_changes());
+        assert_eq!(plan.state.attr("protection"), &Value::from(true));
+        for name in ["size", "id", "updated_at"] {
+            assert!(plan.state.attr(name).is_unknown(), "{name}");
+        }
+        assert!(plan.state.attr("secret").is_null(), "a write-only value never reaches the plan");
+        assert_eq!(plan.config.attr("secret"), &Value::from("hush"));
+        assert!(plan.requires_replace.is_empty());
+    }
+
+    #[test]
+    fn an_unchanged_configuration_plans_no_change() {
+        let mut proposed = state("a");
+        proposed.set_attr("protection", Value::Null);
+        let plan = plan_by_schema(&schema(), Some(state("a")), &proposed, config("a", 1));
+        assert!(!plan.has_changes(), "{:?}", plan.state);
+    }
+
+    #[test]
+    fn an_update_in_place_keeps_prior_values_where_the_schema_says_so() {
+        let mut proposed = state("a");
+        proposed.set_attr("secret_version", Value::from(2));
+        let plan = plan_by_schema(&schema(), Some(state("a")), &proposed, config("a", 2));
+        assert!(plan.has_changes() && plan.requires_replace.is_empty());
+        assert_eq!(plan.state.attr("id"), &Value::from("i-1"));
+        assert!(plan.state.attr("updated_at").is_unknown());
+    }
+
+    #[test]
+    fn a_changed_or_unknown_replacing_attribute_requires_a_replacement() {
+        for name in [Value::from("b"), Value::Unknown] {
+            let mut proposed = state("a");
+            proposed.set_attr("name", name.clone());
+            let mut config = config("a", 1);
+            config.set_attr("name", name);
+            let plan = plan_by_schema(&schema(), Some(state("a")), &proposed, config);
+            assert_eq!(plan.requires_replace, [AttributePath::root("name")]);
+        }
+    }
+}
