@@ -88,7 +88,7 @@ $(SERIALIZERS)/java.done: $(wildcard $(CLIENTS)/serializers/java/*) | requiremen
 
 .PHONY: lint-python
 lint-python: $(SERIALIZERS)/python.done ## Lint the Python programs of the tests
-	$(SERIALIZERS)/python/bin/ruff check --no-cache --select E9,F tests packaging
+	$(SERIALIZERS)/python/bin/ruff check --no-cache --select E9,F tests packaging scripts/version scripts/module-tables
 
 .PHONY: interfaces
 interfaces: requirements-dist ## Add new interfaces to the lists of released ones, see CONTRIBUTING.md

@@ -9,7 +9,10 @@ use anyhow::{Context, Result, ensure};
 use lockgate_harness::program::workspace;
 
 /// All that the script needs from a machine, apart from what it installs.
-const TOOLS: [&str; 24] = [
+const TOOLS: [&str; 27] = [
+    "flock",
+    "mv",
+    "script",
     "bash",
     "cat",
     "cc",
@@ -119,5 +122,91 @@ fn missing_rust_and_terraform_are_named_and_installed() -> Result<()> {
     ensure!(machine.file("rustup-was-run").exists());
     let terraform = Command::new(machine.file(".cache/bin/terraform")).output()?;
     ensure!(terraform.stdout == b"Terraform v1.11.4\n");
+    Ok(())
+}
+
+/// A machine that lacks only kcat, with a package manager that logs its calls. Its package has one service.
+fn machine_without_kcat() -> Result<Machine> {
+    let machine = Machine::new()?;
+    let install = "scripts/install-packages";
+    std::fs::copy(workspace().join(install), machine.file(install))?;
+    let apt_get = r#"case "$*" in
+        *--simulate*) printf '%s\n' 'Inst kcat (1.7 Debian)' 'Inst upgraded [1] (2 Debian)' ;;
+        *install*)
+            "$POLICY_RC_D" kcat start
+            echo "install, policy $?" >>"$HOME/calls"
+            . "$HOME/during-install" ;;
+    esac"#;
+    let fakes = [
+        ("rustc", "echo rustc 9.9.9"),
+        ("id", "echo 1000"),
+        ("sudo", r#"exec "$@""#),
+        ("apt-get", apt_get),
+        ("dpkg-query", r#"shift; for package; do echo "/lib/systemd/system/$package.service"; done"#),
+        ("systemctl", r#"if [ "$1" = is-enabled ]; then echo enabled; else echo "$*" >>"$HOME/calls"; fi"#),
+    ];
+    for (name, script) in fakes {
+        // The file may be a link to the real tool, which must not be overwritten.
+        let _ = std::fs::remove_file(machine.file(&format!("tools/{name}")));
+        machine.write(&format!("tools/{name}"), &format!("#!/bin/sh\n{script}\n"))?;
+    }
+    machine.write("during-install", "")?;
+    machine.write("calls", "")?;
+    Ok(machine)
+}
+
+const INSTALLED_WITHOUT_SERVICE: &str = "install, policy 101\n--quiet disable kcat.service\n";
+
+/// Runs a shell command on the machine, and returns its output and the calls of the package manager.
+fn run_shell(machine: &Machine, command: &str) -> Result<(Output, String)> {
+    let output = Command::new("/bin/sh")
+        .args(["-c", command])
+        .current_dir(machine.folder.path())
+        .env_clear()
+        .env("PATH", machine.file("tools"))
+        .env("HOME", machine.folder.path())
+        .env("POLICY_RC_D", machine.file("policy-rc.d"))
+        .output()?;
+    Ok((output, std::fs::read_to_string(machine.file("calls"))?))
+}
+
+#[test]
+fn asks_at_a_terminal_before_installing() -> Result<()> {
+    // `script` runs the command on a pseudo-terminal.
+    for (input, asks, installs) in
+        [("echo y |", true, true), ("echo n |", true, false), ("echo |", true, false), ("ASSUME_YES=1", false, true)]
+    {
+        let machine = machine_without_kcat()?;
+        let (output, calls) =
+            run_shell(&machine, &format!("{input} script -qec 'scripts/requirements kcat' /dev/null"))?;
+        assert_eq!(String::from_utf8_lossy(&output.stdout).contains("[y/N]"), asks, "{input} {output:?}");
+        assert_eq!(output.status.success(), installs, "{input} {output:?}");
+        assert_eq!(calls, if installs { INSTALLED_WITHOUT_SERVICE } else { "" }, "{input}");
+    }
+    Ok(())
+}
+
+#[test]
+fn installs_without_a_terminal_and_leaves_no_service() -> Result<()> {
+    let machine = machine_without_kcat()?;
+    let (output, calls) = run_shell(&machine, "scripts/requirements kcat")?;
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(calls, INSTALLED_WITHOUT_SERVICE);
+    assert!(!machine.file("policy-rc.d").exists());
+    Ok(())
+}
+
+#[test]
+fn restores_the_policy_after_success_failure_and_interruption() -> Result<()> {
+    const POLICY: &str = "#!/bin/sh\nexit 0\n";
+    for (during_install, succeeds) in [("", true), ("exit 100", false), ("kill -TERM $PPID", false)] {
+        let machine = machine_without_kcat()?;
+        machine.write("policy-rc.d", POLICY)?;
+        machine.write("during-install", during_install)?;
+        let (output, calls) = run_shell(&machine, "scripts/requirements kcat")?;
+        assert_eq!(output.status.success(), succeeds, "{during_install}: {output:?}");
+        assert_eq!(calls, INSTALLED_WITHOUT_SERVICE, "{during_install}");
+        assert_eq!(std::fs::read_to_string(machine.file("policy-rc.d"))?, POLICY, "{during_install}");
+    }
     Ok(())
 }

@@ -55,7 +55,7 @@ pub fn run() -> Result<()> {
 
 /// Applies every change to three brokers, one after the other.
 pub fn measure() -> Result<Figures> {
-    let options = Options { plaintext: true, ..Options::default() };
+    let options = Options { real_timing: true, plaintext: true, ..Options::default() };
     let cluster = Cluster::start_with_latency(3, REQUEST, &options)?;
     Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS, &[])?;
     // Later rebalancing would count as pauses of the other partitions.
