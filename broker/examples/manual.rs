@@ -11,9 +11,11 @@ fn main() -> anyhow::Result<()> {
     for folder in [&pages, &completions] {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
     }
-    clap_mangen::generate_to(lockgate::cli::command(), &pages)?;
+    // Without the mark of a development build: the packages have a release build.
+    let command = || lockgate::cli::command().version(env!("CARGO_PKG_VERSION"));
+    clap_mangen::generate_to(command(), &pages)?;
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
-        clap_complete::generate_to(shell, &mut lockgate::cli::command(), "lockgate", &completions)?;
+        clap_complete::generate_to(shell, &mut command(), "lockgate", &completions)?;
     }
     Ok(())
 }

@@ -1,8 +1,9 @@
-//! What the broker and the command line have released, compared with what they have now.
+//! Compares the code with what has been released, and with the manual.
 
 mod audit;
 mod cli;
 mod config;
+mod manual;
 mod metrics;
 
 use std::cell::RefCell;

@@ -1,11 +1,12 @@
-//! The alerts of the monitoring role that a broker can decide on by itself, with their runbooks from `docs/alerts.md`.
+//! The alerts of the monitoring role that a broker can decide on by itself, with their runbooks.
 
 use lockgate_metrics::ObservedState;
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, SAMPLE_MS, Sample};
 
-const RUNBOOKS: &str = include_str!("../../../../docs/alerts.md");
+/// `make docs` copies it to `docs/alerts.md`, so its links are relative to that folder.
+const RUNBOOKS: &str = include_str!("../../runbooks.md");
 const DAY_SECONDS: i64 = 86_400;
 
 #[derive(Debug, Serialize, Deserialize)]
