@@ -65,8 +65,10 @@ test-static:
 	@$(MAKE) -j1 $(NEXTEST_BIN) \
 		$(addprefix timed-,lint-version lint-shell lint-terraform machete deny lint-ansible lint-packer checkov providers)
 
+# These compute the most, and test-up has a time limit.
+timed-test-terraform timed-test-container: NICE := nice
 timed-%:
-	@scripts/timed $* $(MAKE) $*
+	@$(NICE) scripts/timed $* $(MAKE) $*
 
 .PHONY: test-release
 test-release: ## Run everything that a release has to pass: make test, lab and test-aws
