@@ -186,6 +186,7 @@ impl Partition {
         flush: FlushTiming,
         delta: &dyn Fn() -> Vec<StateEntry>,
     ) -> Result<(), LogError> {
+        debug_assert!(handle.durable.borrow().end <= tail.next_offset, "the high watermark is not above the log end");
         header.base_offset = tail.next_offset;
         header.leader_epoch = handle.leader_epoch;
         let head = header.encode();

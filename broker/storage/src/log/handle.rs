@@ -44,6 +44,8 @@ pub(super) struct PartitionHandle {
     /// The next log start while segments are being deleted: records below it may be gone before `log_start` moves.
     pub(super) pending_log_start: AtomicI64,
     pub(super) log_end: AtomicI64,
+    /// The largest high watermark that `bounds` has returned. Only debug assertions use it.
+    seen_high_watermark: AtomicI64,
     pub(super) tail: Mutex<LogTail>,
     /// Lock order: the tail first, then this.
     pub(super) transactions: Mutex<PartitionTransactions>,
@@ -120,6 +122,7 @@ impl PartitionHandle {
         now_ms: i64,
     ) -> Result<Self, StoreError> {
         let (bytes, loaded) = store.open(id, partition_options(id, config)).await?;
+        debug_assert!(loaded.log_start <= loaded.end, "the log start of an opened log is not above its end");
         let (mut tail, mut transactions) = LogTail::restore(&loaded.state, loaded.end).map_err(|reason| {
             StoreError::Corrupt(Arc::from(format!("{reason}; restore this partition from a copy")))
         })?;
@@ -141,20 +144,35 @@ impl PartitionHandle {
             log_start: AtomicI64::new(loaded.log_start),
             pending_log_start: AtomicI64::new(loaded.log_start),
             log_end: AtomicI64::new(loaded.end),
+            seen_high_watermark: AtomicI64::new(i64::MIN),
             tail: Mutex::new(tail),
         })
     }
 
     pub(super) fn bounds(&self) -> LogBounds {
-        // The high watermark is read first, so that it is never beyond the log end.
-        let high_watermark = self.durable.borrow().end;
-        let log_end = self.log_end.load(Ordering::Acquire).max(high_watermark);
+        // All three only grow. Reading them in ascending order keeps them ordered while other tasks move them.
         let log_start = self.log_start.load(Ordering::Acquire);
+        let high_watermark = self.high_watermark();
+        let log_end = self.log_end.load(Ordering::Acquire).max(high_watermark);
         let last_stable = match self.has_unstable.load(Ordering::Acquire) {
             true => self.last_stable(high_watermark),
             false => high_watermark,
         };
+        // A handle that was replaced while it was being opened has failed, and reports a durable end of 0.
+        debug_assert!(log_start <= high_watermark || self.has_failed(), "the high watermark is not below the log start");
+        debug_assert!(last_stable <= high_watermark, "the last stable offset is not above the high watermark");
         LogBounds { log_start, last_stable, high_watermark, log_end }
+    }
+
+    /// Never goes back within one handle. It may after reopening, if the page cache or a journal lost records.
+    fn high_watermark(&self) -> Offset {
+        // The borrow keeps the store from changing the value during the check.
+        let durable = self.durable.borrow();
+        debug_assert!(
+            self.seen_high_watermark.fetch_max(durable.end, Ordering::Relaxed) <= durable.end,
+            "the high watermark never goes back"
+        );
+        durable.end
     }
 
     fn last_stable(&self, high_watermark: Offset) -> Offset {

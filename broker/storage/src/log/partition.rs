@@ -245,6 +245,10 @@ impl Partition {
         }
         match opened {
             Ok(handle) => {
+                debug_assert!(
+                    phase.last_handle().is_none_or(|last| last.leader_epoch <= handle.leader_epoch),
+                    "the leader epoch never goes back when a partition is reopened"
+                );
                 handle.note_reopening();
                 *phase = PartitionPhase::Open(Arc::new(handle));
             }

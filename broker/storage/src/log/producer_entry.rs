@@ -70,6 +70,16 @@ impl ProducerStateEntry {
         &self.batches[..self.batch_count]
     }
 
+    /// Whether this state has no new batch in the epoch of `previous`, or one with the next sequence number.
+    pub(super) fn follows(&self, previous: &Self) -> bool {
+        match (previous.last_batch(), self.last_batch()) {
+            (Some(old), Some(new)) if self.epoch == previous.epoch && old != new => {
+                new.first_sequence == sequence_after(old.last_sequence(), 1)
+            }
+            _ => true,
+        }
+    }
+
     /// Compares a batch with the earlier ones of its epoch.
     pub(super) fn find_duplicate(&self, header: &BatchHeader) -> Option<SequenceCheck> {
         if has_no_sequence(header) {

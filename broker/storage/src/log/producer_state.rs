@@ -179,6 +179,15 @@ impl ProducerStateManager {
     }
 
     pub(super) fn update(&mut self, update: ProducerAppendInfo) {
+        if let Some(known) = self.by_id.get(&update.producer_id) {
+            debug_assert!(known.epoch <= update.producer.epoch, "a producer's epoch never goes back");
+            debug_assert!(update.producer.follows(known), "a producer's sequence numbers are contiguous within an epoch");
+        }
+        self.insert(update);
+    }
+
+    /// Asserts nothing, for replay: the log has gaps in sequence numbers where a producer expired and came back.
+    fn insert(&mut self, update: ProducerAppendInfo) {
         if self.by_id.len() >= MAX_PRODUCERS && !self.by_id.contains_key(&update.producer_id) {
             self.evict_longest_idle();
         }
@@ -193,7 +202,7 @@ impl ProducerStateManager {
         }
         let known = self.by_id.get(&header.producer_id).filter(|known| known.epoch <= header.producer_epoch);
         let producer = ProducerStateEntry::after_batch(known, header, header.base_offset, now_ms);
-        self.update(ProducerAppendInfo {
+        self.insert(ProducerAppendInfo {
             producer_id: header.producer_id,
             producer,
             begun_transaction: None,
@@ -206,7 +215,7 @@ impl ProducerStateManager {
         let known = self.by_id.get(&marker.producer_id).filter(|known| known.epoch <= marker.producer_epoch);
         let ended_transaction = known.and_then(|known| known.open_transaction);
         let producer = ProducerStateEntry::after_marker(known, marker, now_ms);
-        self.update(ProducerAppendInfo {
+        self.insert(ProducerAppendInfo {
             producer_id: marker.producer_id,
             producer,
             begun_transaction: None,

@@ -80,7 +80,9 @@ impl Partition {
             handle.pending_log_start.store(log_start, Ordering::Release);
         }
         trimmed.map_err(|error| self.store_error(handle, error))?;
-        handle.log_start.fetch_max(before, Ordering::AcqRel);
+        debug_assert!(before <= handle.durable.borrow().end, "the log start does not pass the high watermark");
+        let previous = handle.log_start.fetch_max(before, Ordering::AcqRel);
+        debug_assert!(previous < before, "the log start only grows, and only under the maintenance lock");
         handle.tail.lock().epochs.truncate_from_start(before);
         handle.transactions.lock().forget_aborted_below(before);
         Ok(before)

@@ -139,7 +139,9 @@ impl BucketPartition {
     }
 
     pub(super) fn advance_durable_end(&self, end: Offset) {
-        self.log.lock().durable.send_if_modified(|durable| {
+        let log = self.log.lock();
+        debug_assert!(end <= log.end(), "the durable end is not above the log end");
+        log.durable.send_if_modified(|durable| {
             let advances = durable.failed.is_none() && durable.end < end;
             if advances {
                 durable.end = end;
@@ -177,6 +179,7 @@ impl PartitionLog {
         if generation != self.generation {
             return Err(unknown("the partition was opened again meanwhile"));
         }
+        debug_assert!(self.durable.borrow().end <= self.end(), "the durable end never goes back within a shard's epoch");
         self.durable = watch::Sender::new(DurableEnd { end: self.end(), failed: None });
         self.failure = None;
         Ok(())

@@ -116,7 +116,9 @@ impl ShardWriter {
             let copied = fits && journal.is_some_and(|journal| journal.has_followers());
             let copy = copied.then(|| encode_write(self.shard.clock.now_ms(), &ops));
             // SlateDB delays this while it has too much unflushed data.
-            self.last_sequence = self.db.write(batch(ops)).await?.seqnum();
+            let sequence = self.db.write(batch(ops)).await?.seqnum();
+            debug_assert!(self.last_sequence <= sequence, "the sequence numbers of a shard's writes never go back");
+            self.last_sequence = sequence;
             if let Some(journal) = journal {
                 journal.written(self.last_sequence, copy, names_members);
             }

@@ -133,6 +133,7 @@ impl LocalPartition {
         if log_start <= self.view.read().log_start {
             return Ok(());
         }
+        debug_assert!(log_start <= self.synced.borrow().offset, "the log start does not pass the flushed end");
         {
             let mut writer = self.writer.lock();
             if writer.end == log_start && writer.len > 0 {
@@ -144,6 +145,7 @@ impl LocalPartition {
         self.update_state_locked(|state| state.log_start = log_start)?;
         let removed: Vec<_> = {
             let mut view = self.view.write();
+            debug_assert!(view.log_start < log_start, "the log start only grows");
             view.log_start = log_start;
             let keep = view.closed.partition_point(|segment| segment.end <= log_start);
             view.closed.drain(..keep).collect()

@@ -189,6 +189,7 @@ pub(super) fn open_partition(
         (trust, opened.leader_epoch)
     };
     let leader_epoch = shared.epoch_above(last)?;
+    debug_assert!(last == 0 || last < leader_epoch, "each opening of a partition has a larger leader epoch");
     entry.opened.lock().leader_epoch = leader_epoch;
     if trust == FileTrust::Nothing {
         // Records may be durable only in the write-ahead log.

@@ -288,6 +288,7 @@ impl LocalPartition {
     }
 
     fn advance_durable_end(&self, end: Offset) {
+        debug_assert!(end <= self.view.read().end, "the durable end is not above the log end");
         self.durable.send_if_modified(|durable| {
             let advances = durable.failed.is_none() && durable.end < end;
             if advances {

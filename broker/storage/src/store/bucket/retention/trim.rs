@@ -24,6 +24,7 @@ impl BucketPartitionHandle {
         let (removed, stored) = {
             let mut log = self.partition.log.lock();
             log.check_usable(self.generation)?;
+            debug_assert!(log_start <= log.durable.borrow().end, "the log start does not pass the durable end");
             log.log_start = log.log_start.max(log_start);
             log.tail.remove_below(log_start);
             let closed = log.segments.len().saturating_sub(1);

@@ -9,6 +9,7 @@ use super::super::state::LogPosition;
 impl LocalPartition {
     /// Called when the write-ahead log has all new bytes up to `mark`, which are in `file`. Does not wake waiting requests yet.
     pub(in super::super) fn finish_logged(&self, file: Arc<dyn DataFile>, mark: LogPosition, sequence: u64) {
+        debug_assert!(mark.offset <= self.view.read().end, "the durable end is not above the log end");
         self.writer.lock().logged = Some(LoggedFile { file, sequence, mark });
         self.durable.send_if_modified(|durable| {
             if durable.failed.is_none() {
