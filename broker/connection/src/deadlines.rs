@@ -51,8 +51,8 @@ impl<T: Transport> Connection<T> {
         if let Some(started) = self.frame_started {
             return Some((started + self.frame_timeout(), "the rest of a request did not come in time"));
         }
-        let idle = Duration::from_secs(self.services.config.limits.idle_seconds);
-        self.pending.is_empty().then(|| (self.last_activity + idle, "the connection was idle for too long"))
+        let idle = idle_deadline(self.last_activity, self.services.config.limits.idle_seconds)?;
+        self.pending.is_empty().then_some((idle, "the connection was idle for too long"))
     }
 
     /// The longer a frame is, the longer it may take. A client does not lose time while the broker waits for memory.
@@ -78,5 +78,22 @@ impl<T: Transport> Connection<T> {
         self.muted_until = None;
         self.last_activity = now;
         self.frame_started = self.frame_started.map(|_| now);
+    }
+}
+
+/// `None` if `limits.idle_seconds` is too large for the clock: such a connection never times out.
+fn idle_deadline(last_activity: Instant, idle_seconds: u64) -> Option<Instant> {
+    last_activity.checked_add(Duration::from_secs(idle_seconds))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn largest_idle_seconds_means_no_deadline() {
+        let now = Instant::now();
+        assert_eq!(idle_deadline(now, 600), Some(now + Duration::from_secs(600)));
+        assert_eq!(idle_deadline(now, i64::MAX as u64), None);
     }
 }

@@ -89,7 +89,8 @@ impl OffsetMap {
                 }
             }
         }
-        self.end = header.last_offset() + 1;
+        // The CRC does not cover the base offset, so a damaged batch may have any.
+        self.end = header.last_offset().checked_add(1).ok_or(RecordError::BaseOffset(header.base_offset))?;
         Ok(())
     }
 
@@ -244,4 +245,19 @@ fn empty_batch(header: &BatchHeader) -> Bytes {
 fn seal_batch(mut header: BatchHeader, body: &[u8]) -> Bytes {
     header.seal(body);
     Bytes::from([&header.encode()[..], body].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::tests::plain_batch;
+
+    #[test]
+    fn offset_map_refuses_batch_at_the_largest_offset() {
+        let batch = plain_batch(1);
+        let header = BatchHeader { base_offset: i64::MAX, ..BatchHeader::parse(&batch).unwrap() };
+        let mut transactions = CleanedTransactionMetadata::new(Vec::new());
+        let added = OffsetMap::default().add(&header, &batch, &mut transactions, &mut Vec::new());
+        assert!(matches!(added, Err(RecordError::BaseOffset(i64::MAX))), "{added:?}");
+    }
 }

@@ -152,7 +152,7 @@ fn recompress_legacy_lz4(slice: BatchSlice, read: &ReadRange) -> Result<BatchSli
             return Ok(BatchSlice { pieces: vec![ByteSource::Memory(rebuilt.into())], next_offset });
         }
         rebuilt.extend_from_slice(batch);
-        next_offset = header.last_offset() + 1;
+        next_offset = header.last_offset().saturating_add(1);
     }
     Ok(BatchSlice { pieces: vec![ByteSource::Memory(Bytes::from(rebuilt))], next_offset: slice.next_offset })
 }
@@ -310,5 +310,15 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn recompression_passes_on_batch_with_damaged_base_offset() {
+        let mut batch = crate::log::tests::plain_batch(1).to_vec();
+        batch[..8].copy_from_slice(&i64::MAX.to_be_bytes());
+        let slice = BatchSlice { pieces: vec![ByteSource::Memory(batch.clone().into())], next_offset: 1 };
+        let read = ReadRange { from: 0, until: 1, max_bytes: 1 << 20, at_least_one: true };
+        let slice = recompress_legacy_lz4(slice, &read).unwrap();
+        assert_eq!((read_slice_blocking(&slice).unwrap().to_vec(), slice.next_offset), (batch, 1));
     }
 }

@@ -43,6 +43,8 @@ pub enum RecordError {
     Malformed,
     #[error("the batch does not hold as many records as its header says ({0})")]
     Count(i32),
+    #[error("base offset {0} is out of range")]
+    BaseOffset(i64),
     #[error("compression codec is unknown")]
     UnknownCodec,
     #[error(transparent)]

@@ -57,7 +57,9 @@ impl PartitionTransactions {
         if commit {
             return None;
         }
-        let last_stable = self.ongoing.keys().next().map_or(marker + 1, |open| (*open).min(marker + 1));
+        // In a replay, the marker's offset comes from a file, and the CRC does not cover it.
+        let next = marker.saturating_add(1);
+        let last_stable = self.ongoing.keys().next().map_or(next, |open| (*open).min(next));
         let aborted = AbortedTxn { producer_id, first, last: marker, last_stable };
         self.aborted.push_back(aborted);
         Some(aborted)
@@ -237,5 +239,12 @@ mod tests {
                 assert_eq!(found, wanted, "seed {seed}, {from}..{until}");
             }
         }
+    }
+
+    #[test]
+    fn marker_at_the_largest_offset_does_not_overflow() {
+        let mut transactions = PartitionTransactions::default();
+        transactions.begin(7, 10);
+        assert_eq!(transactions.end(7, 10, i64::MAX, false).map(|aborted| aborted.last_stable), Some(i64::MAX));
     }
 }

@@ -36,7 +36,8 @@ impl StoredBatchHeader {
         }
         Some(Self {
             base_offset,
-            last_offset: base_offset.checked_add(last_delta.into())?,
+            // Callers add 1 for the next offset.
+            last_offset: base_offset.checked_add(last_delta.into()).filter(|last| *last < Offset::MAX)?,
             max_timestamp: i64::from_be_bytes(be_bytes(bytes, 35)),
             size: size as u64,
         })

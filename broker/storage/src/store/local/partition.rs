@@ -353,7 +353,8 @@ impl LocalPartition {
     fn append_locked(&self, writer: &mut LogWriter, batch: &NewBatch<'_>) -> Result<(), StoreError> {
         writer.check_open()?;
         let size = (batch.parts[0].len() + batch.parts[1].len()) as u64;
-        if batch.base_offset != writer.end || batch.last_offset < batch.base_offset || size > MAX_BATCH_BYTES {
+        let follows = batch.base_offset == writer.end && (writer.end..Offset::MAX).contains(&batch.last_offset);
+        if !follows || size > MAX_BATCH_BYTES {
             return Err(rejected(format_args!(
                 "a batch of {size} bytes at {}..={} cannot follow the log end {}",
                 batch.base_offset, batch.last_offset, writer.end

@@ -32,7 +32,7 @@ pub(super) fn file_path(folder: &Path, base: Offset, extension: &str) -> PathBuf
 /// Base offset in a file name of [`file_path`]; `None` for another extension.
 pub(super) fn base_of(name: &str, extension: &str) -> Option<Offset> {
     let digits = name.strip_suffix(extension)?.strip_suffix('.')?;
-    (digits.len() == 20).then(|| digits.parse().ok()).flatten()
+    (digits.len() == 20).then(|| digits.parse().ok()).flatten().filter(|base| *base >= 0)
 }
 
 pub(super) fn damage_error(what: impl std::fmt::Display) -> io::Error {

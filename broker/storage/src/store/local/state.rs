@@ -164,7 +164,8 @@ impl PartitionState {
         let entry = |fields: &mut FieldReader<'_>| Some(StateEntry { key: fields.bytes()?, value: fields.bytes()? });
         let entries = (0..count).map(|_| entry(&mut fields)).collect::<Option<Vec<_>>>()?;
         let checkpoint = LogPosition { offset, base, position };
-        fields.0.is_empty().then_some(PartitionState { log_start, checkpoint, state_end, entries })
+        let is_valid = fields.0.is_empty() && (0..=offset).contains(&base);
+        is_valid.then_some(PartitionState { log_start, checkpoint, state_end, entries })
     }
 }
 
@@ -261,6 +262,15 @@ mod tests {
                 let found = ScrubRound::decode(&bytes[..cut]);
                 assert!(found.is_none_or(|found| found == ScrubRound { next: None, ..round.clone() }), "cut at {cut}");
             }
+        }
+    }
+
+    #[test]
+    fn checkpoint_outside_its_segment_is_refused() {
+        for (offset, base, is_valid) in [(5, 5, true), (4, 5, false), (i64::MIN, 1, false), (i64::MAX, -1, false)] {
+            let checkpoint = LogPosition { offset, base, position: 0 };
+            let state = PartitionState { checkpoint, ..PartitionState::default() };
+            assert_eq!(PartitionState::decode(&state.encode()).is_some(), is_valid, "{checkpoint:?}");
         }
     }
 }

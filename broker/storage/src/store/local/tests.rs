@@ -541,3 +541,23 @@ fn folder_name_has_one_spelling() {
         assert_eq!(super::parse_folder_name(name), None, "{name}");
     }
 }
+
+#[tokio::test]
+async fn batch_that_ends_at_the_largest_offset_is_refused() {
+    use crate::store::NewBatch;
+    use crate::store::header::StoredBatchHeader;
+
+    assert!(StoredBatchHeader::parse(&batch(i64::MAX - 1, 1, 0, 0)).is_some());
+    assert_eq!(StoredBatchHeader::parse(&batch(i64::MAX, 1, 0, 0)), None);
+    let store = on_disk(&FaultFs::new(1 << 30), 0);
+    let (_, (handle, _)) = created(&store, 1 << 20).await;
+    let bytes = batch(0, 1, 0, 0);
+    let last = NewBatch { base_offset: 0, last_offset: i64::MAX, max_timestamp: 0, parts: [&bytes, &[]], delta: &Vec::new };
+    assert!(matches!(handle.append(last, FlushTiming::Soon), Err(StoreError::Rejected(_))));
+}
+
+#[test]
+fn file_name_with_negative_offset_is_not_a_segment() {
+    assert_eq!(super::segment::base_of("00000000000000000007.log", "log"), Some(7));
+    assert_eq!(super::segment::base_of("-9223372036854775808.log", "log"), None);
+}

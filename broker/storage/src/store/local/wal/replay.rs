@@ -116,7 +116,7 @@ impl ReplayTarget {
 
     /// Returns the number of written bytes.
     fn apply(&mut self, fs: &dyn FileSystem, place: &ExtentPlace, bytes: &[u8]) -> io::Result<usize> {
-        let end = (place.base, place.position + place.len as u64);
+        let end = (place.base, place.position.saturating_add(place.len as u64));
         if end <= (self.checkpoint.base, self.checkpoint.position) {
             return Ok(0);
         }
@@ -135,5 +135,22 @@ impl ReplayTarget {
             }
             _ => Ok(0),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::conformance::new_id;
+    use crate::store::local::fs::RealFs;
+    use crate::store::local::tests::temp;
+
+    #[test]
+    fn extent_at_the_largest_position_is_skipped() {
+        let folder = temp();
+        std::fs::write(file_path(folder.path(), 0, LOG_EXTENSION), b"").expect("written");
+        let mut target = ReplayTarget { folder: folder.path().into(), checkpoint: LogPosition::default(), open: None };
+        let place = ExtentPlace { id: new_id(), base: 0, position: u64::MAX, len: 4 };
+        assert_eq!(target.apply(&RealFs, &place, b"data").expect("skipped"), 0);
     }
 }
