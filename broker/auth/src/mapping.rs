@@ -11,7 +11,7 @@ const MAX_COMPILED: usize = 1 << 20;
 pub enum InvalidMappingRule {
     #[error("the rule `{0}` is neither DEFAULT nor RULE:pattern/replacement/ with L or U after it")]
     Form(String),
-    #[error("the pattern of the rule `{rule}` is no regular expression: {reason}")]
+    #[error("the pattern of the rule `{rule}` is not a valid regular expression: {reason}")]
     Pattern { rule: String, reason: String },
 }
 
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(apply(&[], "CN=app,OU=x").as_deref(), Some("CN=app,OU=x"));
         assert_eq!(apply(&["RULE:^CN=(a.*)$/$1/"], "CN=b"), None);
         assert_eq!(apply(&["RULE:CN=a/x/"], "CN=ab"), None, "a pattern has to fit the whole subject");
-        assert_eq!(apply(&["RULE:CN=(x?)/$1/"], "CN="), None, "an empty name is no principal");
+        assert_eq!(apply(&["RULE:CN=(x?)/$1/"], "CN="), None, "an empty name is not a valid principal");
     }
 
     #[test]

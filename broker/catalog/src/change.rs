@@ -42,7 +42,7 @@ impl Catalog {
             });
         };
         let changed = timeout(CHANGE_TIMEOUT, self.change_in_cluster(&**controller, &mut decide)).await;
-        changed.unwrap_or_else(|_| Err(ChangeError::Catalog(CatalogError::Unknown("it took too long".to_owned()))))
+        changed.unwrap_or_else(|_| Err(ChangeError::Catalog(CatalogError::Unknown("timed out".to_owned()))))
     }
 
     async fn change_in_cluster<T, E>(

@@ -156,7 +156,8 @@ impl Catalog {
             Some(base) if base == current.version => CatalogImage::clone(&current),
             _ => {
                 let base = base.map_or_else(|| "nothing".to_owned(), |base| format!("version {base}"));
-                let message = format!("it goes on from {base} to {version}, and {} is here", current.version);
+                let message =
+                    format!("it leads from {base} to {version}, but the local version is {}", current.version);
                 return Err(CatalogError::Feed(message));
             }
         };

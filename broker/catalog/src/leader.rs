@@ -65,7 +65,7 @@ impl CatalogLeader {
 }
 
 fn stopped_leading_error() -> CatalogError {
-    CatalogError::Unknown("this broker stopped leading meanwhile".to_owned())
+    CatalogError::Unknown("this broker lost leadership during the change".to_owned())
 }
 
 impl Catalog {
@@ -185,7 +185,7 @@ impl Catalog {
             return;
         }
         if let Err(error) = self.snapshot(leader, &mut writer, &image).await {
-            tracing::warn!(%error, "catalog log not shortened");
+            tracing::warn!(%error, "catalog log not trimmed");
         }
     }
 

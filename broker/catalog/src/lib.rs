@@ -51,19 +51,19 @@ use writer::CatalogLogWriter;
 pub enum CatalogError {
     #[error("the catalog's log cannot be used: {0}")]
     Log(Arc<str>),
-    #[error("the catalog's log holds a record that cannot be read (offset {offset}): {reason}")]
+    #[error("the catalog's log has an unreadable record (offset {offset}): {reason}")]
     Damaged { offset: i64, reason: String },
-    #[error("the catalog's log ends at version {log}, and version {applied} was there already")]
+    #[error("the catalog's log ends at version {log}, but version {applied} was already applied")]
     Behind { log: u64, applied: u64 },
-    #[error("the catalog holds a record that this release cannot read ({record}): {reason}; upgrade this broker")]
+    #[error("the catalog has a record that this release cannot read ({record}): {reason}; upgrade this broker")]
     Unreadable { record: String, reason: String },
     /// The follower must subscribe to the feed again.
-    #[error("a piece of the catalog's feed does not fit: {0}")]
+    #[error("catalog update out of order: {0}")]
     Feed(String),
     /// Nothing was changed.
-    #[error("there is no controller now ({0}); try again")]
+    #[error("no controller available ({0}); try again")]
     NoController(String),
-    #[error("whether the catalog was changed is not known: {0}; look, and try again")]
+    #[error("outcome of the catalog change unknown: {0}; check before retrying")]
     Unknown(String),
 }
 

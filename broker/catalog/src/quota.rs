@@ -99,7 +99,7 @@ impl<'de> Deserialize<'de> for QuotaValue {
         let value = text.parse::<f64>().map_err(de::Error::custom)?;
         match value.is_finite() && value > 0.0 {
             true => Ok(Self(value)),
-            false => Err(de::Error::custom(format!("{text} is not a rate"))),
+            false => Err(de::Error::custom(format!("{text} is not a valid rate"))),
         }
     }
 }

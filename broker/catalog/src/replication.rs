@@ -30,10 +30,10 @@ pub struct CatalogProposal {
 #[derive(Clone, Debug, Error)]
 pub enum ProposeError {
     /// The catalog has this newer version. Decide again by its image.
-    #[error("the catalog has changed meanwhile (version {0})")]
+    #[error("the catalog was changed concurrently (version {0})")]
     Outdated(u64),
     /// No controller accepts proposals now. Nothing was changed.
-    #[error("there is no controller now: {0}")]
+    #[error("no controller available: {0}")]
     NoController(String),
     /// The outcome is unknown.
     #[error(transparent)]

@@ -80,7 +80,7 @@ const LZ4_LEVEL: &str = "No effect; batches are compressed with lz4's fast mode,
 const ZSTD_LEVEL: &str = "Level for compressing batches when `compression.type` is `zstd`.";
 const KEY_VALIDATION: &str = "Refuses records whose key lacks the id of a schema that is registered for the topic.";
 const VALUE_VALIDATION: &str = "Refuses records whose value lacks the id of a schema that is registered for the topic.";
-const STRATEGY: &str = "Which subjects count for the validation, by the serializers' strategy for their names.";
+const STRATEGY: &str = "The serializers' subject name strategy, which selects the subjects for validation.";
 /// In the order of [`SubjectNameStrategy`].
 const STRATEGIES: &[&str] = &[
     "io.confluent.kafka.serializers.subject.TopicNameStrategy",
@@ -475,7 +475,7 @@ pub fn schema_validation(
 }
 
 fn text_value<'a>(configs: &'a BTreeMap<String, String>, defaults: &TopicDefaults<'a>, name: &str) -> &'a str {
-    let config = find(name).expect("the names asked for here are in the table");
+    let config = find(name).expect("the config name is in the table");
     EffectiveConfig::of(config, configs, defaults).value.trim()
 }
 

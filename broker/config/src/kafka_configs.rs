@@ -24,13 +24,13 @@ const FIXED: &[(&str, ConfigType, ReadSetting, &str)] = &[
         "advertised.listeners",
         ConfigType::List,
         |config| listeners(config, |listener| listener.advertised.clone().unwrap_or_else(|| listener.bind.to_string())),
-        "What clients of each listener are told to connect to (setting `listeners.advertised`).",
+        "Advertised address of each listener (setting `listeners.advertised`).",
     ),
     (
         "auto.create.topics.enable",
         ConfigType::Boolean,
         |config| config.auto_create_topics.to_string(),
-        "Whether metadata and produce requests make unknown topics (setting `auto_create_topics`).",
+        "Whether metadata and produce requests create unknown topics (setting `auto_create_topics`).",
     ),
     (
         "connections.max.idle.ms",
@@ -44,12 +44,7 @@ const FIXED: &[(&str, ConfigType, ReadSetting, &str)] = &[
         |config| config.connections_max_reauth_ms.to_string(),
         "Clients with SASL have to authenticate again after this long (setting `connections_max_reauth_ms`).",
     ),
-    (
-        "default.replication.factor",
-        ConfigType::Int,
-        |_| "1".to_owned(),
-        "Replication factor of a topic whose creator does not say.",
-    ),
+    ("default.replication.factor", ConfigType::Int, |_| "1".to_owned(), "Default replication factor of new topics."),
     ("delete.topic.enable", ConfigType::Boolean, |_| "true".to_owned(), "Topics can be deleted."),
     (
         "listener.security.protocol.map",
@@ -57,7 +52,7 @@ const FIXED: &[(&str, ConfigType, ReadSetting, &str)] = &[
         |config| {
             joined(config.listeners.iter().map(|listener| format!("{}:{}", listener.name, protocol(listener.protocol))))
         },
-        "What protects each listener (setting `listeners.protocol`).",
+        "Security protocol of each listener (setting `listeners.protocol`).",
     ),
     (
         "listeners",
@@ -69,14 +64,14 @@ const FIXED: &[(&str, ConfigType, ReadSetting, &str)] = &[
         "log.cleaner.backoff.ms",
         ConfigType::Long,
         |config| config.maintenance_interval_ms.to_string(),
-        "How often partitions are looked at for compaction (setting `maintenance_interval_ms`).",
+        "How often partitions are checked for compaction (setting `maintenance_interval_ms`).",
     ),
     ("log.dirs", ConfigType::String, |config| config.data.display().to_string(), "Data folder (setting `data`)."),
     (
         "log.retention.check.interval.ms",
         ConfigType::Long,
         |config| config.maintenance_interval_ms.to_string(),
-        "How often partitions are looked at for retention (setting `maintenance_interval_ms`).",
+        "How often partitions are checked for retention (setting `maintenance_interval_ms`).",
     ),
     (
         "max.connections",
@@ -95,7 +90,7 @@ const FIXED: &[(&str, ConfigType, ReadSetting, &str)] = &[
         "num.partitions",
         ConfigType::Int,
         |config| config.default_partitions.to_string(),
-        "Partitions of a topic whose creator does not say (setting `default_partitions`).",
+        "Default number of partitions of new topics (setting `default_partitions`).",
     ),
     (
         "queued.max.request.bytes",

@@ -81,7 +81,7 @@ fn read_table(path: &Path) -> Result<Table, ConfigError> {
     text.parse::<Table>().map_err(|error| {
         let line = error.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
         let message = error.message().replace('\n', ", ");
-        ConfigError::from(format!("{} line {line}: is not TOML: {message}", path.display()))
+        ConfigError::from(format!("{} line {line}: invalid TOML: {message}", path.display()))
     })
 }
 
@@ -126,7 +126,7 @@ pub(super) fn all_settings() -> Table {
         cluster,
         ..Config::default()
     })
-    .expect("settings are plain data that TOML can hold")
+    .expect("settings can be serialized as TOML")
 }
 
 fn join(prefix: &str, key: &str) -> String {
@@ -178,7 +178,7 @@ fn report_unknown_keys(
 /// The end of a sentence about an unknown key, with the most similar one.
 fn suggest_key(prefix: &str, key: &str, settings: &Table) -> String {
     let best = settings.keys().min_by_key(|known| strsim::osa_distance(known, key));
-    best.map(|known| format!("; the nearest one is `{}`", join(prefix, known))).unwrap_or_default()
+    best.map(|known| format!("; did you mean `{}`?", join(prefix, known))).unwrap_or_default()
 }
 
 fn apply_environment(
@@ -224,7 +224,7 @@ fn set_from_variable(table: &mut Table, settings: &Table, path: &[String], text:
         return Ok(join(TOPIC_DEFAULTS, &name));
     }
     let (Some((last, sections)), mut table, mut settings) = (path.split_last(), table, settings) else {
-        return Err("names no setting".to_owned());
+        return Err("does not name a setting".to_owned());
     };
     let mut prefix = String::new();
     let mut sections = sections.iter();
@@ -238,7 +238,8 @@ fn set_from_variable(table: &mut Table, settings: &Table, path: &[String], text:
             (prefix, settings) = (key, inner);
         } else if let Some(inner) = known.as_array().and_then(|items| items.first()).and_then(Value::as_table) {
             let index = sections.next().and_then(|index| index.parse::<usize>().ok());
-            let index = index.ok_or_else(|| format!("`{key}` wants an index next, as in {section}__0__name"))?;
+            let index =
+                index.ok_or_else(|| format!("`{key}` must be followed by an index, as in {section}__0__name"))?;
             let entry = table.entry(section).or_insert_with(|| Value::Array(Vec::new()));
             let items = entry.as_array_mut().ok_or_else(|| format!("`{key}` is not a list in the file"))?;
             if index == items.len() {
@@ -264,10 +265,10 @@ fn set_from_variable(table: &mut Table, settings: &Table, path: &[String], text:
 fn parse_value(known: &Value, text: &str) -> Result<Value, &'static str> {
     let items = |text: &str| text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Value::from).collect();
     match known {
-        Value::Integer(_) => text.trim().parse().map(Value::Integer).map_err(|_| "wants a whole number"),
-        Value::Boolean(_) => text.trim().parse().map(Value::Boolean).map_err(|_| "wants true or false"),
+        Value::Integer(_) => text.trim().parse().map(Value::Integer).map_err(|_| "must be an integer"),
+        Value::Boolean(_) => text.trim().parse().map(Value::Boolean).map_err(|_| "must be true or false"),
         Value::Array(list) if !list.first().is_some_and(Value::is_table) => Ok(Value::Array(items(text))),
-        Value::Array(_) | Value::Table(_) => Err("is a section and wants one variable for each of its keys"),
+        Value::Array(_) | Value::Table(_) => Err("is a section and needs one variable for each of its keys"),
         _ => Ok(Value::String(text.to_owned())),
     }
 }

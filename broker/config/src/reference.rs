@@ -28,7 +28,7 @@ const GENERAL: &[Setting] = &[
     setting(
         "durability",
         "When a record counts as stored: `fsync` (on stable storage) or `page-cache` (handed to the kernel, as Apache \
-         Kafka does by default; a power loss may take the last seconds). In a cluster, a record is stored when it is \
+         Kafka does by default; a power cut may lose the last seconds). In a cluster, a record is stored when it is \
          in the bucket.",
     ),
     setting(
@@ -325,7 +325,7 @@ const INTRODUCTION: &str = "# Configuration
 <!-- Made from the code. Update it with `make docs`. -->
 
 One TOML file. Every setting has a default, so an empty file is a valid one; [`lockgate.toml`](lockgate.toml) is a
-commented example. `lockgate check-config` reads a file as the broker would and says what is wrong with it. An unknown
+commented example. `lockgate check-config` validates a file as the broker would. An unknown
 key is an error that names the nearest known one, and a broker with a wrong configuration ends with exit status 64
 before it opens a port.
 
@@ -350,7 +350,7 @@ Configs of topics have Kafka's names. A topic's own value wins; then a broker-wi
 
 /// The page `docs/configuration.md`.
 pub fn markdown() -> String {
-    let defaults = toml::Table::try_from(Config::default()).expect("settings are plain data that TOML can hold");
+    let defaults = toml::Table::try_from(Config::default()).expect("settings can be serialized as TOML");
     let mut page = INTRODUCTION.to_owned();
     for (section, title, settings) in SECTIONS {
         let values = match defaults.get(*section) {

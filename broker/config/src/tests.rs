@@ -92,22 +92,22 @@ fn examples_in_docs_are_valid() {
 fn error_names_missing_or_invalid_file() {
     let error = load(Some(Path::new("/no/such.toml")), []).expect_err("there is no file");
     assert!(error.to_string().starts_with("/no/such.toml: cannot be read"), "{error}");
-    assert!(problem("node_id = 1\nnode_id =").starts_with("FILE line 2: is not TOML"));
+    assert!(problem("node_id = 1\nnode_id =").starts_with("FILE line 2: invalid TOML"));
 }
 
 #[test]
 fn error_for_unknown_key_suggests_nearest_key() {
     assert_eq!(
         problem("[limits]\nconections = 5"),
-        "FILE: `limits.conections` is not a setting; the nearest one is `limits.connections`"
+        "FILE: `limits.conections` is not a setting; did you mean `limits.connections`?"
     );
     assert_eq!(
         problem("[[listeners]]\nname = 'a'\n[[listeners]]\nbnd = '127.0.0.1:1'"),
-        "FILE: `listeners.1.bnd` is not a setting; the nearest one is `listeners.bind`".replace(".bind", ".1.bind")
+        "FILE: `listeners.1.bnd` is not a setting; did you mean `listeners.bind`?".replace(".bind", ".1.bind")
     );
     assert_eq!(
         problem("[topic_defaults]\n'retention.s' = '1'"),
-        "FILE: `topic_defaults.retention.s` is not a topic config; the nearest one is `retention.ms`"
+        "FILE: `topic_defaults.retention.s` is not a topic config; did you mean `retention.ms`?"
     );
 }
 
@@ -148,19 +148,19 @@ fn variables_override_file() {
 #[test]
 fn error_names_invalid_variable() {
     for (variable, value, sentence) in [
-        ("LOCKGATE_NODE_ID", "x", "environment variable LOCKGATE_NODE_ID: `node_id` wants a whole number, not \"x\""),
+        ("LOCKGATE_NODE_ID", "x", "environment variable LOCKGATE_NODE_ID: `node_id` must be an integer, not \"x\""),
         (
             "LOCKGATE_LIMITS__CONECTIONS",
             "1",
-            "environment variable LOCKGATE_LIMITS__CONECTIONS: `limits.conections` is not a setting; the nearest one is \
-             `limits.connections`",
+            "environment variable LOCKGATE_LIMITS__CONECTIONS: `limits.conections` is not a setting; did you mean \
+             `limits.connections`?",
         ),
         (
             "LOCKGATE_LISTENERS__3__NAME",
             "a",
             "environment variable LOCKGATE_LISTENERS__3__NAME: `listeners.3` does not exist; the next index is 0",
         ),
-        ("LOCKGATE_NODE_ID", "-1", "environment variable LOCKGATE_NODE_ID: `node_id` may not be negative"),
+        ("LOCKGATE_NODE_ID", "-1", "environment variable LOCKGATE_NODE_ID: `node_id` must not be negative"),
     ] {
         assert_eq!(load_text("", &[(variable, value)]), Err(vec![sentence.to_owned()]));
     }
@@ -178,19 +178,19 @@ fn plain_without_tls_has_to_be_listed() {
 #[test]
 fn every_problem_is_one_sentence() {
     for (text, sentence) in [
-        ("listeners = []", "`listeners` is empty, so nobody could connect"),
+        ("listeners = []", "`listeners` must not be empty: clients need a listener"),
         ("[listeners]\nname = 'a'", "`listeners` is a list of sections: write [[listeners]]"),
         ("listeners = ['a']", "`listeners.0` is a section, not a single value"),
         ("cluster = 's3://b/p'", "`cluster` is a section: write its settings below [cluster]"),
         ("[default_partitions]\nnumber = 1", "`default_partitions` is a single value, not a section"),
-        ("super_users = ['admin']", "`super_users` holds \"admin\", which does not have the form User:name"),
-        ("default_partitions = 0", "`default_partitions` is from 1 to 10000"),
-        ("[[listeners]]\nmechanisms = []", "`listeners.0.mechanisms` is empty, so nobody could log in"),
-        ("[[listeners]]\nname = 'a b'", "`listeners.0.name` consists of ASCII letters, digits, '-' and '_'"),
+        ("super_users = ['admin']", "`super_users` contains \"admin\", which does not have the form User:name"),
+        ("default_partitions = 0", "`default_partitions` must be from 1 to 10000"),
+        ("[[listeners]]\nmechanisms = []", "`listeners.0.mechanisms` must not be empty on a listener with SASL"),
+        ("[[listeners]]\nname = 'a b'", "`listeners.0.name` must consist of ASCII letters, digits, '-' and '_'"),
         ("[[listeners]]\n[[listeners]]\nbind = '127.0.0.1:1'", "`listeners.1.name` is also the name of listener 0"),
         (
             "[[listeners]]\n[[listeners]]\nname = 'b'\nbind = '0.0.0.0:9093'\nadvertised = 'h:1'",
-            "`listeners.1.bind` 0.0.0.0:9093 collides with listener `clients` on 127.0.0.1:9093",
+            "`listeners.1.bind` 0.0.0.0:9093 conflicts with listener `clients` on 127.0.0.1:9093",
         ),
         (
             "[[listeners]]\nclient_certificates = 'required'",
@@ -207,7 +207,7 @@ fn every_problem_is_one_sentence() {
         ("[[listeners]]\nkey_file = 'x'", "`listeners.0.certificate_file` is missing; key_file needs its certificate"),
         (
             "[[listeners]]\nbind = '0.0.0.0:9093'",
-            "`listeners.0.advertised` is missing; clients cannot be told to connect to 0.0.0.0",
+            "`listeners.0.advertised` is missing; 0.0.0.0 cannot be advertised to clients",
         ),
         ("[[listeners]]\nadvertised = 'host'", "`listeners.0.advertised` \"host\" does not have the form host:port"),
         (
@@ -222,9 +222,9 @@ fn every_problem_is_one_sentence() {
         ),
         (
             "[http]\nbind = '127.0.0.1:9093'",
-            "`http.bind` 127.0.0.1:9093 collides with listener `clients` on 127.0.0.1:9093",
+            "`http.bind` 127.0.0.1:9093 conflicts with listener `clients` on 127.0.0.1:9093",
         ),
-        ("[limits]\nrequest_bytes = 1", "`limits.request_bytes` is from 65536 to 1073741824"),
+        ("[limits]\nrequest_bytes = 1", "`limits.request_bytes` must be from 65536 to 1073741824"),
         ("[limits]\nidle_seconds = 0", "`limits.idle_seconds` must be at least 1"),
         (
             "[topic_defaults]\n'retention.ms' = '-5'",
@@ -235,13 +235,13 @@ fn every_problem_is_one_sentence() {
         assert_eq!(problem(text), format!("FILE: {sentence}"));
     }
     oauthbearer_rules();
-    assert!(problem("[log]\nlevel = 'lockgate=loud'").starts_with("FILE: `log.level` is not a level or filter"));
+    assert!(problem("[log]\nlevel = 'lockgate=loud'").starts_with("FILE: `log.level` is not a valid level or filter"));
 }
 
 fn oauthbearer_rules() {
     assert_eq!(
         problem("[oauthbearer]\njwks = 'keys.json'"),
-        "FILE: `oauthbearer.jwks` has no effect unless a listener's mechanisms name OAUTHBEARER"
+        "FILE: `oauthbearer.jwks` has no effect unless a listener's mechanisms include OAUTHBEARER"
     );
     let good = [("jwks", "'https://issuer/keys'"), ("issuer", "'https://issuer'"), ("audiences", "['lockgate']")];
     let text = |key: &str, value: &str| {
@@ -261,22 +261,18 @@ fn oauthbearer_rules() {
         (
             "jwks",
             "'http://issuer/keys'",
-            "must begin with https://, since issuer is not loopback: keys would come unprotected",
+            "must begin with https://, since issuer is not loopback: keys would be fetched without TLS",
         ),
-        ("jwks", "'https://u:p@issuer/'", "holds a user name or password, which would show in logs"),
-        ("issuer", "", "is missing; without it any issuer with these keys would do"),
-        ("audiences", "[]", "is empty or holds an empty name; tokens that were issued for other services would do"),
-        ("scopes", "['a b']", "holds a scope that is not a single word"),
-        ("principal_claim", "''", "names no claim"),
-        ("scope_claim", "''", "names no claim"),
-        ("clock_skew_seconds", "301", "is at most 300: tokens would outlive their expiry by more"),
+        ("jwks", "'https://u:p@issuer/'", "must not contain a user name or password, which would appear in logs"),
+        ("issuer", "", "is missing; without it any issuer with these keys would be accepted"),
+        ("audiences", "[]", "is empty or contains an empty name; tokens for other services would be accepted"),
+        ("scopes", "['a b']", "contains a scope that is not a single word"),
+        ("principal_claim", "''", "must name a claim"),
+        ("scope_claim", "''", "must name a claim"),
+        ("clock_skew_seconds", "301", "must be at most 300: expired tokens are accepted for this long"),
         ("refresh_seconds", "0", "must be at least 1"),
-        (
-            "keep_seconds",
-            "1",
-            "must be at least oauthbearer.refresh_seconds, or keys are too old before they are read again",
-        ),
-        ("algorithms", "['none']", "is not a setting; the nearest one is `oauthbearer.audiences`"),
+        ("keep_seconds", "1", "must be at least oauthbearer.refresh_seconds, or keys expire before they are refreshed"),
+        ("algorithms", "['none']", "is not a setting; did you mean `oauthbearer.audiences`?"),
     ] {
         let problem = problem(&text(key, value));
         assert!(problem.starts_with(&format!("FILE: `oauthbearer.{key}` {}", &sentence[..14])), "{problem}");
@@ -299,7 +295,7 @@ fn auto_is_allowed_for_clusters_in_clouds() {
         ("url = 'gs://b/p'\nauto_scaling_group = 'g'", "`cluster.auto_scaling_group` needs a cluster on s3://"),
         (
             "url = 's3://b/p'\nbootstrap_servers = ['lb']",
-            "`cluster.bootstrap_servers` holds \"lb\", which does not have the form host:port",
+            "`cluster.bootstrap_servers` contains \"lb\", which does not have the form host:port",
         ),
     ] {
         assert_eq!(problem(&format!("{cluster}{more}")), format!("FILE: {sentence}"));

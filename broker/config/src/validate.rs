@@ -52,28 +52,28 @@ impl ConfigProblems<'_> {
 fn check_paths(config: &Config, found: &mut ConfigProblems) {
     for (key, path) in config.files() {
         let is_pem = path.to_string_lossy().contains("-----BEGIN");
-        found.require(!is_pem, &key, "holds PEM text; write that to a file, and put the file's path here");
+        found.require(!is_pem, &key, "contains PEM text; write that to a file, and put the file's path here");
     }
 }
 
 fn check_general(config: &Config, found: &mut ConfigProblems) {
-    found.require(!config.data.as_os_str().is_empty(), "data", "names no folder");
-    found.require(config.node_id >= 0, "node_id", "may not be negative");
+    found.require(!config.data.as_os_str().is_empty(), "data", "must not be empty");
+    found.require(config.node_id >= 0, "node_id", "must not be negative");
     let partitions = 1..=limits::PARTITIONS_PER_TOPIC;
     let most = limits::PARTITIONS_PER_TOPIC;
     found.require(
         partitions.contains(&config.default_partitions),
         "default_partitions",
-        format!("is from 1 to {most}"),
+        format!("must be from 1 to {most}"),
     );
     for user in &config.super_users {
         let named = user.strip_prefix("User:").is_some_and(|name| !name.is_empty() && name != "*");
-        found.require(named, "super_users", format!("holds {user:?}, which does not have the form User:name"));
+        found.require(named, "super_users", format!("contains {user:?}, which does not have the form User:name"));
     }
-    found.require(!config.listeners.is_empty(), "listeners", "is empty, so nobody could connect");
+    found.require(!config.listeners.is_empty(), "listeners", "must not be empty: clients need a listener");
     let filter = EnvFilter::builder().parse(&config.log.level);
     if let Err(error) = filter {
-        found.require(false, "log.level", format!("is not a level or filter: {error}"));
+        found.require(false, "log.level", format!("is not a valid level or filter: {error}"));
     }
 }
 
@@ -81,12 +81,16 @@ fn check_security(section: &str, listener: &ListenerSettings, found: &mut Config
     let key = |name: &str| format!("{section}.{name}");
     let name_valid = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     let named = !listener.name.is_empty() && listener.name.bytes().all(name_valid);
-    found.require(named, &key("name"), "consists of ASCII letters, digits, '-' and '_'");
+    found.require(named, &key("name"), "must consist of ASCII letters, digits, '-' and '_'");
     let (tls, sasl) = (listener.protocol.tls(), listener.protocol.sasl());
-    found.require(!sasl || !listener.mechanisms.is_empty(), &key("mechanisms"), "is empty, so nobody could log in");
+    found.require(
+        !sasl || !listener.mechanisms.is_empty(),
+        &key("mechanisms"),
+        "must not be empty on a listener with SASL",
+    );
     let repeated =
         (1..listener.mechanisms.len()).any(|at| listener.mechanisms[..at].contains(&listener.mechanisms[at]));
-    found.require(!repeated, &key("mechanisms"), "names a mechanism twice");
+    found.require(!repeated, &key("mechanisms"), "contains a duplicate mechanism");
     let certificates = listener.client_certificates != ClientCertificates::None;
     found.require(tls || !certificates, &key("client_certificates"), "needs a protocol with TLS: SASL_SSL or SSL");
     let authority = listener.client_ca_file.is_some();
@@ -134,16 +138,16 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
         None => found.require(
             !cluster.bind.ip().is_unspecified(),
             "cluster.advertised",
-            format!("is missing; other brokers cannot be told to connect to {}", cluster.bind.ip()),
+            format!("is missing; {} cannot be advertised to other brokers", cluster.bind.ip()),
         ),
     }
     for listener in &config.listeners {
-        let bound = format!("{} collides with listener `{}` on {}", cluster.bind, listener.name, listener.bind);
+        let bound = format!("{} conflicts with listener `{}` on {}", cluster.bind, listener.name, listener.bind);
         found.require(!collide(cluster.bind, listener.bind), "cluster.bind", bound);
     }
-    found.require(cluster.node_id.is_none_or(|id| id >= 0), "cluster.node_id", "may not be negative");
+    found.require(cluster.node_id.is_none_or(|id| id >= 0), "cluster.node_id", "must not be negative");
     let most = limits::SHARDS;
-    found.require((1..=most).contains(&cluster.shards), "cluster.shards", format!("is from 1 to {most}"));
+    found.require((1..=most).contains(&cluster.shards), "cluster.shards", format!("must be from 1 to {most}"));
     found.require(cluster.zone.len() <= limits::HOST_NAME, "cluster.zone", "is too long for a name");
     let in_cloud = !url.starts_with("file:");
     found.require(
@@ -158,17 +162,21 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
         "needs a cluster on s3://",
     );
     for server in &cluster.bootstrap_servers {
-        let sentence = format!("holds {server:?}, which does not have the form host:port");
+        let sentence = format!("contains {server:?}, which does not have the form host:port");
         found.require(host_and_port(server).is_ok(), "cluster.bootstrap_servers", sentence);
     }
     found.require(
         (1..=10_000).contains(&cluster.flush_interval_ms),
         "cluster.flush_interval_ms",
-        "is from 1 to 10000; producers wait for it",
+        "must be from 1 to 10000; producers wait for it",
     );
     let replay = 1 << 10..=64 << 20;
-    found.require(replay.contains(&cluster.replay_bytes), "cluster.replay_bytes", "is from 1024 to 67108864 (64 MiB)");
-    found.require(cluster.garbage_age_ms >= 1_000, "cluster.garbage_age_ms", "is at least 1000");
+    found.require(
+        replay.contains(&cluster.replay_bytes),
+        "cluster.replay_bytes",
+        "must be from 1024 to 67108864 (64 MiB)",
+    );
+    found.require(cluster.garbage_age_ms >= 1_000, "cluster.garbage_age_ms", "must be at least 1000");
 }
 
 fn check_oauthbearer(config: &Config, found: &mut ConfigProblems) {
@@ -177,7 +185,7 @@ fn check_oauthbearer(config: &Config, found: &mut ConfigProblems) {
         listener.protocol.sasl() && listener.mechanisms.contains(&SaslMechanism::OauthBearer)
     };
     if !config.listener_sections().any(|(_, listener)| offers(&listener)) {
-        let unused = "has no effect unless a listener's mechanisms name OAUTHBEARER";
+        let unused = "has no effect unless a listener's mechanisms include OAUTHBEARER";
         return found.require(settings.jwks.is_none(), "oauthbearer.jwks", unused);
     }
     let jwks = settings.jwks.as_deref().unwrap_or_default();
@@ -194,25 +202,25 @@ fn check_oauthbearer(config: &Config, found: &mut ConfigProblems) {
         );
     }
     let issuer = settings.issuer.as_ref().is_some_and(|issuer| !issuer.is_empty());
-    found.require(issuer, "oauthbearer.issuer", "is missing; without it any issuer with these keys would do");
+    found.require(issuer, "oauthbearer.issuer", "is missing; without it any issuer with these keys would be accepted");
     let audience = !settings.audiences.is_empty() && settings.audiences.iter().all(|audience| !audience.is_empty());
-    let reason = "is empty or holds an empty name; tokens that were issued for other services would do";
+    let reason = "is empty or contains an empty name; tokens for other services would be accepted";
     found.require(audience, "oauthbearer.audiences", reason);
     let word = |scope: &String| !scope.is_empty() && scope.bytes().all(|byte| byte.is_ascii_graphic());
-    found.require(settings.scopes.iter().all(word), "oauthbearer.scopes", "holds a scope that is not a single word");
-    found.require(!settings.principal_claim.is_empty(), "oauthbearer.principal_claim", "names no claim");
-    found.require(!settings.scope_claim.is_empty(), "oauthbearer.scope_claim", "names no claim");
+    found.require(settings.scopes.iter().all(word), "oauthbearer.scopes", "contains a scope that is not a single word");
+    found.require(!settings.principal_claim.is_empty(), "oauthbearer.principal_claim", "must name a claim");
+    found.require(!settings.scope_claim.is_empty(), "oauthbearer.scope_claim", "must name a claim");
     let most = limits::CLOCK_SKEW_SECONDS;
     found.require(
         settings.clock_skew_seconds <= most,
         "oauthbearer.clock_skew_seconds",
-        format!("is at most {most}: tokens would outlive their expiry by more"),
+        format!("must be at most {most}: expired tokens are accepted for this long"),
     );
     found.require(settings.refresh_seconds > 0, "oauthbearer.refresh_seconds", "must be at least 1");
     found.require(
         settings.keep_seconds >= settings.refresh_seconds,
         "oauthbearer.keep_seconds",
-        "must be at least oauthbearer.refresh_seconds, or keys are too old before they are read again",
+        "must be at least oauthbearer.refresh_seconds, or keys expire before they are refreshed",
     );
 }
 
@@ -230,13 +238,13 @@ fn check_addresses(
         found.require(
             listener.advertised.is_some() || !listener.bind.ip().is_unspecified(),
             &key("advertised"),
-            format!("is missing; clients cannot be told to connect to {}", listener.bind.ip()),
+            format!("is missing; {} cannot be advertised to clients", listener.bind.ip()),
         );
     }
     for (other_index, other) in earlier.iter().enumerate() {
         let taken = format!("is also the name of listener {other_index}");
         found.require(listener.name != other.name, &key("name"), taken);
-        let bound = format!("{} collides with listener `{}` on {}", listener.bind, other.name, other.bind);
+        let bound = format!("{} conflicts with listener `{}` on {}", listener.bind, other.name, other.bind);
         found.require(!collide(listener.bind, other.bind), &key("bind"), bound);
     }
 }
@@ -286,7 +294,7 @@ fn check_http(config: &Config, found: &mut ConfigProblems) {
         found.require(token, "http.token_file", format!("is missing, and needed since {} is not loopback", http.bind));
     }
     for listener in &config.listeners {
-        let bound = format!("{} collides with listener `{}` on {}", http.bind, listener.name, listener.bind);
+        let bound = format!("{} conflicts with listener `{}` on {}", http.bind, listener.name, listener.bind);
         found.require(!collide(http.bind, listener.bind), "http.bind", bound);
     }
 }
@@ -303,9 +311,9 @@ fn check_single_sign_on(config: &Config, found: &mut ConfigProblems) {
         ("oauthbearer.console_authorization_url", &settings.console_authorization_url),
         ("oauthbearer.console_token_url", &settings.console_token_url),
     ] {
-        found.require(url.is_some() == has_client, key, "and console_client_id are set together or not at all");
+        found.require(url.is_some() == has_client, key, "and console_client_id must be set together");
         let is_valid = url.as_deref().is_none_or(|url| token::is_url(url) && token::url_problem(url).is_none());
-        found.require(is_valid, key, "has to be an https:// URL without a user name or password");
+        found.require(is_valid, key, "must be an https:// URL without a user name or password");
     }
 }
 
@@ -317,7 +325,7 @@ fn check_schema_registry(config: &Config, found: &mut ConfigProblems) {
     found.require(
         fits_http,
         "schema_registry.mechanisms",
-        "takes PLAIN and OAUTHBEARER; PLAIN checks the passwords of SCRAM users",
+        "accepts only PLAIN and OAUTHBEARER; PLAIN checks the passwords of SCRAM users",
     );
     let others =
         [config.http.enabled.then_some(config.http.bind), config.cluster.url.as_ref().map(|_| config.cluster.bind)];
@@ -325,7 +333,7 @@ fn check_schema_registry(config: &Config, found: &mut ConfigProblems) {
         found.require(
             !collide(own.bind, other),
             "schema_registry.bind",
-            format!("{} collides with the listener on {other}", own.bind),
+            format!("{} conflicts with the listener on {other}", own.bind),
         );
     }
 }
@@ -337,7 +345,7 @@ fn check_limits(config: &Config, found: &mut ConfigProblems) {
     let least = limits::FRAME_BEFORE_AUTHENTICATION;
     let most = limits::REQUEST_BYTES_CEILING;
     let frame = (least..=most).contains(&limits.request_bytes);
-    found.require(frame, "limits.request_bytes", format!("is from {least} to {most}"));
+    found.require(frame, "limits.request_bytes", format!("must be from {least} to {most}"));
     found.require(
         limits.in_flight_bytes >= limits.request_bytes,
         "limits.in_flight_bytes",
@@ -370,14 +378,14 @@ fn check_consumer_groups(config: &Config, found: &mut ConfigProblems) {
     found.require(
         interval < groups.consumer_session_timeout_ms,
         "groups.consumer_heartbeat_interval_ms",
-        "must be below groups.consumer_session_timeout_ms, or no member lives long enough to send a heartbeat",
+        "must be below groups.consumer_session_timeout_ms, or sessions time out between heartbeats",
     );
     let refresh = groups.consumer_regex_refresh_interval_ms >= 10_000;
     found.require(refresh, "groups.consumer_regex_refresh_interval_ms", "must be at least 10000");
     let assignors = &groups.consumer_assignors;
-    found.require(!assignors.is_empty(), "groups.consumer_assignors", "is empty, so nothing could be shared out");
+    found.require(!assignors.is_empty(), "groups.consumer_assignors", "must not be empty: groups need an assignor");
     for name in assignors {
-        let sentence = format!("holds {name:?}, which is not an assignor: there are \"uniform\" and \"range\"");
+        let sentence = format!("contains the unknown assignor {name:?}; valid values are \"uniform\" and \"range\"");
         found.require(Assignor::parse(name).is_some(), "groups.consumer_assignors", sentence);
     }
 }
@@ -387,7 +395,7 @@ fn check_topic_defaults(config: &Config, found: &mut ConfigProblems) {
         let key = format!("topic_defaults.{name}");
         let nearest = TOPIC_CONFIGS.iter().min_by_key(|known| strsim::osa_distance(known.name, name));
         if topic_config::find(name).is_none() {
-            let hint = nearest.map(|known| format!("; the nearest one is `{}`", known.name)).unwrap_or_default();
+            let hint = nearest.map(|known| format!("; did you mean `{}`?", known.name)).unwrap_or_default();
             found.require(false, &key, format!("is not a topic config{hint}"));
         } else if let Err(message) = topic_config::validate(name, value) {
             found.require(false, &key, format!("is refused: {message}"));

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::{CloseReason, Connection, Transport};
 
-pub(super) const AUTHENTICATION_TIMEOUT: &str = "the client did not authenticate in time";
+pub(super) const AUTHENTICATION_TIMEOUT: &str = "authentication timed out";
 
 impl<T: Transport> Connection<T> {
     /// Checked after each request, because the timer does not fire while a client keeps the connection busy.
@@ -40,7 +40,7 @@ impl<T: Transport> Connection<T> {
     /// When the connection is closed unless something happens before, and the reason.
     fn deadline(&self) -> Option<(Instant, &'static str)> {
         if let Some(at) = self.stop_deadline {
-            return Some((at, "the broker stops"));
+            return Some((at, "the broker is shutting down"));
         }
         if let Some(deadline) = self.authentication.deadline() {
             return Some((deadline, AUTHENTICATION_TIMEOUT));
@@ -49,10 +49,10 @@ impl<T: Transport> Connection<T> {
             return None;
         }
         if let Some(started) = self.frame_started {
-            return Some((started + self.frame_timeout(), "the rest of a request did not come in time"));
+            return Some((started + self.frame_timeout(), "timed out reading a request"));
         }
         let idle = idle_deadline(self.last_activity, self.services.config.limits.idle_seconds)?;
-        self.pending.is_empty().then_some((idle, "the connection was idle for too long"))
+        self.pending.is_empty().then_some((idle, "idle timeout reached"))
     }
 
     /// The longer a frame is, the longer it may take. A client does not lose time while the broker waits for memory.

@@ -11,7 +11,7 @@ use super::memory_budget::{AddressBudget, MemoryShare};
 
 #[derive(Debug, Error)]
 pub(super) enum FrameError {
-    #[error("a request of {size} bytes is larger than the {limit} that are allowed{}", setting(*limit))]
+    #[error("a request of {size} bytes exceeds the limit of {limit}{}", setting(*limit))]
     TooLarge { size: usize, limit: usize },
     #[error("the first bytes are not a Kafka request{0}")]
     NotKafka(&'static str),

@@ -60,7 +60,7 @@ impl OversizedProduce {
             .with_base_offset(-1);
         if version >= ERROR_MESSAGES {
             let message =
-                format!("the request has {size} bytes, more than the broker takes (limits.request_bytes = {limit})");
+                format!("the request has {size} bytes, more than the broker accepts (limits.request_bytes = {limit})");
             partition.error_message = Some(StrBytes::from_string(message));
         }
         let topic = self.topic.clone().with_partition_responses(vec![partition]);

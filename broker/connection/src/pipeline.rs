@@ -229,7 +229,7 @@ impl<T: Transport> Connection<T> {
         self.traffic.sent.inc_by(response.len() as u64);
         match timeout_at(deadline, self.transport.send(response.parts)).await {
             Ok(sent) => Ok(sent?),
-            Err(_) => Err(CloseReason::Timeout("the client did not receive a response in time")),
+            Err(_) => Err(CloseReason::Timeout("timed out sending a response")),
         }
     }
 }

@@ -429,7 +429,7 @@ mod tests {
                     },
                 );
                 for outcome in [a, b, c.map(drop), d] {
-                    outcome.expect("nothing is wrong with the pipe");
+                    outcome.expect("the pipe works");
                 }
                 assert!(arrived.iter().all(|arrived| *arrived == sent), "pipe {pipe}");
             }
@@ -503,7 +503,7 @@ mod tests {
         let (near, far) = duplex(1000);
         drop(far);
         let refused = TlsSocket::accept(test_configs(&version::TLS13).server, near).await;
-        assert_eq!(refused.err().expect("nobody is there").0.kind(), io::ErrorKind::UnexpectedEof);
+        assert_eq!(refused.err().expect("the peer disconnected").0.kind(), io::ErrorKind::UnexpectedEof);
 
         let (mut server, client) = test_configs(&version::TLS13).connected(1000).await;
         let (mut raw, _) = client.into_inner();

@@ -67,7 +67,7 @@ impl MetricsToken {
         let token = lockgate_common::text::read(path)
             .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
         match token.trim().is_empty() {
-            true => Err(io::Error::other(format!("{} holds no token", path.display()))),
+            true => Err(io::Error::other(format!("{} contains no token", path.display()))),
             false => Ok(Self::File(path.to_owned())),
         }
     }
@@ -236,7 +236,7 @@ async fn respond(
         return console(request, host).await;
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        return text_response(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are served here\n");
+        return text_response(StatusCode::METHOD_NOT_ALLOWED, "method not allowed; use GET or HEAD\n");
     }
     match request.uri().path() {
         "/" if operations.console.is_some() => {
@@ -265,7 +265,9 @@ async fn respond(
                 text_response(StatusCode::INTERNAL_SERVER_ERROR, "the token file cannot be read\n")
             }
         },
-        _ => text_response(StatusCode::NOT_FOUND, "there are /metrics, /sd, /healthz and /readyz\n"),
+        _ => {
+            text_response(StatusCode::NOT_FOUND, "not found; available paths are /metrics, /sd, /healthz and /readyz\n")
+        }
     }
 }
 
@@ -279,7 +281,7 @@ async fn metrics_text(operations: &Arc<OperationsSources>, format: MetricsFormat
         }
         Err(error) => {
             tracing::error!(%error, "metrics cannot be collected");
-            text_response(StatusCode::INTERNAL_SERVER_ERROR, "metrics could not be gathered\n")
+            text_response(StatusCode::INTERNAL_SERVER_ERROR, "metrics could not be collected\n")
         }
     }
 }
@@ -372,7 +374,7 @@ mod tests {
         let running = start(MetricsToken::in_file(file.path()).expect("a token"), None).await;
         for headers in ["", "Authorization: Bearer wrong\r\n", "Authorization: first\r\n", "Authorization: Bearer \r\n"]
         {
-            assert!(running.get("/metrics", headers).await.starts_with("HTTP/1.1 401"), "{headers} was let in");
+            assert!(running.get("/metrics", headers).await.starts_with("HTTP/1.1 401"), "{headers} was accepted");
         }
         assert!(running.get("/metrics", "Authorization: Bearer first\r\n").await.starts_with("HTTP/1.1 200"));
         assert!(running.get("/healthz", "").await.starts_with("HTTP/1.1 200"), "health needs no token");
@@ -393,7 +395,9 @@ mod tests {
     fn in_file_refuses_empty_file() {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         assert!(
-            MetricsToken::in_file(file.path()).err().is_some_and(|error| error.to_string().contains("holds no token"))
+            MetricsToken::in_file(file.path())
+                .err()
+                .is_some_and(|error| error.to_string().contains("contains no token"))
         );
     }
 

@@ -79,26 +79,26 @@ pub(super) struct ClusterGauges {
 impl ClusterGauges {
     pub(super) fn register(&self, registry: &mut Registry) {
         let seconds = Unit::Seconds;
-        let help = "Brokers that are registered, as this one knows";
+        let help = "Registered brokers, as seen by this broker";
         registry.register("lockgate_cluster_brokers", help, self.brokers.clone());
         let help = "1 when this broker is the controller";
         registry.register("lockgate_cluster_controller", help, self.controller.clone());
         let help = "How far the cluster's time is ahead of this broker's clock";
         registry.register_with_unit("lockgate_cluster_clock_skew", help, seconds.clone(), self.skew.clone());
-        let help = "1 while this broker may rely on its catalog, which takes hearing the controller";
+        let help = "1 while this broker's catalog lease from the controller is valid";
         registry.register("lockgate_catalog_trusted", help, self.catalog_trusted.clone());
-        registry.register("lockgate_shards", "Shards that are served here", self.shards.clone());
-        let help = "Shards that no broker serves, as the controller knows; 0 on other brokers";
+        registry.register("lockgate_shards", "Shards that this broker serves", self.shards.clone());
+        let help = "Shards that no broker serves, as seen by the controller; 0 on other brokers";
         registry.register("lockgate_cluster_shards_unserved", help, self.unserved.clone());
         let help = "Memory of the writes that this broker keeps as a journal member";
         registry.register_with_unit("lockgate_journal", help, Unit::Bytes, self.journal.clone());
         let help = "Shards opened here since the start although the owner and all journal members had failed";
         registry.register("lockgate_journals_lost", help, self.journals_lost.clone());
-        let help = "Leader epoch of a shard that is served here";
+        let help = "Leader epoch of a shard that this broker serves";
         registry.register("lockgate_shard_leader_epoch", help, self.epochs.clone());
-        let help = "For how long a shard may be read here without a new proof";
+        let help = "Remaining time of this broker's read lease on a shard";
         registry.register_with_unit("lockgate_shard_lease", help, seconds.clone(), self.leases.clone());
-        let help = "How long the oldest write of a shard waits to be durable";
+        let help = "Age of the oldest write of a shard that is not durable yet";
         registry.register_with_unit("lockgate_shard_undurable", help, seconds, self.undurable.clone());
     }
 

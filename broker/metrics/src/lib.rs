@@ -178,15 +178,15 @@ impl Metrics {
 
     fn register_traffic(&mut self) {
         let registry = &mut self.registry;
-        registry.register("lockgate_requests", "Requests, by type and how they ended", self.requests.clone());
+        registry.register("lockgate_requests", "Requests, by type and outcome", self.requests.clone());
         registry.register_with_unit(
             "lockgate_request_duration",
-            "From a request's last byte to its answer, by type; waits that the client asked for are included",
+            "Time from a request's last byte to its response, by type; includes waits that the client asked for",
             Unit::Seconds,
             self.request_seconds.clone(),
         );
         registry.register("lockgate_connections", "Open connections, by listener", self.connections.clone());
-        let help = "Connections that were turned away because a limit was reached, by listener";
+        let help = "Connections refused because a limit was reached, by listener";
         registry.register("lockgate_connections_refused", help, self.refused_connections.clone());
         let bytes = Unit::Bytes;
         let help = "Bytes received from clients, by listener, without TLS";
@@ -205,7 +205,7 @@ impl Metrics {
         registry.register("lockgate_expired_sessions", help, self.expired_sessions.clone());
         let help = "Times that this broker began to serve a shard";
         registry.register("lockgate_shards_taken", help, self.shards_taken.clone());
-        let help = "Other brokers that were gone without handing their shards over, as this one has seen";
+        let help = "Other brokers that failed without handing over their shards, as seen by this broker";
         registry.register("lockgate_cluster_brokers_lost", help, self.brokers_lost.clone());
     }
 

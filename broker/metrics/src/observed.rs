@@ -157,7 +157,7 @@ impl ObservedGauges {
         registry.register("lockgate_segments_damaged", help, self.segments_damaged.clone());
         registry.register("lockgate_groups", "Consumer groups, by state", self.groups.clone());
         registry.register("lockgate_members", "Members of all groups", self.members.clone());
-        let help = "Members and committed offsets of all groups in memory, about";
+        let help = "Approximate memory of the members and committed offsets of all groups";
         registry.register_with_unit("lockgate_group_memory", help, bytes.clone(), self.group_memory.clone());
         let help = "Free space of the data volume";
         registry.register_with_unit("lockgate_volume_free", help, bytes.clone(), self.volume_free.clone());
@@ -167,13 +167,12 @@ impl ObservedGauges {
         registry.register_with_unit("lockgate_volume_size", help, bytes, self.volume_total.clone());
         registry.register(
             "lockgate_certificate_expiry_timestamp_seconds",
-            "When a listener's certificate ends, seconds since 1970",
+            "Expiry of a listener's certificate, seconds since 1970",
             self.certificates.clone(),
         );
-        let help =
-            "When the authority ends that signs the broker's own certificates, or an issuer of it, seconds since 1970";
+        let help = "Earliest expiry of the CA of the broker's own certificates and its issuers, seconds since 1970";
         registry.register("lockgate_authority_expiry_timestamp_seconds", help, self.authority_expiry.clone());
-        let help = "From when on that authority and its issuers are valid, seconds since 1970";
+        let help = "Start of validity of that CA and its issuers, seconds since 1970";
         registry.register("lockgate_authority_valid_from_timestamp_seconds", help, self.authority_start.clone());
         let help = "The broker's clock, seconds since 1970";
         registry.register("lockgate_clock_timestamp_seconds", help, self.clock.clone());
@@ -181,9 +180,9 @@ impl ObservedGauges {
         registry.register("lockgate_catalog_version", help, self.catalog_version.clone());
         self.cluster.register(registry);
         self.bucket_requests.register(registry);
-        let help = "Requests and connections that had to wait for a quota, by its key";
+        let help = "Throttled requests and connections, by quota key";
         registry.register("lockgate_throttled_requests", help, self.throttled_requests.clone());
-        let help = "Time that clients were made to wait for a quota, by its key";
+        let help = "Throttle time of clients, by quota key";
         registry.register_with_unit("lockgate_throttle", help, Unit::Seconds, self.throttled_seconds.clone());
         let help = "Users, client ids and addresses whose use of a quota is counted now";
         registry.register("lockgate_quota_clients", help, self.quota_clients.clone());
@@ -194,14 +193,10 @@ impl ObservedGauges {
         );
         registry.register(
             "lockgate_authentication_failures",
-            "Clients that could not prove who they are",
+            "Failed authentications",
             self.authentication_failures.clone(),
         );
-        registry.register(
-            "lockgate_denied_operations",
-            "Operations that no ACL allows, or one denies",
-            self.denied_operations.clone(),
-        );
+        registry.register("lockgate_denied_operations", "Operations denied by ACLs", self.denied_operations.clone());
         self.register_groups(registry);
         self.register_transactions(registry);
         self.register_process(registry);
@@ -210,12 +205,12 @@ impl ObservedGauges {
     fn register_transactions(&self, registry: &mut Registry) {
         let help = "Transactional ids, by the state of their last transaction";
         registry.register("lockgate_transactions", help, self.transactions.clone());
-        let help = "Transactions aborted because their producer did not end them in time";
+        let help = "Transactions aborted because they timed out";
         registry.register("lockgate_transactions_timed_out", help, self.timed_out_transactions.clone());
     }
 
     fn register_process(&self, registry: &mut Registry) {
-        let help = "Processor time that the process took";
+        let help = "CPU time of the process";
         registry.register_with_unit("process_cpu", help, Unit::Seconds, self.cpu_seconds.clone());
         let help = "Resident memory of the process";
         registry.register_with_unit("process_resident_memory", help, Unit::Bytes, self.resident_bytes.clone());
@@ -227,7 +222,7 @@ impl ObservedGauges {
         registry.register("lockgate_group_members", "Members, by group", self.group_members.clone());
         let help = "Records between a group's committed offset and the high watermark, by partition";
         registry.register("lockgate_group_lag", help, self.group_lag.clone());
-        let help = "Series of single groups that are left out because there are too many";
+        let help = "Per-group series omitted because the limit was reached";
         registry.register("lockgate_group_series_omitted", help, self.group_series_omitted.clone());
     }
 

@@ -40,11 +40,11 @@ impl RequestTotals {
     pub(super) fn register(&self, registry: &mut Registry) {
         let help = "Requests to the cluster's bucket, by kind";
         registry.register("lockgate_bucket_requests", help, self.requests.clone());
-        let help = "Requests to the cluster's bucket without a usable answer, by kind";
+        let help = "Failed requests to the cluster's bucket, by kind";
         registry.register("lockgate_bucket_failed_requests", help, self.failed.clone());
         let help = "Bytes of objects that were written to and read from the cluster's bucket, by kind of request";
         registry.register_with_unit("lockgate_bucket_transferred", help, Unit::Bytes, self.bytes.clone());
-        let help = "Time that requests to the cluster's bucket took, by kind";
+        let help = "Duration of requests to the cluster's bucket, by kind";
         registry.register_with_unit("lockgate_bucket_request", help, Unit::Seconds, self.seconds.clone());
     }
 

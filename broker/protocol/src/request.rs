@@ -17,7 +17,7 @@ pub enum ProtocolError {
     Header(String),
     #[error("unknown api key {0}")]
     UnknownApi(i16),
-    #[error("{key:?} version {version} is not served")]
+    #[error("{key:?} version {version} is not supported")]
     UnsupportedVersion { key: ApiKey, version: i16 },
     #[error("{key:?} version {version}: {reason}")]
     Body { key: ApiKey, version: i16, reason: String },
@@ -80,7 +80,7 @@ impl EncodedRequest {
         let request = R::decode(&mut body, version).map_err(|error| body_error(error.to_string()))?;
         match body.len() {
             trailing if trailing <= schema::MAX_TRAILING_BYTES => Ok(request),
-            trailing => Err(body_error(format!("{trailing} bytes are left over"))),
+            trailing => Err(body_error(format!("{trailing} trailing bytes"))),
         }
     }
 }

@@ -40,7 +40,7 @@ pub fn encode<R: Encodable + HeaderVersion>(
     let to_error = |error: anyhow::Error| ProtocolError::Encode(error.to_string());
     let size = response.compute_size(version).map_err(to_error)?;
     if size > limits::RESPONSE_BYTES {
-        return Err(ProtocolError::Encode(format!("{size} bytes are more than {}", limits::RESPONSE_BYTES)));
+        return Err(ProtocolError::Encode(format!("{size} bytes exceed the limit of {}", limits::RESPONSE_BYTES)));
     }
     let mut frame = start_frame(R::header_version(version), correlation_id, size);
     response.encode(&mut frame, version).map_err(to_error)?;

@@ -17,23 +17,23 @@ const FIXED_HEADER: usize = 8;
 /// Why a request is not decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum MalformedRequest {
-    #[error("request {key} version {version} is not known here")]
+    #[error("request {key} version {version} is unknown")]
     UnknownVersion { key: i16, version: i16 },
-    #[error("{field}: the request ends in the middle")]
+    #[error("{field}: the request is truncated")]
     Truncated { field: &'static str },
     #[error("{field}: length {length} is not allowed")]
     Length { field: &'static str, length: i64 },
     #[error("{field}: {count} elements cannot fit into the {remaining} bytes that follow")]
     Count { field: &'static str, count: u32, remaining: usize },
-    #[error("{field}: a number is encoded in more than its 32 bits")]
+    #[error("{field}: varint exceeds 32 bits")]
     Varint { field: &'static str },
-    #[error("{field}: may not be null")]
+    #[error("{field}: must not be null")]
     Null { field: &'static str },
     #[error("{field}: is not UTF-8")]
     Text { field: &'static str },
     #[error("tagged field {tag} is out of order or does not fill its size")]
     Tag { tag: u32 },
-    #[error("the request holds more than {REQUEST_ELEMENTS} array elements and tagged fields")]
+    #[error("the request has more than {REQUEST_ELEMENTS} array elements and tagged fields")]
     TooManyElements,
     #[error("{0} bytes follow the end of the request")]
     Trailing(usize),

@@ -50,11 +50,11 @@ pub enum TlsError {
     Read { path: PathBuf, source: io::Error },
     #[error("{path} cannot be used: {reason}")]
     Unusable { path: PathBuf, reason: String },
-    #[error("certificate_file and key_file belong together: give both, or none for the broker's own certificate")]
+    #[error("certificate_file and key_file must be set together; omit both for the broker's own certificate")]
     HalfPair,
-    #[error("client certificates are asked for, but client_ca_file does not say who signs them")]
+    #[error("client certificates are enabled, but client_ca_file is not set")]
     NoClientAuthority,
-    #[error("{0} holds the cluster's own authority, which signs brokers only: give clients an authority of their own")]
+    #[error("{0} contains the cluster's own CA, which signs brokers only: use a separate CA for clients")]
     ClusterAuthority(PathBuf),
     #[error(transparent)]
     Mapping(#[from] InvalidMappingRule),

@@ -107,8 +107,8 @@ async fn own_certificate_contains_all_names_of_broker() {
     assert!(
         handshake(tls.config(), client(&fixture.trust.authority_certificate(), None), "other.example.com").is_err()
     );
-    let stranger = UserAuthority::new();
-    assert!(handshake(tls.config(), client(stranger.certificate.der(), None), "localhost").is_err());
+    let unrelated = UserAuthority::new();
+    assert!(handshake(tls.config(), client(unrelated.certificate.der(), None), "localhost").is_err());
 }
 
 #[tokio::test]
@@ -145,7 +145,7 @@ async fn own_certificate_is_renewed_when_authority_changes() {
     assert!(!tls.reload_if_stale().expect("nothing to do"));
     clock.advance(60_000);
     trust.rotate_authority(AuthorityStep::Switch).await.expect("switched");
-    assert!(tls.reload_if_stale().expect("made anew"));
+    assert!(tls.reload_if_stale().expect("renewed"));
     handshake(tls.config(), client(&trust.authority_certificate(), None), "localhost").expect("signed by the new one");
     assert!(handshake(tls.config(), client(&first, None), "localhost").is_err());
 }
@@ -226,9 +226,9 @@ async fn reload_uses_changed_files_and_ignores_invalid_ones() {
     assert!(reaches("two.example.com") && !reaches("one.example.com"));
 
     fs::write(&certificate_file, "garbage").expect("written");
-    let error = tls.reload().expect_err("garbage must not be taken").to_string();
+    let error = tls.reload().expect_err("invalid files must be refused").to_string();
     assert!(error.contains("server.pem"), "{error}");
-    assert!(reaches("two.example.com"), "what was in use stays in use");
+    assert!(reaches("two.example.com"), "the current certificate stays in use");
 
     let (certificate, _) = authority.issue("server", &["three.example.com"]);
     fs::write(&certificate_file, certificate.pem()).expect("written");
@@ -254,7 +254,7 @@ async fn client_certificate_of_listed_authority_is_mapped_to_principal() {
         let server = connect(identity(&authority)).expect("a known client");
         assert_eq!(tls.principal(server.peer_certificates()), Some(Principal::user("ORDERS")));
 
-        assert!(connect(identity(&UserAuthority::new())).is_err(), "a stranger's authority");
+        assert!(connect(identity(&UserAuthority::new())).is_err(), "an unknown CA");
         match connect(None) {
             Ok(server) => {
                 assert!(!required);
@@ -346,7 +346,7 @@ async fn client_certificate_of_version_1_is_accepted_from_listed_authority() {
     assert_eq!(principal_of(&fixture, &listed, &identity).await, Ok(Principal::user("OU=apps,CN=orders")));
 
     let refusal =
-        principal_of(&fixture, &UserAuthority::new().certificate.pem(), &identity).await.expect_err("a stranger");
+        principal_of(&fixture, &UserAuthority::new().certificate.pem(), &identity).await.expect_err("an unknown CA");
     for part in ["OU=apps,CN=orders", "version 1", "CN=users", "clients.pem", "openssl req"] {
         assert!(refusal.contains(part), "{part} in {refusal}");
     }

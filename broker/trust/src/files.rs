@@ -87,7 +87,7 @@ impl TrustFolder {
             _ => String::new(),
         };
         TrustError::Refused(format!(
-            "the folder {path} cannot be made: {error}; name another data folder (--data){hint}"
+            "the folder {path} cannot be created: {error}; choose another data folder (--data){hint}"
         ))
     }
 
@@ -121,7 +121,7 @@ impl TrustFolder {
         });
         created.map_err(|source| TrustError::io("write", &path, source))?;
         self.read(name, access)?.ok_or_else(|| {
-            TrustError::io("read", &path, io::Error::new(io::ErrorKind::NotFound, "it vanished after it was written"))
+            TrustError::io("read", &path, io::Error::new(io::ErrorKind::NotFound, "not found after it was written"))
         })
     }
 

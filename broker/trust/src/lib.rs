@@ -75,7 +75,7 @@ pub enum TrustError {
     Store { action: &'static str, path: String, reason: String },
     #[error("{path} is damaged: {reason}; restore it from a backup")]
     Damaged { path: String, reason: String },
-    #[error("a certificate cannot be made: {0}")]
+    #[error("cannot create a certificate: {0}")]
     Certificate(#[from] rcgen::Error),
     #[error("the first users cannot be stored: {0}")]
     Catalog(CatalogError),
@@ -250,7 +250,7 @@ async fn create_authority(layout: &TrustStorage, cluster_id: &str, now_ms: i64) 
         // Another broker may have created both files in the meantime.
         return layout.read(AUTHORITY, FileAccess::Secret).await?.ok_or_else(|| {
             TrustError::Refused(format!(
-                "{} is gone, and clients trust no other authority: restore it, or delete {} too, and there will be a new one",
+                "{} is missing, and clients trust no other CA: restore it, or also delete {} to create a new CA",
                 layout.place(AUTHORITY),
                 layout.place(CA_BUNDLE),
             ))
@@ -369,7 +369,7 @@ impl ClusterTrust {
     async fn trusted_certificates(&self) -> Result<Vec<CertificateDer<'static>>, TrustError> {
         let bundle = self.layout.read(CA_BUNDLE, FileAccess::Public).await?.unwrap_or_default();
         CertificateDer::pem_slice_iter(bundle.as_bytes()).collect::<Result<_, _>>().map_err(|error| {
-            TrustError::Damaged { path: self.layout.place(CA_BUNDLE), reason: format!("it is not PEM: {error}") }
+            TrustError::Damaged { path: self.layout.place(CA_BUNDLE), reason: format!("invalid PEM: {error}") }
         })
     }
 
@@ -484,13 +484,13 @@ fn parse_json<T: serde::de::DeserializeOwned>(layout: &TrustStorage, name: &str,
 /// The error contains the position but not the text, which may be a password.
 fn parse_json_at<T: serde::de::DeserializeOwned>(place: &str, text: &str) -> Result<T, TrustError> {
     serde_json::from_str(text).map_err(|error| {
-        let reason = format!("line {} column {} is not what belongs there", error.line(), error.column());
+        let reason = format!("invalid content at line {} column {}", error.line(), error.column());
         TrustError::Damaged { path: place.to_owned(), reason }
     })
 }
 
 fn to_json<T: Serialize>(value: &T) -> String {
-    let mut text = serde_json::to_string_pretty(value).expect("plain structs of strings always become JSON");
+    let mut text = serde_json::to_string_pretty(value).expect("structs of strings can be serialized as JSON");
     text.push('\n');
     text
 }

@@ -44,11 +44,11 @@ impl TrustBucket {
             Err(error) => return Err(self.store_error("read", name, error)),
         };
         if got.meta.size > MAX_OBJECT {
-            return Err(self.damage_error(name, "it is far too large"));
+            return Err(self.damage_error(name, "it is too large"));
         }
         let version = UpdateVersion { e_tag: got.meta.e_tag.clone(), version: got.meta.version.clone() };
         let bytes = got.bytes().await.map_err(|error| self.store_error("read", name, error))?;
-        let content = String::from_utf8(bytes.into()).map_err(|_| self.damage_error(name, "it is no text"))?;
+        let content = String::from_utf8(bytes.into()).map_err(|_| self.damage_error(name, "it is not valid UTF-8"))?;
         Ok(Some((content, version)))
     }
 
@@ -62,7 +62,7 @@ impl TrustBucket {
                 Ok(found)
             }
             (None, Err(error)) => Err(self.store_error("write", name, error)),
-            (None, Ok(())) => Err(self.store_error("read", name, "it vanished after it was written")),
+            (None, Ok(())) => Err(self.store_error("read", name, "not found after it was written")),
         }
     }
 

@@ -23,11 +23,10 @@ const CLUSTER_DELAY_MS: i64 = 90_000;
 /// A repeated switch within this time after the rotation is taken for a repetition, and succeeds.
 const REPEAT_WINDOW_MS: i64 = 24 * 3_600 * 1_000;
 
-const NO_REQUEST: &str = "the cluster has made no request that this certificate could belong to: run `lockgate cluster rotate-ca \
+const NO_REQUEST: &str = "the cluster has no pending certificate signing request: run `lockgate cluster rotate-ca \
      request`, and have its output signed";
 
-const UNFINISHED: &str =
-    "the authority before the current one is still trusted: run `lockgate cluster rotate-ca finish` first";
+const UNFINISHED: &str = "the previous CA is still trusted: run `lockgate cluster rotate-ca finish` first";
 
 /// The state of a rotation.
 struct AuthorityRotation {
@@ -144,7 +143,7 @@ impl ClusterTrust {
     }
 
     async fn read_rotation(&self) -> Result<AuthorityRotation, TrustError> {
-        let missing = || refusal("private/ca.pem is gone: restore it");
+        let missing = || refusal("private/ca.pem is missing: restore it");
         let text = self.layout.read(AUTHORITY, FileAccess::Secret).await?.ok_or_else(missing)?;
         let (file, place) = (AuthorityFile::read(&text), self.layout.place(AUTHORITY));
         let (signing, next) = (file.signing(&place)?, file.next(&place)?);

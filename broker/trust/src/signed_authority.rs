@@ -15,8 +15,7 @@ use super::BROKER_SCHEME;
 use super::authority::{ClusterAuthority, common_name};
 use super::certificate::{ParsedCertificate, parse_certificate};
 
-const HOW_TO_ORDER: &str =
-    "put the certificate for the request first, and behind each certificate that of its issuer, up to the root";
+const HOW_TO_ORDER: &str = "put the certificate for the request first, followed by each issuer in turn, up to the root";
 const HOW_TO_SIGN: &str = "sign the request as a subordinate authority with path length 0. OpenSSL: basicConstraints=critical,CA:TRUE,pathlen:0 and \
      keyUsage=critical,keyCertSign,cRLSign in -extfile; AWS Private CA: the template SubordinateCACertificate_PathLen0/V1; Vault: \
      max_path_length=0";
@@ -59,8 +58,8 @@ fn check_authority(requested: &ParsedCertificate<'_>, path: &[ParsedCertificate<
                 )
             }
             false => format!(
-                "{} has another key than the request: have the output of `lockgate cluster rotate-ca request` signed, and \
-                 {HOW_TO_ORDER}",
+                "{} does not match the key of the request: have the output of `lockgate cluster rotate-ca request` \
+                 signed, and {HOW_TO_ORDER}",
                 name(first)
             ),
         });
@@ -76,7 +75,7 @@ fn check_authority(requested: &ParsedCertificate<'_>, path: &[ParsedCertificate<
     let constraints = first.0.basic_constraints().ok().flatten().map(|found| found.value);
     let usage = first.0.key_usage().ok().flatten().map(|found| found.value);
     let fault = if !constraints.is_some_and(|found| found.ca) {
-        "is not that of an authority"
+        "is not a CA certificate"
     } else if constraints.is_some_and(|found| found.path_len_constraint != Some(0)) {
         "does not have path length 0, so the cluster could create further authorities"
     } else if !usage.is_some_and(|found| found.key_cert_sign()) {
@@ -97,7 +96,7 @@ fn check_issuers(path: &[ParsedCertificate<'_>], algorithms: &WebPkiSupportedAlg
         match path.get(place + 1) {
             None if is_signed(one, one) => {}
             None if path.iter().any(|other| is_signed(one, other)) => {
-                return Err(format!("the issuer of {} is not behind it: {HOW_TO_ORDER}", name(one)));
+                return Err(format!("{} is not followed by its issuer: {HOW_TO_ORDER}", name(one)));
             }
             None => {
                 return Err(format!(
@@ -107,18 +106,19 @@ fn check_issuers(path: &[ParsedCertificate<'_>], algorithms: &WebPkiSupportedAlg
                 ));
             }
             Some(_) if is_signed(one, one) => {
-                return Err(format!("{} is a root, and has certificates behind it: {HOW_TO_ORDER}", name(one)));
+                return Err(format!("{} is a root, but more certificates follow it: {HOW_TO_ORDER}", name(one)));
             }
             Some(next) if !is_signed(one, next) && one.0.issuer().as_raw() == next.0.subject().as_raw() => {
                 return Err(format!(
-                    "{} was not signed by the key of {}, which is behind it: replace that by another certificate of the same name",
+                    "{} was not signed by the key of {}, which follows it: replace that by another certificate \
+                     of the same name",
                     name(one),
                     name(next)
                 ));
             }
             Some(next) if !is_signed(one, next) => {
                 return Err(format!(
-                    "{} was issued by {issuer:?}, and not by {}, which is behind it: {HOW_TO_ORDER}",
+                    "{} was issued by {issuer:?}, and not by {}, which follows it: {HOW_TO_ORDER}",
                     name(one),
                     name(next)
                 ));

@@ -170,7 +170,7 @@ async fn lost_description_is_restored_and_lost_authority_is_an_error() {
     let error = open_in_folder(folder.path(), &[], clock())
         .await
         .map(|_| ())
-        .expect_err("clients would be shut out")
+        .expect_err("a lost CA must be an error")
         .to_string();
     assert!(error.contains(AUTHORITY) && error.contains(CA_BUNDLE), "{error}");
     fs::remove_file(folder.path().join(CA_BUNDLE)).expect("removed");
@@ -178,7 +178,7 @@ async fn lost_description_is_restored_and_lost_authority_is_an_error() {
 }
 
 #[tokio::test]
-async fn bundle_with_two_authorities_stays_and_foreign_bundle_is_replaced() {
+async fn bundle_with_two_authorities_stays_and_unrelated_bundle_is_replaced() {
     let folder = TempDir::new().expect("a folder");
     let trust = start(&folder).await;
     let path = folder.path().join(CA_BUNDLE);

@@ -253,14 +253,14 @@ mod tests {
             ScramExchange { mechanism, server_nonce: "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0".to_owned(), challenge: None };
 
         let (step, exchange) = exchange.advance(&users, &[0; 32], b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
-        let SaslStep::Continue(challenge) = step else { panic!("a challenge should come, not {step:?}") };
+        let SaslStep::Continue(challenge) = step else { panic!("expected a challenge, got {step:?}") };
         let expected = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
         assert_eq!(challenge, expected);
 
         let answer = b"c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
             p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
         let (step, rest) = exchange.expect("one message is missing").advance(&users, &[0; 32], answer);
-        let SaslStep::Done { principal, bytes, .. } = step else { panic!("it should succeed, not {step:?}") };
+        let SaslStep::Done { principal, bytes, .. } = step else { panic!("expected success, got {step:?}") };
         assert_eq!(bytes, "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
         assert_eq!(principal, Principal::user("user"));
         assert!(rest.is_none());

@@ -84,14 +84,14 @@ impl Client {
 async fn challenge(session: &mut SaslSession, message: &str) -> Bytes {
     match session.authenticate(message.as_bytes()).await {
         SaslStep::Continue(bytes) => bytes,
-        other => panic!("a challenge should come, not {other:?}"),
+        other => panic!("expected a challenge, got {other:?}"),
     }
 }
 
 async fn failure(session: &mut SaslSession, message: &[u8]) -> SaslFailure {
     match session.authenticate(message).await {
         SaslStep::Failed(failure) => failure,
-        other => panic!("this should fail, not {other:?}"),
+        other => panic!("expected a failure, got {other:?}"),
     }
 }
 
@@ -101,7 +101,7 @@ async fn log_in(shared: &Arc<SaslAuthenticator>, mechanism: ScramMechanism, user
     let server_first = challenge(&mut session, &client.first()).await;
     let step = session.authenticate(client.last(&server_first, password).as_bytes()).await;
     if let SaslStep::Done { bytes, .. } = &step {
-        assert_eq!(bytes, client.server_proof().as_bytes(), "the server proves itself too");
+        assert_eq!(bytes, client.server_proof().as_bytes(), "the server's signature is valid");
     }
     step
 }
@@ -130,7 +130,7 @@ async fn scram_response_is_same_for_unknown_user_and_wrong_password() {
         let text = String::from_utf8(first.to_vec()).expect("text");
         challenges.push(text.split_once(",s=").expect("a salt").1.to_owned());
     }
-    assert_eq!(challenges[0], challenges[1], "a salt that changes would give an unknown user away");
+    assert_eq!(challenges[0], challenges[1], "a changing salt would reveal an unknown user");
     assert_eq!(
         BASE64_STANDARD.decode(challenges[0].split_once(',').expect("iterations").0).map(|salt| salt.len()),
         Ok(lockgate_catalog::scram::SALT_OCTETS)
@@ -275,9 +275,9 @@ fn plain_is_offered_with_tls_or_if_listed() {
 
 /// An authenticator that accepts tokens, and their signer.
 async fn with_tokens() -> (Arc<SaslAuthenticator>, Signer) {
-    let (signer, scene) = es256().await;
+    let (signer, fixture) = es256().await;
     let catalog = Catalog::load(Box::new(MemoryCatalogLog::default())).await.expect("an empty log");
-    (SaslAuthenticator::new(catalog, Some(scene.verifier.clone())), signer)
+    (SaslAuthenticator::new(catalog, Some(fixture.verifier.clone())), signer)
 }
 
 fn bearer(shared: &Arc<SaslAuthenticator>) -> SaslSession {

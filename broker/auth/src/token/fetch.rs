@@ -18,15 +18,15 @@ use super::jwk::{JwksError, KeySet};
 pub enum KeySetError {
     #[error("cannot read {path}: {source}")]
     Read { path: PathBuf, source: io::Error },
-    #[error("{path} holds no PEM certificate that can be used: {reason}")]
+    #[error("{path} contains no valid PEM certificate: {reason}")]
     Authority { path: PathBuf, reason: String },
     #[error("HTTPS cannot be set up: {0}")]
     Tls(String),
-    #[error("the place of the key set is not a URL: {0}")]
+    #[error("the location of the key set is not a valid URL: {0}")]
     Url(String),
     #[error("{url} cannot be fetched: {reason}")]
     Http { url: String, reason: String },
-    #[error("what {place} holds cannot be used: {source}")]
+    #[error("invalid key set in {place}: {source}")]
     Unusable { place: String, source: JwksError },
 }
 
@@ -60,16 +60,16 @@ pub fn is_url(place: &str) -> bool {
 pub fn url_problem(place: &str) -> Option<String> {
     let url = match Url::parse(place) {
         Ok(url) => url,
-        Err(error) => return Some(format!("is not a URL: {error}")),
+        Err(error) => return Some(format!("is not a valid URL: {error}")),
     };
     if !url.username().is_empty() || url.password().is_some() {
-        return Some("holds a user name or password, which would show in logs".to_owned());
+        return Some("must not contain a user name or password, which would appear in logs".to_owned());
     }
     let host = url.host_str().unwrap_or_default();
     let address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
     let loopback = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
     (url.scheme() == "http" && !loopback)
-        .then(|| format!("must begin with https://, since {host} is not loopback: keys would come unprotected"))
+        .then(|| format!("must begin with https://, since {host} is not loopback: keys would be fetched without TLS"))
 }
 
 /// A client for an endpoint of the issuer.
@@ -120,7 +120,7 @@ async fn read_file(path: &Path) -> Result<Vec<u8>, KeySetError> {
 async fn get(client: &Client, url: &Url) -> Result<Vec<u8>, String> {
     let mut response = client.get(url.clone()).send().await.map_err(error_chain)?;
     if response.status() != reqwest::StatusCode::OK {
-        return Err(format!("it answers {}", response.status()));
+        return Err(format!("HTTP status {}", response.status()));
     }
     let mut body = Vec::new();
     while let Some(piece) = response.chunk().await.map_err(error_chain)? {
@@ -156,9 +156,7 @@ fn tls_config(authorities: Option<&Path>, needed: bool) -> Result<ClientConfig, 
     } else if needed {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         if roots.is_empty() {
-            return Err(KeySetError::Tls(
-                "this machine has no certificate authorities; name some in ca_file".to_owned(),
-            ));
+            return Err(KeySetError::Tls("no CA certificates found on this machine; set ca_file".to_owned()));
         }
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());

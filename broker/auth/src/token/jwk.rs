@@ -19,9 +19,9 @@ pub enum JwksError {
     TooLong,
     #[error("it is not a JSON Web Key Set: {0}")]
     Json(String),
-    #[error("it holds more than {} keys", limits::JWKS_KEYS)]
+    #[error("it contains more than {} keys", limits::JWKS_KEYS)]
     TooMany,
-    #[error("it holds no key that can verify a signature (RSA of 2048 bits or more, P-256, P-384 or Ed25519)")]
+    #[error("it contains no key that can verify a signature (RSA of 2048 bits or more, P-256, P-384 or Ed25519)")]
     Useless,
 }
 

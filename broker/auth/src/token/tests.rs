@@ -111,13 +111,13 @@ fn claims() -> Map<String, Value> {
     claims.as_object().expect("an object").clone()
 }
 
-pub(crate) struct Scene {
+pub(crate) struct TokenFixture {
     file: NamedTempFile,
     clock: Arc<ManualClock>,
     pub(crate) verifier: Arc<TokenVerifier>,
 }
 
-impl Scene {
+impl TokenFixture {
     async fn with(jwks: Value) -> Self {
         let mut file = NamedTempFile::new().expect("a temporary file");
         file.write_all(jwks.to_string().as_bytes()).expect("written");
@@ -148,10 +148,10 @@ fn set(keys: &[Value]) -> Value {
     json!({ "keys": keys })
 }
 
-pub(crate) async fn es256() -> (Signer, Scene) {
+pub(crate) async fn es256() -> (Signer, TokenFixture) {
     let signer = Signer::ec(&ECDSA_P256_SHA256_FIXED_SIGNING);
-    let scene = Scene::with(set(&[signer.jwk("k")])).await;
-    (signer, scene)
+    let fixture = TokenFixture::with(set(&[signer.jwk("k")])).await;
+    (signer, fixture)
 }
 
 #[tokio::test]
@@ -163,20 +163,20 @@ async fn verify_accepts_each_algorithm_and_refuses_changed_tokens() {
         (Signer::ed(), &["EdDSA"]),
     ];
     let keys: Vec<Value> = signers.iter().enumerate().map(|(at, (signer, _))| signer.jwk(&at.to_string())).collect();
-    let scene = Scene::with(set(&keys)).await;
+    let fixture = TokenFixture::with(set(&keys)).await;
     for (at, (signer, algorithms)) in signers.iter().enumerate() {
         for algorithm in *algorithms {
             for header in [json!({"alg": algorithm, "kid": at.to_string()}), json!({"alg": algorithm})] {
                 let token = signer.token(&header, &Value::Object(claims()));
                 let verified =
-                    scene.verifier.verify(&token).await.unwrap_or_else(|error| panic!("{header}: {error:?}"));
+                    fixture.verifier.verify(&token).await.unwrap_or_else(|error| panic!("{header}: {error:?}"));
                 assert_eq!(verified, TokenIdentity { principal: Principal::user("app"), ends_ms: (NOW + 60) * 1000 });
                 let (signed, signature) = token.rsplit_once('.').expect("a signature");
                 let (head, _) = signed.split_once('.').expect("claims");
                 let mut other = claims();
                 other.insert("sub".to_owned(), json!("admin"));
                 let forged = format!("{head}.{}.{signature}", base64(Value::Object(other).to_string()));
-                assert_eq!(scene.reason(&forged).await, "the token's signature is not its issuer's", "{header}");
+                assert_eq!(fixture.reason(&forged).await, "the token's signature is not its issuer's", "{header}");
             }
         }
     }
@@ -185,9 +185,9 @@ async fn verify_accepts_each_algorithm_and_refuses_changed_tokens() {
 #[tokio::test]
 async fn verify_ignores_algorithm_that_does_not_fit_key() {
     let signer = Signer::rsa();
-    let scene = Scene::with(set(&[signer.jwk("k")])).await;
+    let fixture = TokenFixture::with(set(&[signer.jwk("k")])).await;
     let good = signer.token(&json!({"alg": "RS256", "kid": "k"}), &Value::Object(claims()));
-    assert!(scene.verifier.verify(&good).await.is_ok());
+    assert!(fixture.verifier.verify(&good).await.is_ok());
     // Known attacks: an HMAC with the public key as the secret, and a token without a signature.
     let modulus = BASE64_URL_SAFE_NO_PAD.decode(signer.jwk("k")["n"].as_str().expect("n")).expect("base64");
     for algorithm in ["HS256", "HS384", "HS512", "none", "None", "NONE", "rs256", "ES256K", "RSA-OAEP", ""] {
@@ -196,36 +196,36 @@ async fn verify_ignores_algorithm_that_does_not_fit_key() {
         let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &modulus);
         let mac = base64(ring::hmac::sign(&key, signed.as_bytes()));
         for signature in [mac.as_str(), ""] {
-            let reason = scene.reason(&format!("{signed}.{signature}")).await;
+            let reason = fixture.reason(&format!("{signed}.{signature}")).await;
             assert_eq!(reason, "the token's algorithm is not one that is accepted", "{algorithm}");
         }
     }
     // There is no key for an algorithm of another key type.
     let confused = signer.token(&json!({"alg": "ES256", "kid": "k"}), &Value::Object(claims()));
-    assert_eq!(scene.reason(&confused).await, "no known key of the issuer fits the token");
+    assert_eq!(fixture.reason(&confused).await, "no known key of the issuer fits the token");
     // A key for a single algorithm does not verify others.
     let mut only = signer.jwk("k");
     only["alg"] = json!("PS256");
-    let scene = Scene::with(set(&[only])).await;
-    assert_eq!(scene.reason(&good).await, "no known key of the issuer fits the token");
+    let fixture = TokenFixture::with(set(&[only])).await;
+    assert_eq!(fixture.reason(&good).await, "no known key of the issuer fits the token");
     let right = signer.token(&json!({"alg": "PS256", "kid": "k"}), &Value::Object(claims()));
-    assert!(scene.verifier.verify(&right).await.is_ok());
+    assert!(fixture.verifier.verify(&right).await.is_ok());
 }
 
 #[tokio::test]
 async fn verify_ignores_key_in_header() {
-    let (_, scene) = es256().await;
+    let (_, fixture) = es256().await;
     let mallory = Signer::ec(&ECDSA_P256_SHA256_FIXED_SIGNING);
     let header = json!({"alg": "ES256", "kid": "k", "jwk": mallory.jwk("k"), "jku": "https://mallory/keys"});
     let token = mallory.token(&header, &Value::Object(claims()));
-    assert_eq!(scene.reason(&token).await, "the token's signature is not its issuer's");
+    assert_eq!(fixture.reason(&token).await, "the token's signature is not its issuer's");
     let critical = mallory.token(&json!({"alg": "ES256", "crit": ["b64"], "b64": false}), &Value::Object(claims()));
-    assert_eq!(scene.reason(&critical).await, "the token has critical extensions, and none are known");
+    assert_eq!(fixture.reason(&critical).await, "the token has critical extensions, and none are known");
 }
 
 #[tokio::test]
 async fn verify_checks_claims() {
-    let (signer, scene) = es256().await;
+    let (signer, fixture) = es256().await;
     let too_long = "x".repeat(1025);
     for (changes, reason) in [
         (json!({"exp": null}), "the token has no expiry"),
@@ -250,7 +250,7 @@ async fn verify_checks_claims() {
         (json!({"scope": "kafkaesque"}), "the token does not have the scopes that are needed"),
         (json!({"scope": ["openid"]}), "the token does not have the scopes that are needed"),
     ] {
-        let refused = scene.verifier.verify(&signer.with(changes.clone())).await.expect_err("accepted");
+        let refused = fixture.verifier.verify(&signer.with(changes.clone())).await.expect_err("accepted");
         assert_eq!(refused.reason, reason, "{changes}");
         assert_eq!(refused.lacks_scope, reason.contains("scopes"), "{changes}");
         if changes.get("sub").is_none() {
@@ -265,62 +265,62 @@ async fn verify_checks_claims() {
         json!({"exp": 1e300}),
         json!({"sub": "a:b, c=é"}),
     ] {
-        assert!(scene.verifier.verify(&signer.with(changes.clone())).await.is_ok(), "{changes}");
+        assert!(fixture.verifier.verify(&signer.with(changes.clone())).await.is_ok(), "{changes}");
     }
 }
 
 #[tokio::test]
 async fn verify_allows_configured_clock_skew() {
-    let (signer, scene) = es256().await;
-    let late = scene.verifier.verify(&signer.with(json!({"exp": NOW - 9}))).await.expect("within the skew");
-    assert_eq!(late.ends_ms, NOW_MS + 1000, "it lasts as long as the skew lets it");
+    let (signer, fixture) = es256().await;
+    let late = fixture.verifier.verify(&signer.with(json!({"exp": NOW - 9}))).await.expect("within the skew");
+    assert_eq!(late.ends_ms, NOW_MS + 1000, "the token is valid within the clock skew");
     for changes in [json!({"nbf": NOW + 10}), json!({"iat": NOW + 10})] {
-        assert!(scene.verifier.verify(&signer.with(changes.clone())).await.is_ok(), "{changes}");
+        assert!(fixture.verifier.verify(&signer.with(changes.clone())).await.is_ok(), "{changes}");
     }
     let token = signer.with(json!({}));
-    scene.clock.advance(69_999);
-    assert!(scene.verifier.verify(&token).await.is_ok());
-    scene.clock.advance(1);
-    assert_eq!(scene.reason(&token).await, "the token has expired");
+    fixture.clock.advance(69_999);
+    assert!(fixture.verifier.verify(&token).await.is_ok());
+    fixture.clock.advance(1);
+    assert_eq!(fixture.reason(&token).await, "the token has expired");
 }
 
 #[tokio::test]
 async fn unknown_key_triggers_read_at_most_once_per_pause() {
-    let (old, scene) = es256().await;
+    let (old, fixture) = es256().await;
     let new = Signer::ec(&ECDSA_P256_SHA256_FIXED_SIGNING);
     let token = new.token(&json!({"alg": "ES256", "kid": "new"}), &Value::Object(claims()));
     let fits_none = "no known key of the issuer fits the token";
-    scene.publish(&set(&[old.jwk("k"), new.jwk("new")]));
-    assert_eq!(scene.reason(&token).await, fits_none, "the keys were read a moment ago");
-    scene.clock.advance(limits::JWKS_PAUSE_MS as i64);
-    assert!(scene.verifier.verify(&token).await.is_ok(), "an unknown key makes us ask");
+    fixture.publish(&set(&[old.jwk("k"), new.jwk("new")]));
+    assert_eq!(fixture.reason(&token).await, fits_none, "the keys were read a moment ago");
+    fixture.clock.advance(limits::JWKS_PAUSE_MS as i64);
+    assert!(fixture.verifier.verify(&token).await.is_ok(), "an unknown key triggers a refresh");
 
-    scene.publish(&set(&[new.jwk("new")]));
-    assert!(scene.verifier.verify(&old.with(json!({}))).await.is_ok(), "a known key needs no question");
-    scene.clock.advance(limits::JWKS_PAUSE_MS as i64);
+    fixture.publish(&set(&[new.jwk("new")]));
+    assert!(fixture.verifier.verify(&old.with(json!({}))).await.is_ok(), "a known key triggers no refresh");
+    fixture.clock.advance(limits::JWKS_PAUSE_MS as i64);
     let unknown = new.token(&json!({"alg": "ES256", "kid": "made up"}), &Value::Object(claims()));
-    assert_eq!(scene.reason(&unknown).await, fits_none);
-    assert_eq!(scene.reason(&old.with(json!({}))).await, fits_none, "a key that was withdrawn opens nothing");
+    assert_eq!(fixture.reason(&unknown).await, fits_none);
+    assert_eq!(fixture.reason(&old.with(json!({}))).await, fits_none, "a revoked key is refused");
     // The issuer may publish another key with the same id.
-    scene.publish(&set(&[old.jwk("new")]));
-    scene.clock.advance(limits::JWKS_PAUSE_MS as i64);
-    assert_eq!(scene.reason(&unknown).await, fits_none);
-    assert_eq!(scene.reason(&token).await, "the token's signature is not its issuer's");
+    fixture.publish(&set(&[old.jwk("new")]));
+    fixture.clock.advance(limits::JWKS_PAUSE_MS as i64);
+    assert_eq!(fixture.reason(&unknown).await, fits_none);
+    assert_eq!(fixture.reason(&token).await, "the token's signature is not its issuer's");
 }
 
 #[tokio::test]
 async fn cached_keys_expire_if_key_set_cannot_be_read() {
-    let (signer, scene) = es256().await;
+    let (signer, fixture) = es256().await;
     let token = signer.with(json!({"exp": NOW + 10_000}));
-    std::fs::write(scene.file.path(), "an error page").expect("written");
-    scene.clock.advance(3_600_000);
-    assert!(scene.verifier.verify(&token).await.is_ok());
-    assert_eq!(scene.verifier.keys.read_ms(), Some(NOW_MS));
-    scene.clock.advance(1);
-    assert_eq!(scene.reason(&token).await, "no known key of the issuer fits the token");
-    scene.publish(&set(&[signer.jwk("k")]));
-    scene.clock.advance(limits::JWKS_PAUSE_MS as i64);
-    assert!(scene.verifier.verify(&token).await.is_ok(), "and they serve again when they can be read");
+    std::fs::write(fixture.file.path(), "an error page").expect("written");
+    fixture.clock.advance(3_600_000);
+    assert!(fixture.verifier.verify(&token).await.is_ok());
+    assert_eq!(fixture.verifier.keys.read_ms(), Some(NOW_MS));
+    fixture.clock.advance(1);
+    assert_eq!(fixture.reason(&token).await, "no known key of the issuer fits the token");
+    fixture.publish(&set(&[signer.jwk("k")]));
+    fixture.clock.advance(limits::JWKS_PAUSE_MS as i64);
+    assert!(fixture.verifier.verify(&token).await.is_ok(), "keys are valid again after a successful refresh");
 }
 
 #[test]
@@ -366,7 +366,7 @@ async fn open_error_names_location() {
     assert!(open("/no/such/keys.json").await.starts_with("cannot read /no/such/keys.json"));
     let file = NamedTempFile::new().expect("a temporary file");
     let path = file.path().display().to_string();
-    assert!(open(&path).await.starts_with(&format!("what {path} holds cannot be used: it is not a JSON Web Key Set")));
+    assert!(open(&path).await.starts_with(&format!("invalid key set in {path}: it is not a JSON Web Key Set")));
     assert_eq!(open("https://127.0.0.1:1/keys").await, "", "an endpoint that is down may come later");
 
     assert_eq!(url_problem("https://issuer/keys"), None);
@@ -382,10 +382,10 @@ async fn open_error_names_location() {
 async fn malformed_tokens_are_refused_without_panic() {
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
-    let (signer, scene) = es256().await;
+    let (signer, fixture) = es256().await;
     let good = signer.with(json!({}));
     for token in ["", ".", "..", "...", "a.b.c", "a.b.c.d", "e30.e30.", &good.replace('.', ""), &format!("{good}.x")] {
-        scene.reason(token).await;
+        fixture.reason(token).await;
     }
     let mut random = StdRng::seed_from_u64(11);
     for _ in 0..500 {
@@ -398,7 +398,7 @@ async fn malformed_tokens_are_refused_without_panic() {
         }
         let token = String::from_utf8(octets).expect("ASCII");
         // The last character of base64 has unused bits, and decoding refuses them if they are set.
-        assert!(scene.verifier.verify(&token).await.is_err(), "{token}");
+        assert!(fixture.verifier.verify(&token).await.is_err(), "{token}");
     }
 }
 

@@ -48,7 +48,7 @@ async fn snapshot_changes_version_but_not_content() {
     let mut feed = catalog.feed(0);
     let copy = follower();
     let apply = async |feed: &mut futures_util::stream::BoxStream<'static, CatalogUpdate>| {
-        copy.apply(feed.next().await.expect("goes on")).expect("fits")
+        copy.apply(feed.next().await.expect("the feed continues")).expect("fits")
     };
     apply(&mut feed).await;
     let flip = |value: Option<&str>| CatalogRecord::BrokerConfig { name: "a".into(), value: value.map(str::to_owned) };

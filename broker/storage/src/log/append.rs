@@ -235,7 +235,7 @@ impl Partition {
                 handle.bytes.flush();
                 Err(LogError::NotLeader)
             }
-            _ => Err(refusal(ResponseError::DuplicateSequenceNumber, "the batch was appended before")),
+            _ => Err(refusal(ResponseError::DuplicateSequenceNumber, "duplicate batch: it is already in the log")),
         }
     }
 }

@@ -99,7 +99,7 @@ impl Read for Decoder<'_> {
             CodecStream::Zstd(frames) => frames.read(buf)?,
         };
         self.left =
-            self.left.checked_sub(read).ok_or_else(|| invalid("the records decompress to more than allowed"))?;
+            self.left.checked_sub(read).ok_or_else(|| invalid("the decompressed records exceed the size limit"))?;
         Ok(read)
     }
 }

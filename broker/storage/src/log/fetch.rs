@@ -1,4 +1,4 @@
-//! Reads of a partition: fetches, and look-ups by timestamp that find the exact record.
+//! Reads of a partition: fetches, and lookups by timestamp that find the exact record.
 //!
 //! Clients never get records at or above the high watermark.
 
@@ -14,7 +14,7 @@ use super::slices::{read_slice_blocking, run_blocking};
 use super::{FetchDataInfo, IsolationLevel, LogBounds, LogError, TimestampOffset};
 use crate::store::{BatchSlice, Offset, ReadRange, StoreError};
 
-/// Bytes that a look-up by timestamp reads at a time.
+/// Bytes that a lookup by timestamp reads at a time.
 const LOOKUP_BYTES: usize = 256 * 1024;
 
 impl Partition {
@@ -141,7 +141,7 @@ impl Partition {
         while from < bounds.high_watermark {
             let read = ReadRange { from, until: bounds.high_watermark, max_bytes: LOOKUP_BYTES, at_least_one: true };
             let slice = match self.read(handle, read).await {
-                // These records were deleted during the look-up.
+                // These records were deleted during the lookup.
                 Err(LogError::OffsetOutOfRange { start, .. }) if start > from => {
                     from = start;
                     continue;

@@ -82,7 +82,7 @@ impl LogTail {
         let mut transactions = PartitionTransactions::default();
         for entry in state {
             if entry.key == CLEANED_KEY {
-                let value = entry.value.as_ref().try_into().map_err(|_| "the cleaned offset has a wrong length")?;
+                let value = entry.value.as_ref().try_into().map_err(|_| "the cleaned offset has an invalid length")?;
                 tail.cleaned = i64::from_be_bytes(value);
             } else if !tail.epochs.restore(entry)? && !tail.producers.restore(entry)? && !transactions.restore(entry)? {
                 return Err(format!("the stored state has an entry of unknown kind ({:?})", entry.key));
@@ -159,7 +159,10 @@ impl PartitionHandle {
             false => high_watermark,
         };
         // A handle that was replaced while it was being opened has failed, and reports a durable end of 0.
-        debug_assert!(log_start <= high_watermark || self.has_failed(), "the high watermark is not below the log start");
+        debug_assert!(
+            log_start <= high_watermark || self.has_failed(),
+            "the high watermark is not below the log start"
+        );
         debug_assert!(last_stable <= high_watermark, "the last stable offset is not above the high watermark");
         LogBounds { log_start, last_stable, high_watermark, log_end }
     }

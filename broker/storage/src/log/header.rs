@@ -35,9 +35,9 @@ pub const NO_TIMESTAMP: i64 = -1;
 /// Why bytes are not a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BatchHeaderError {
-    #[error("{0} bytes are too few for a record batch")]
+    #[error("truncated record batch: only {0} bytes")]
     Short(usize),
-    #[error("batch length {0} is impossible")]
+    #[error("invalid batch length {0}")]
     Length(i32),
     #[error("magic {0} is not supported, only 2 is")]
     Magic(i8),
@@ -213,7 +213,7 @@ pub fn crc_of(batch: &[u8]) -> u32 {
     crc32c::crc32c(batch.get(ATTRIBUTES_AT..).unwrap_or_default())
 }
 
-/// Splits bytes into whole batches. The last item is an error if the rest is no batch.
+/// Splits bytes into whole batches. The last item is an error if the rest is not a batch.
 pub struct RecordBatches<'a> {
     rest: &'a [u8],
 }

@@ -70,7 +70,7 @@ impl LeaderEpochCache {
     /// Restores an entry and returns true, or returns false if it is not a leader epoch's. The order does not matter.
     pub(super) fn restore(&mut self, state: &StateEntry) -> Result<bool, String> {
         let Some((&KEY_TAG, epoch)) = state.key.split_first() else { return Ok(false) };
-        let wrong = || "a leader epoch's state has a wrong length".to_owned();
+        let wrong = || "a leader epoch's state has an invalid length".to_owned();
         let epoch = i32::from_be_bytes(epoch.try_into().map_err(|_| wrong())?);
         let start = i64::from_be_bytes(state.value.as_ref().try_into().map_err(|_| wrong())?);
         let at = self.starts.partition_point(|(other, _)| *other < epoch);

@@ -112,6 +112,6 @@ mod tests {
         let abort = EndMarker { commit: false, ..marker };
         let (header, body) = abort.batch(1_000);
         assert_eq!(EndMarker::read(&header, &[&header.encode()[..], &body].concat()), Some(abort));
-        assert_eq!(EndMarker::read(&header, &batch[..70]), None, "a cut batch is no marker");
+        assert_eq!(EndMarker::read(&header, &batch[..70]), None, "a truncated batch is not a marker");
     }
 }

@@ -117,7 +117,7 @@ impl MemoryPartitionData {
 
     fn fail(&mut self) {
         if let Some(handle) = self.handle.take() {
-            handle.send_modify(|durable| durable.failed = Some(Arc::from("made to fail")));
+            handle.send_modify(|durable| durable.failed = Some(Arc::from("injected failure")));
         }
     }
 
@@ -169,7 +169,7 @@ impl Store for MemoryStore {
             let mut data = stored.lock();
             data.fail();
             if data.corrupt {
-                return Err(StoreError::Corrupt(Arc::from("made corrupt")));
+                return Err(StoreError::Corrupt(Arc::from("injected corruption")));
             }
             let mut failing = self.controls.opens_failing.lock();
             if *failing > 0 {
@@ -375,7 +375,7 @@ impl PartitionStore for MemoryPartition {
                     data.segments.splice(first..=last, [MemorySegment { offsets, batches }]);
                     Ok(())
                 }
-                _ => Err(StoreError::Rejected(Arc::from("not what whole closed segments cover"))),
+                _ => Err(StoreError::Rejected(Arc::from("not the bounds of closed segments"))),
             }
         })
     }

@@ -189,7 +189,7 @@ impl Partition {
         }
     }
 
-    /// Stops using a handle. Nothing is logged here: the partition may be on its way to another broker, which is no
+    /// Stops using a handle. Nothing is logged here: the partition may be on its way to another broker, which is not a
     /// failure. Maintenance finds out when it reopens the partition.
     pub(super) fn mark_failed(&self, handle: &Arc<PartitionHandle>, reason: &str) {
         let mut phase = self.phase.write();

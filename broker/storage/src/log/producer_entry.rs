@@ -106,7 +106,7 @@ impl ProducerStateEntry {
         if epoch >= self.epoch {
             return Ok(());
         }
-        let text = format!("producer {producer_id} has epoch {} by now", self.epoch);
+        let text = format!("producer {producer_id} is fenced: its current epoch is {}", self.epoch);
         Err(refusal(ResponseError::InvalidProducerEpoch, text))
     }
 
@@ -219,10 +219,10 @@ impl ProducerStateEntry {
     }
 
     pub(super) fn decode(mut value: &[u8]) -> Result<Self, String> {
-        let wrong = |_| "a producer's state is cut".to_owned();
+        let wrong = |_| "a producer's state is truncated".to_owned();
         let version = value.try_get_u8().map_err(wrong)?;
         if !(1..=VALUE_VERSION).contains(&version) {
-            return Err(format!("a producer's state has version {version}, which this broker does not know"));
+            return Err(format!("unsupported version {version} of a producer's state"));
         }
         let mut producer = ProducerStateEntry {
             epoch: value.try_get_i16().map_err(wrong)?,
@@ -264,6 +264,6 @@ fn has_no_sequence(header: &BatchHeader) -> bool {
 fn out_of_order_error(header: &BatchHeader, expected: i32) -> LogError {
     refusal(
         ResponseError::OutOfOrderSequenceNumber,
-        format!("producer {} sent sequence {}, expected was {expected}", header.producer_id, header.base_sequence),
+        format!("producer {} sent sequence {}, expected {expected}", header.producer_id, header.base_sequence),
     )
 }

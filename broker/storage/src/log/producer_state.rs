@@ -110,8 +110,10 @@ impl ProducerStateManager {
         if let Some(known) = known {
             known.check_sequence(header)?;
             if known.open_transaction.is_some() && !header.attributes.transactional() {
-                let text =
-                    format!("producer {} has an open transaction, and this batch is none of it", header.producer_id);
+                let text = format!(
+                    "producer {} has an open transaction, but this batch is not transactional",
+                    header.producer_id
+                );
                 return Err(refusal(ResponseError::InvalidTxnState, text));
             }
         }
@@ -133,14 +135,14 @@ impl ProducerStateManager {
         if let Some(known) = known {
             known.check_epoch(marker.producer_id, marker.producer_epoch)?;
             if marker.coordinator_epoch < known.coordinator_epoch {
-                let text = format!("the coordinator has epoch {} by now", known.coordinator_epoch);
+                let text = format!("the coordinator is fenced: the current epoch is {}", known.coordinator_epoch);
                 return Err(refusal(ResponseError::TransactionCoordinatorFenced, text));
             }
             let is_late = marker.coordinator_epoch == known.coordinator_epoch && marker.attempt <= known.attempt;
             if marker.attempt > 0 && is_late {
                 return Err(refusal(
                     ResponseError::InvalidTxnState,
-                    "the marker was sent again since, and came before",
+                    "stale transaction marker: a later attempt was already written",
                 ));
             }
         }
@@ -181,7 +183,10 @@ impl ProducerStateManager {
     pub(super) fn update(&mut self, update: ProducerAppendInfo) {
         if let Some(known) = self.by_id.get(&update.producer_id) {
             debug_assert!(known.epoch <= update.producer.epoch, "a producer's epoch never goes back");
-            debug_assert!(update.producer.follows(known), "a producer's sequence numbers are contiguous within an epoch");
+            debug_assert!(
+                update.producer.follows(known),
+                "a producer's sequence numbers are contiguous within an epoch"
+            );
         }
         self.insert(update);
     }
@@ -255,7 +260,8 @@ impl ProducerStateManager {
     /// Restores an entry and returns true, or returns false if it is not a producer's.
     pub(super) fn restore(&mut self, state: &StateEntry) -> Result<bool, String> {
         let Some((&KEY_TAG, id)) = state.key.split_first() else { return Ok(false) };
-        let id = id.try_into().map(i64::from_be_bytes).map_err(|_| "a producer's key has a wrong length".to_owned())?;
+        let id =
+            id.try_into().map(i64::from_be_bytes).map_err(|_| "a producer's key has an invalid length".to_owned())?;
         if state.value.is_empty() {
             self.by_id.remove(&id);
         } else {

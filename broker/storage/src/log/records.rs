@@ -39,9 +39,9 @@ pub struct Record {
 /// Why the records of a batch cannot be read.
 #[derive(Debug, Error)]
 pub enum RecordError {
-    #[error("a record is cut off or its lengths disagree")]
+    #[error("a record is truncated or has inconsistent lengths")]
     Malformed,
-    #[error("the batch does not hold as many records as its header says ({0})")]
+    #[error("the number of records does not match the batch header ({0})")]
     Count(i32),
     #[error("base offset {0} is out of range")]
     BaseOffset(i64),

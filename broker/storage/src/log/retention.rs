@@ -19,7 +19,7 @@ impl Partition {
         if !self.config.load().cleanup.delete {
             return Err(refusal(
                 ResponseError::PolicyViolation,
-                "records of this topic are kept by key; its cleanup.policy has no delete",
+                "cannot delete records: the topic's cleanup.policy does not include delete",
             ));
         }
         let mut maintenance = self.maintenance.lock().await;

@@ -40,6 +40,6 @@ pub(super) async fn run_blocking<T: Send + 'static>(
 ) -> Result<T, StoreError> {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
-        Err(error) => Err(StoreError::Rejected(Arc::from(format!("a blocking task ended early: {error}")))),
+        Err(error) => Err(StoreError::Rejected(Arc::from(format!("a blocking task failed: {error}")))),
     }
 }

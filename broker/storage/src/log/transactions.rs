@@ -126,7 +126,7 @@ impl PartitionTransactions {
     pub(super) fn restore(&mut self, state: &StateEntry) -> Result<bool, String> {
         let Some((&KEY_TAG, last)) = state.key.split_first() else { return Ok(false) };
         let last = last.try_into().map(i64::from_be_bytes);
-        let last = last.map_err(|_| "the key of an aborted transaction has a wrong length".to_owned())?;
+        let last = last.map_err(|_| "the key of an aborted transaction has an invalid length".to_owned())?;
         if !state.value.is_empty() {
             self.aborted.push_back(AbortedTxn::decode(last, &state.value)?);
         }
@@ -153,10 +153,10 @@ impl AbortedTxn {
     }
 
     fn decode(last: Offset, mut value: &[u8]) -> Result<Self, String> {
-        let wrong = |_| "the state of an aborted transaction is cut".to_owned();
+        let wrong = |_| "the state of an aborted transaction is truncated".to_owned();
         let version = value.try_get_u8().map_err(wrong)?;
         if version != VALUE_VERSION {
-            return Err(format!("an aborted transaction has version {version}, which this broker does not know"));
+            return Err(format!("unsupported version {version} of an aborted transaction"));
         }
         let producer_id = value.try_get_i64().map_err(wrong)?;
         let first = value.try_get_i64().map_err(wrong)?;

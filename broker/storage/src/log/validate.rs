@@ -37,7 +37,7 @@ pub struct BadRecord {
 /// Why a record is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum RecordFault {
-    #[error("a compacted topic takes only records with a key")]
+    #[error("records of a compacted topic must have a key")]
     NoKey,
     #[error("timestamp {timestamp} is outside {oldest}..{newest}")]
     Timestamp { timestamp: i64, oldest: i64, newest: i64 },
@@ -94,7 +94,7 @@ fn parse_single_batch(batch: &[u8], max_message_bytes: usize) -> Result<BatchHea
     if header.total_len() > batch.len() {
         return Err(refusal(
             ResponseError::CorruptMessage,
-            format!("the batch says {} bytes, but {} were sent", header.total_len(), batch.len()),
+            format!("the batch header declares {} bytes, but {} were sent", header.total_len(), batch.len()),
         ));
     }
     if header.total_len() < batch.len() {
@@ -104,7 +104,7 @@ fn parse_single_batch(batch: &[u8], max_message_bytes: usize) -> Result<BatchHea
         return Err(too_large(batch.len(), max_message_bytes));
     }
     if crc_of(batch) != header.crc {
-        return Err(refusal(ResponseError::CorruptMessage, "the batch fails its CRC-32C"));
+        return Err(refusal(ResponseError::CorruptMessage, "the batch is corrupt: CRC-32C mismatch"));
     }
     Ok(header)
 }
@@ -136,10 +136,10 @@ fn check_header(header: &BatchHeader) -> Result<(), LogError> {
         ));
     }
     if header.base_offset != 0 {
-        return invalid(format!("the base offset should be 0, but it is {}", header.base_offset));
+        return invalid(format!("the base offset must be 0, but it is {}", header.base_offset));
     }
     if header.count <= 0 {
-        return invalid(format!("a batch with {} records", header.count));
+        return invalid(format!("invalid record count {}: a batch must have at least one record", header.count));
     }
     if header.last_offset_delta != header.count - 1 {
         return invalid(format!(
@@ -151,16 +151,16 @@ fn check_header(header: &BatchHeader) -> Result<(), LogError> {
         return invalid(format!("producer id {} is negative", header.producer_id));
     }
     if header.producer_id != NO_PRODUCER && header.base_sequence < 0 {
-        return invalid(format!("producer id {} comes with sequence {}", header.producer_id, header.base_sequence));
+        return invalid(format!("producer id {} has invalid sequence {}", header.producer_id, header.base_sequence));
     }
     if header.producer_id != NO_PRODUCER && header.producer_epoch < 0 {
         return Err(refusal(
             ResponseError::InvalidProducerEpoch,
-            format!("producer id {} comes with epoch {}", header.producer_id, header.producer_epoch),
+            format!("producer id {} has invalid epoch {}", header.producer_id, header.producer_epoch),
         ));
     }
     if attributes.transactional() && header.producer_id == NO_PRODUCER {
-        return invalid("a transactional batch without a producer id".to_owned());
+        return invalid("a transactional batch must have a producer id".to_owned());
     }
     Ok(())
 }
@@ -256,7 +256,7 @@ pub(super) fn build_broker_batch(
     config: &LogConfig,
 ) -> Result<(BatchHeader, Vec<u8>), LogError> {
     if records.is_empty() {
-        return Err(refusal(ResponseError::InvalidRecord, "a batch with 0 records"));
+        return Err(refusal(ResponseError::InvalidRecord, "a batch must have at least one record"));
     }
     let len: usize = records.iter().map(record_len).sum();
     if len > config.max_message_bytes {
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_cut_and_repeated_batches_are_refused() {
+    fn damaged_truncated_and_repeated_batches_are_refused() {
         let config = LogConfig::default();
         let batch = plain_batch(3);
         for len in 0..batch.len() {

@@ -49,9 +49,9 @@ pub enum StoreError {
     #[error("stored data is damaged: {0}")]
     Corrupt(Arc<str>),
     /// Nothing was written, because this broker does not own the partition's shard.
-    #[error("the partition is not at this broker: {0}")]
+    #[error("this broker does not own the partition: {0}")]
     NotOwner(Arc<str>),
-    #[error("no such partition in the store")]
+    #[error("partition not found in the store")]
     NotFound,
 }
 

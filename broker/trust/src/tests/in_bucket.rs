@@ -142,7 +142,10 @@ async fn errors_contain_url_of_object() {
 
     let store = TestStore::new(ConditionalWrites::Honored);
     store.fail(true);
-    let error = open_in_bucket(&bucket_on(store), &[], clock()).await.map(|_| ()).expect_err("no store, no start");
+    let error = open_in_bucket(&bucket_on(store), &[], clock())
+        .await
+        .map(|_| ())
+        .expect_err("an unreachable store stops the start");
     assert!(error.to_string().starts_with("cannot read s3://logs/one/public/cluster.json: "), "{error}");
 }
 
@@ -159,7 +162,7 @@ async fn publish_bootstrap_writes_changed_addresses_only() {
     }
     let bucket = bucket_on(TestStore::new(ConditionalWrites::LosesAnswers));
     let trust = start_in(&bucket).await;
-    trust.publish_bootstrap(&addresses).await.expect("what is there counts");
+    trust.publish_bootstrap(&addresses).await.expect("the existing bundle is kept");
     assert!(text(&bucket, CLUSTER).await.contains("b:1"));
 }
 

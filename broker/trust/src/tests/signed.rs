@@ -130,7 +130,7 @@ async fn unusable_certificates_are_refused_and_change_nothing() {
     let other = fixture_request().await;
     type Change = fn(&mut CertificateParams);
     let changed: [(Change, &str); 9] = [
-        (|params| params.is_ca = IsCa::ExplicitNoCa, "not that of an authority"),
+        (|params| params.is_ca = IsCa::ExplicitNoCa, "not a CA certificate"),
         (|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained), "SubordinateCACertificate_PathLen0/V1"),
         (|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1)), "pathlen:0"),
         (|params| params.key_usages = vec![KeyUsagePurpose::DigitalSignature], "keyCertSign"),
@@ -151,17 +151,17 @@ async fn unusable_certificates_are_refused_and_change_nothing() {
         let error = begin(&[pki.sign(&request, change), between.clone(), root.clone()]).await;
         assert!(error.contains(expected), "{expected}: {error}");
     }
-    let stranger = CompanyPki::new();
+    let unrelated = CompanyPki::new();
     for (certificates, expected) in [
         (vec![good.clone(), between.clone()], "CN=Company root"),
         (vec![good.clone()], "CN=Company intermediate"),
         (vec![good.clone(), root.clone()], "and not by"),
         (vec![good.clone(), root.clone(), between.clone()], "put the certificate for the request first"),
         (vec![root.clone(), between.clone(), good.clone()], "begins with \"CN=Company root\""),
-        (vec![good.clone(), between.clone(), root.clone(), between.clone()], "certificates behind it"),
-        (vec![good.clone(), between.clone(), stranger.root], "not signed by the key of \"CN=Company root\""),
-        (vec![good.clone(), stranger.intermediate, root.clone()], "not signed by the key"),
-        (vec![pki.sign(&other, |_| {}), between.clone(), root.clone()], "another key"),
+        (vec![good.clone(), between.clone(), root.clone(), between.clone()], "more certificates follow it"),
+        (vec![good.clone(), between.clone(), unrelated.root], "not signed by the key of \"CN=Company root\""),
+        (vec![good.clone(), unrelated.intermediate, root.clone()], "not signed by the key"),
+        (vec![pki.sign(&other, |_| {}), between.clone(), root.clone()], "does not match the key"),
     ] {
         let error = begin(&certificates).await;
         assert!(error.contains(expected), "{expected}: {error}");

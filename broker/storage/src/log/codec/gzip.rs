@@ -55,9 +55,10 @@ impl<'a> GzipMember<'a> {
     /// Checks the trailer, and returns the bytes after it.
     fn end(&self) -> io::Result<&'a [u8]> {
         let rest: &'a [u8] = self.data.get_ref();
-        let (trailer, rest) = rest.split_first_chunk::<TRAILER_LEN>().ok_or_else(|| invalid("the gzip data is cut"))?;
+        let (trailer, rest) =
+            rest.split_first_chunk::<TRAILER_LEN>().ok_or_else(|| invalid("the gzip data is truncated"))?;
         let wanted = [self.crc.sum().to_le_bytes(), self.crc.amount().to_le_bytes()].concat();
-        if trailer[..] == wanted { Ok(rest) } else { Err(invalid("the gzip data fails its checksum")) }
+        if trailer[..] == wanted { Ok(rest) } else { Err(invalid("gzip checksum mismatch")) }
     }
 }
 

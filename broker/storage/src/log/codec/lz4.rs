@@ -42,9 +42,9 @@ struct Lz4FrameDescriptor {
 impl Lz4FrameDescriptor {
     fn read(frame: &[u8]) -> io::Result<Self> {
         if !frame.starts_with(&MAGIC) {
-            return Err(invalid("this is no lz4 frame"));
+            return Err(invalid("not a valid lz4 frame"));
         }
-        let cut = || invalid("the lz4 frame is cut");
+        let cut = || invalid("the lz4 frame is truncated");
         let Some(&[flags, sizes]) = frame.get(MAGIC.len()..MIN_DESCRIPTOR_LEN) else { return Err(cut()) };
         if flags & VERSION_BITS != VERSION || flags & RESERVED != 0 {
             return Err(invalid("the lz4 frame uses a dictionary, or a version that Kafka's clients do not read"));
@@ -65,7 +65,7 @@ impl Lz4FrameDescriptor {
         let end = MIN_DESCRIPTOR_LEN + if flags & HAS_CONTENT_SIZE != 0 { CONTENT_SIZE_LEN } else { 0 };
         let checksum = frame.get(end).ok_or_else(cut)?;
         if *checksum != (XxHash32::oneshot(0, &frame[MAGIC.len()..end]) >> 8) as u8 {
-            return Err(invalid("the lz4 frame's header fails its checksum"));
+            return Err(invalid("lz4 frame header checksum mismatch"));
         }
         Ok(Self {
             len: end + 1,
@@ -96,7 +96,7 @@ fn has_legacy_blocks(start: &[u8]) -> bool {
 /// Refuses frames that Kafka's Java client cannot read. The blocks are not decompressed.
 pub(super) fn check(frame: &[u8]) -> io::Result<()> {
     let descriptor = Lz4FrameDescriptor::read(frame)?;
-    let cut = || invalid("the lz4 frame is cut");
+    let cut = || invalid("the lz4 frame is truncated");
     let mut rest = &frame[descriptor.len..];
     loop {
         let (size, behind) = rest.split_first_chunk().ok_or_else(cut)?;
@@ -168,13 +168,13 @@ impl Lz4Blocks<'_> {
             return Ok(());
         }
         if len > self.descriptor.max_block {
-            return Err(invalid("an lz4 block is larger than its frame says"));
+            return Err(invalid("an lz4 block exceeds the block size of its frame"));
         }
-        let (block, mut rest) = rest.split_at_checked(len).ok_or_else(|| invalid("an lz4 block is cut"))?;
+        let (block, mut rest) = rest.split_at_checked(len).ok_or_else(|| invalid("an lz4 block is truncated"))?;
         if self.descriptor.block_checksums {
-            let (checksum, behind) = rest.split_first_chunk().ok_or_else(|| invalid("an lz4 block is cut"))?;
+            let (checksum, behind) = rest.split_first_chunk().ok_or_else(|| invalid("an lz4 block is truncated"))?;
             if u32::from_le_bytes(*checksum) != XxHash32::oneshot(0, block) {
-                return Err(invalid("an lz4 block fails its checksum"));
+                return Err(invalid("lz4 block checksum mismatch"));
             }
             rest = behind;
         }

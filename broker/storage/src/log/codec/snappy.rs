@@ -30,7 +30,7 @@ impl<'a> SnappyBlocks<'a> {
             let Some(compressed) = self.next_block()? else { return Ok(0) };
             let len = snap::raw::decompress_len(compressed).map_err(invalid_data)?;
             if len > limit {
-                return Err(invalid("the records decompress to more than allowed"));
+                return Err(invalid("the decompressed records exceed the size limit"));
             }
             self.block.resize(len, 0);
             let written = snap::raw::Decoder::new().decompress(compressed, &mut self.block).map_err(invalid_data)?;
@@ -49,7 +49,7 @@ impl<'a> SnappyBlocks<'a> {
         // Streams may follow each other, each with a header. Java skips a damaged header.
         while self.rest.starts_with(&MAGIC[..4]) {
             let (header, rest) =
-                self.rest.split_first_chunk::<HEADER_LEN>().ok_or_else(|| invalid("a snappy header is cut"))?;
+                self.rest.split_first_chunk::<HEADER_LEN>().ok_or_else(|| invalid("a snappy header is truncated"))?;
             let version = i32::from_be_bytes([header[8], header[9], header[10], header[11]]);
             if header.starts_with(&MAGIC) && version < VERSION {
                 return Err(invalid("the version of the snappy framing is not supported"));
@@ -60,7 +60,7 @@ impl<'a> SnappyBlocks<'a> {
         let Some((len, rest)) = self.rest.split_first_chunk() else { return Ok(None) };
         let len =
             usize::try_from(i32::from_be_bytes(*len)).map_err(|_| invalid("a snappy block length is negative"))?;
-        let (block, rest) = rest.split_at_checked(len).ok_or_else(|| invalid("a snappy block is cut"))?;
+        let (block, rest) = rest.split_at_checked(len).ok_or_else(|| invalid("a snappy block is truncated"))?;
         self.rest = rest;
         Ok(Some(block))
     }

@@ -49,7 +49,7 @@ impl Read for ZstdFrames<'_> {
         loop {
             if self.piece.is_empty() && !self.more {
                 if self.rest.is_empty() {
-                    return if self.ended { Ok(0) } else { Err(invalid("the zstd frame is cut")) };
+                    return if self.ended { Ok(0) } else { Err(invalid("the zstd frame is truncated")) };
                 }
                 (self.piece, self.rest) = self.rest.split_at(self.rest.len().min(DCtx::in_size()));
                 self.ended = false;

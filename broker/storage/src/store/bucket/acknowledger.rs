@@ -63,7 +63,7 @@ pub(super) async fn run_acknowledger(
                 None => writer_runs = false,
             },
             changed = status.changed() => if changed.is_err() {
-                shard.fail("the database is gone");
+                shard.fail("the database was dropped");
                 return;
             },
             // The sender is in the shard.

@@ -138,7 +138,7 @@ impl ShardContext {
 
     pub(super) fn send(&self, ops: Vec<WriteOp>, callback: WriteCallback) -> Result<(), StoreError> {
         if self.are_writes_stopped() {
-            return Err(unknown("the shard is given up"));
+            return Err(unknown("the shard is released"));
         }
         self.commands.send(WriteCommand { ops, callback }).map_err(|_| self.dropped_write_error())
     }
@@ -190,7 +190,7 @@ impl ShardContext {
         }
     }
 
-    /// Has the flusher not wait longer than without a journal.
+    /// Makes the flusher use the interval that applies without a journal.
     pub(super) fn request_flush(&self) {
         self.bucket_awaited.store(true, Ordering::Release);
         self.flush_requested.notify_one();

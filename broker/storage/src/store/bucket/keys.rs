@@ -116,7 +116,7 @@ pub(super) struct SegmentPrefix {
 impl SegmentPrefix {
     const META: Self = Self { class: RetentionClass::META, time_span: 0 };
 
-    /// `None` for bytes that are no known prefix.
+    /// `None` for an unknown prefix.
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let (class, time_span) = bytes.get(..PREFIX_LEN)?.split_first()?;
         Some(Self {

@@ -56,7 +56,7 @@ impl Shard {
         options: PartitionOptions,
     ) -> Result<OpenPartition, StoreError> {
         if self.context.is_ending() {
-            return Err(StoreError::NotOwner(Arc::from("its shard is given up")));
+            return Err(StoreError::NotOwner(Arc::from("its shard is released")));
         }
         let partition = self.partition(id)?;
         partition.check_undamaged()?;

@@ -33,7 +33,7 @@ pub(super) async fn load_partitions(db: &Db) -> Result<(ShardPartitions, i64), S
         written_ms = written_ms.max(row.create_ts);
         headers.add(&row.key, &row.value).ok_or_else(|| {
             corrupt(format_args!(
-                "the shard holds a header that this version does not know ({:02x?}); use the version that wrote it",
+                "the shard has a header that this version does not support ({:02x?}); use the version that wrote it",
                 &row.key[..]
             ))
         })?;

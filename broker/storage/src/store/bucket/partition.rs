@@ -164,7 +164,7 @@ impl PartitionLog {
     pub(super) fn start_opening(&mut self, options: PartitionOptions) -> u64 {
         self.options = options;
         self.changed_keys = None;
-        self.invalidate_handle("the partition was opened again")
+        self.invalidate_handle("the partition was reopened")
     }
 
     /// Returns the generation that follows the invalidated handle's.
@@ -177,9 +177,12 @@ impl PartitionLog {
     /// Called when all appends of earlier handles are durable.
     pub(super) fn finish_opening(&mut self, generation: u64) -> Result<(), StoreError> {
         if generation != self.generation {
-            return Err(unknown("the partition was opened again meanwhile"));
+            return Err(unknown("the partition was reopened concurrently"));
         }
-        debug_assert!(self.durable.borrow().end <= self.end(), "the durable end never goes back within a shard's epoch");
+        debug_assert!(
+            self.durable.borrow().end <= self.end(),
+            "the durable end never goes back within a shard's epoch"
+        );
         self.durable = watch::Sender::new(DurableEnd { end: self.end(), failed: None });
         self.failure = None;
         Ok(())
@@ -196,7 +199,7 @@ impl PartitionLog {
 
     /// Refuses appends from now on. Earlier appends still become durable.
     pub(super) fn refuse_appends(&mut self) {
-        self.failure.get_or_insert_with(|| Arc::from("the shard is being given up"));
+        self.failure.get_or_insert_with(|| Arc::from("the shard is being released"));
     }
 
     /// Refuses appends from now on, because this handle is being closed. Earlier appends still become durable.
@@ -208,7 +211,7 @@ impl PartitionLog {
 
     pub(super) fn check_usable(&self, generation: u64) -> Result<(), StoreError> {
         match &self.failure {
-            _ if generation != self.generation => Err(unknown("the partition was opened again")),
+            _ if generation != self.generation => Err(unknown("the partition was reopened")),
             Some(reason) => Err(StoreError::Unknown(reason.clone())),
             None => Ok(()),
         }

@@ -41,7 +41,7 @@ impl BucketPartitionHandle {
         log.check_batch(batch, bytes.len())?;
         if !self.shard.reserve_memory(bytes.len(), log.is_internal()) {
             return Err(rejected(format_args!(
-                "the bucket does not keep up: {} bytes wait to become durable",
+                "the bucket is too slow: {} bytes are waiting to become durable",
                 self.shard.undurable_bytes()
             )));
         }
@@ -77,7 +77,7 @@ async fn wait_for_durable_end(durable: &mut watch::Receiver<DurableEnd>, end: Of
         Ok(durable) => {
             Err(StoreError::Unknown(durable.failed.clone().unwrap_or_else(|| Arc::from("the handle failed"))))
         }
-        Err(_) => Err(unknown("the partition was opened again")),
+        Err(_) => Err(unknown("the partition was reopened")),
     }
 }
 
@@ -98,7 +98,7 @@ impl PartitionStore for BucketPartitionHandle {
         match log.is_current(self.generation) {
             true => log.durable.subscribe(),
             false => {
-                let failed = Some(Arc::from("the partition was opened again"));
+                let failed = Some(Arc::from("the partition was reopened"));
                 watch::Sender::new(DurableEnd { end: 0, failed }).subscribe()
             }
         }

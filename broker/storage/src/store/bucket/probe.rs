@@ -89,12 +89,14 @@ impl Probe<'_> {
         let [first, second, third, fourth] = ["1", "2", "3", "4"].map(|n| format!("{n} {}", Uuid::new_v4()));
         let created = match self.put(&first, PutMode::Create, "creating an object").await? {
             PutOutcome::Done(version) => version,
-            PutOutcome::Refused => return Err(self.unsafe_store("says that an object exists which was never made")),
+            PutOutcome::Refused => {
+                return Err(self.unsafe_store("reports that an object exists although it was never created"));
+            }
         };
         if let PutOutcome::Done(_) = self.put(&second, PutMode::Create, "creating an object again").await? {
-            return Err(self.unsafe_store("overwrites an object that was to be made only if absent"));
+            return Err(self.unsafe_store("overwrites an object despite a create-if-absent condition"));
         }
-        let store_ms = self.expect(&first, "overwrites an object that was to be made only if absent").await?;
+        let store_ms = self.expect(&first, "overwrites an object despite a create-if-absent condition").await?;
         if self.bucket.local {
             return Ok(ProbeResult { store_ms });
         }
@@ -103,13 +105,13 @@ impl Probe<'_> {
             PutOutcome::Done(_) => {}
             PutOutcome::Refused => return Err(self.unsafe_store("refuses to replace an object that is unchanged")),
         }
-        self.expect(&third, "does not keep what it said it had replaced").await?;
+        self.expect(&third, "loses a replacement that it acknowledged").await?;
         if let PutOutcome::Done(_) =
             self.put(&fourth, PutMode::Update(stale), "replacing an object that changed").await?
         {
-            return Err(self.unsafe_store("overwrites an object that was to be replaced only if unchanged"));
+            return Err(self.unsafe_store("overwrites an object despite a replace-if-unchanged condition"));
         }
-        self.expect(&third, "overwrites an object that was to be replaced only if unchanged").await?;
+        self.expect(&third, "overwrites an object despite a replace-if-unchanged condition").await?;
         Ok(ProbeResult { store_ms })
     }
 
@@ -117,10 +119,10 @@ impl Probe<'_> {
     async fn race(&self) -> Result<(), ProbeError> {
         // Opens the connections first, so that the requests arrive at the same time.
         join_all((0..REQUESTS_PER_RACE).map(|_| self.bucket.store.head(self.path))).await;
-        let several = "lets several requests at a time create an object that was to be made only if absent";
+        let several = "lets concurrent requests create an object despite a create-if-absent condition";
         let created = self.race_requests(PutMode::Create, "creating an object", several).await?;
         if !self.bucket.local {
-            let several = "lets several requests at a time replace an object that was to be replaced only if unchanged";
+            let several = "lets concurrent requests replace an object despite a replace-if-unchanged condition";
             self.race_requests(PutMode::Update(created), "replacing an object that is unchanged", several).await?;
         }
         Ok(())
@@ -134,8 +136,7 @@ impl Probe<'_> {
     ) -> Result<UpdateVersion, ProbeError> {
         let stamps: Vec<_> = (0..REQUESTS_PER_RACE).map(|_| Uuid::new_v4().to_string()).collect();
         let answers = join_all(stamps.iter().map(|stamp| self.put(stamp, mode.clone(), operation))).await;
-        let (mut done, mut failure) =
-            (None, self.request_failed(operation, "all of several requests at a time were refused"));
+        let (mut done, mut failure) = (None, self.request_failed(operation, "all concurrent requests were refused"));
         for (stamp, answer) in stamps.iter().zip(answers) {
             match answer {
                 Ok(PutOutcome::Done(_)) if done.is_some() => return Err(self.unsafe_store(several)),
@@ -164,7 +165,7 @@ impl Probe<'_> {
                 }
             }
             Err(Error::NotImplemented { .. } | Error::NotSupported { .. }) => {
-                Err(self.unsafe_store("does not know conditional writes"))
+                Err(self.unsafe_store("does not support conditional writes"))
             }
             Err(error) => Err(self.request_failed(operation, error)),
         }

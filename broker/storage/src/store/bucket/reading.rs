@@ -31,7 +31,7 @@ impl BucketPartitionHandle {
         let timeout = self.shard.settings.read_timeout;
         match tokio::time::timeout(timeout, self.read_slice(read)).await {
             Ok(slice) => slice,
-            Err(_) => Err(rejected(format_args!("reading took more than {} s", timeout.as_secs()))),
+            Err(_) => Err(rejected(format_args!("reading timed out after {} s", timeout.as_secs()))),
         }
     }
 

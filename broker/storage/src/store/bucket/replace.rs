@@ -32,7 +32,7 @@ impl BucketPartitionHandle {
         self.wait_durable(offsets.end).await?;
         let collecting = tokio::task::spawn_blocking(move || collect_batches(batches, &offsets));
         let batches =
-            collecting.await.map_err(|error| rejected(format_args!("the batches did not come: {error}")))??;
+            collecting.await.map_err(|error| rejected(format_args!("collecting the batches failed: {error}")))??;
         let mut batches = batches.into_iter().peekable();
         let (mut ops, mut new) = (Vec::new(), Vec::new());
         for group in old.chunk_by(|one, two| one.row.prefix == two.row.prefix) {
@@ -112,7 +112,7 @@ impl BucketPartitionHandle {
             log.check_usable(self.generation)?;
             let at = log.segments.iter().position(|segment| segment.start == first.start);
             let at = at.filter(|at| log.segments.get(*at..*at + old.len()) == Some(old));
-            let at = at.ok_or_else(|| rejected("the segments have changed meanwhile"))?;
+            let at = at.ok_or_else(|| rejected("the segments were changed concurrently"))?;
             log.segments.splice(at..at + old.len(), new);
             log.tail.remove_below(last.row.end);
             self.shard.write_durably(ops)?
@@ -131,7 +131,7 @@ fn collect_batches(
     for bytes in batches {
         let bytes = bytes?;
         let header = StoredBatchHeader::parse(&bytes).filter(|header| header.size == bytes.len() as u64);
-        let header = header.ok_or_else(|| rejected("a replacement is no record batch"))?;
+        let header = header.ok_or_else(|| rejected("a replacement is not a valid record batch"))?;
         total += header.size;
         if header.base_offset < next || header.last_offset >= offsets.end || total > MAX_REPLACEMENT_BYTES {
             return Err(rejected(format_args!(

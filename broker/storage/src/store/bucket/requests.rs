@@ -99,7 +99,7 @@ struct OpenRequest<'a>(&'a Mutex<Outage>);
 impl<'a> OpenRequest<'a> {
     fn begin(outage: &'a Mutex<Outage>, now: Instant) -> Self {
         let mut held = outage.lock();
-        // A request that was cancelled long ago is no sign of an outage now.
+        // A request that was cancelled long ago does not indicate an outage now.
         if held.open_requests == 0 && held.ended.is_none_or(|ended| ended.elapsed() >= OUTAGE_GAP) {
             held.since = None;
         }

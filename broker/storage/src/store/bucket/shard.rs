@@ -89,12 +89,12 @@ impl Shard {
         let ShardEnvironment { settings, clock, journal, .. } = environment;
         let writer_epoch = db.manifest().writer_epoch();
         let epoch = i32::try_from(writer_epoch)
-            .map_err(|_| rejected("the shard was opened more often than epochs can count"))?;
+            .map_err(|_| rejected("the shard's writer epoch exceeds the largest leader epoch"))?;
         let recovering =
             tokio::time::timeout(settings.open_timeout, recover(&db, number, &clock, journal.as_deref())).await;
-        recovering.map_err(|_| unknown("no journal member of the last owner could be reached"))??;
+        recovering.map_err(|_| unknown("the journal members of the last owner are unreachable"))??;
         let loading = tokio::time::timeout(settings.open_timeout, load_partitions(&db)).await;
-        let (partitions, written_ms) = loading.map_err(|_| unknown("reading the headers took too long"))??;
+        let (partitions, written_ms) = loading.map_err(|_| unknown("reading the headers timed out"))??;
         clock.observe(written_ms).map_err(|error| unknown(format_args!("shard {number}: {error}")))?;
         *registry.write() = ShardPartitions { writer_epoch, ..partitions };
         let (command_sender, commands) = mpsc::unbounded_channel();
@@ -178,7 +178,7 @@ impl Shard {
         let durable = self.context.write_durably(last)?;
         self.context.stop_writes();
         durable.await?;
-        let reason: Arc<str> = Arc::from("the shard is given up");
+        let reason: Arc<str> = Arc::from("the shard is released");
         partitions.iter().for_each(|partition| partition.fail(&reason));
         Ok(())
     }
@@ -186,7 +186,7 @@ impl Shard {
     /// Ends the shard at once. The outcome of pending writes is unknown to their callers. The database is closed in the
     /// background.
     pub fn abort(&self) {
-        self.context.fail("the shard was given up");
+        self.context.fail("the shard was released");
         self.stop.cancel();
     }
 
@@ -196,7 +196,7 @@ impl Shard {
             let timeout = self.context.settings.close_timeout;
             let stopped = match tokio::time::timeout(timeout, self.stop_writes()).await {
                 Ok(stopped) => stopped,
-                Err(_) => Err(unknown(format_args!("shard {} was closed before all was durable", self.number))),
+                Err(_) => Err(unknown(format_args!("shard {} was closed before all writes were durable", self.number))),
             };
             self.context.fail("the shard was closed");
             self.tasks.wait().await;
@@ -268,14 +268,14 @@ async fn wait_for_opening(
 ) -> Result<(Db, Arc<PartitionRegistry>), StoreError> {
     match tokio::time::timeout(timeout, &mut opening).await {
         Ok(Ok(opened)) => opened,
-        Ok(Err(error)) => Err(unknown(format_args!("opening shard {number} ended: {error}"))),
+        Ok(Err(error)) => Err(unknown(format_args!("opening shard {number} failed: {error}"))),
         Err(_) => {
             tokio::spawn(async move {
                 if let Ok(Ok((db, _))) = opening.await {
                     close_database(db, timeout).await;
                 }
             });
-            Err(unknown(format_args!("opening shard {number} took more than {} s", timeout.as_secs())))
+            Err(unknown(format_args!("opening shard {number} timed out after {} s", timeout.as_secs())))
         }
     }
 }
@@ -286,6 +286,6 @@ async fn close_database(db: Db, timeout: Duration) {
     match tokio::time::timeout(timeout, closing).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%error, "shard database closed with an error"),
-        Err(_) => tracing::warn!("shard database not closed in time"),
+        Err(_) => tracing::warn!("shard database close timed out"),
     }
 }

@@ -116,7 +116,7 @@ impl TestStore {
 
     fn check(&self) -> Result<()> {
         match self.failing.load(Ordering::SeqCst) {
-            true => Err(Error::Generic { store: "test", source: "made to fail".into() }),
+            true => Err(Error::Generic { store: "test", source: "injected failure".into() }),
             false => Ok(()),
         }
     }
@@ -220,7 +220,7 @@ impl ObjectStore for TestStore {
             return locations.map(refused).boxed();
         }
         if self.check().is_err() {
-            return locations.map(|_| Err(Error::Generic { store: "test", source: "made to fail".into() })).boxed();
+            return locations.map(|_| Err(Error::Generic { store: "test", source: "injected failure".into() })).boxed();
         }
         self.inner.delete_stream(locations)
     }

@@ -25,7 +25,7 @@ const REPLACE: u32 = 92;
 
 /// The acknowledged and attempted changes of one partition.
 #[derive(Clone)]
-struct Ledger {
+struct PartitionModel {
     id: PartitionId,
     segment_bytes: u64,
     handle: Option<Arc<dyn PartitionStore>>,
@@ -45,7 +45,7 @@ struct Machine {
     durability: Durability,
     random: StdRng,
     store: Option<Arc<LocalStore>>,
-    ledgers: Vec<Ledger>,
+    models: Vec<PartitionModel>,
 }
 
 fn text(error: impl std::fmt::Debug) -> String {
@@ -59,7 +59,7 @@ fn start(disk: &FaultFs, durability: Durability) -> Result<Arc<LocalStore>, Stor
     LocalStore::open_with_wal(settings, Some(wal), disk.boot(), Arc::new(ManualClock::at(0)))
 }
 
-impl Ledger {
+impl PartitionModel {
     async fn new(store: &LocalStore, segment_bytes: u64) -> Result<Self, String> {
         let id = new_id();
         store.create(id, options(segment_bytes)).await.map_err(text)?;
@@ -77,7 +77,7 @@ impl Ledger {
         })
     }
 
-    /// Opens the partition and compares it with the acknowledged changes. Afterwards, the ledger describes what was
+    /// Opens the partition and compares it with the acknowledged changes. Afterwards, the model describes what was
     /// found.
     async fn check(&mut self, store: &LocalStore) -> Result<(), String> {
         let mut opened = store.open(self.id, options(self.segment_bytes)).await;
@@ -99,7 +99,7 @@ impl Ledger {
         }
         let number = loaded.state.first().map_or(0, |entry| i64::from(entry.value[0]) << 8 | i64::from(entry.value[1]));
         if !self.checkpoint.contains(&(number, loaded.state_end)) {
-            return wrong("the state is neither of the two it may be");
+            return wrong("the state is neither the old nor the new one");
         }
         let found = read(&*handle, loaded.log_start, loaded.end).await?;
         let kept = |batches: &[(Offset, Offset, Bytes)]| -> Vec<_> {
@@ -223,14 +223,14 @@ async fn read(handle: &dyn PartitionStore, from: Offset, until: Offset) -> Resul
 impl Machine {
     fn new(seed: u64, durability: Durability) -> Self {
         let disk = FaultFs::new(1 << 30);
-        Self { disk, durability, random: StdRng::seed_from_u64(seed), store: None, ledgers: vec![] }
+        Self { disk, durability, random: StdRng::seed_from_u64(seed), store: None, models: vec![] }
     }
 
     /// Starts the store again and compares all partitions.
     async fn restart(&mut self) -> Result<(), String> {
         let store = start(&self.disk, self.durability).map_err(text)?;
-        for ledger in &mut self.ledgers {
-            ledger.check(&store).await?;
+        for model in &mut self.models {
+            model.check(&store).await?;
         }
         self.store = Some(store);
         Ok(())
@@ -244,23 +244,23 @@ impl Machine {
             self.disk.fail_syncs(1);
         }
         for operation in 0..operations {
-            let at = self.random.random_range(0..self.ledgers.len());
-            let ledger = &mut self.ledgers[at];
+            let at = self.random.random_range(0..self.models.len());
+            let model = &mut self.models[at];
             if cut_at == Some(operation) {
                 // The power fails during one of the next operations.
                 self.disk.cut_power_after(self.random.random_range(0..20));
             }
-            let failed = ledger.change(&mut self.random).await.is_err();
+            let failed = model.change(&mut self.random).await.is_err();
             if failed && cut_at.is_some_and(|at| at <= operation) {
                 break;
             }
             if failed || (cut_at.is_none() && self.random.random_bool(0.03)) {
-                note_durable(ledger);
-                ledger.check(&store).await.map_err(|error| format!("reopened: {error}"))?;
+                note_durable(model);
+                model.check(&store).await.map_err(|error| format!("reopened: {error}"))?;
             }
         }
         // All published ends are acknowledged.
-        self.ledgers.iter_mut().for_each(note_durable);
+        self.models.iter_mut().for_each(note_durable);
         match self.random.random_bool(0.3) {
             true => self.disk.kill(),
             false => self.disk.crash(self.random.random()),
@@ -270,9 +270,9 @@ impl Machine {
     }
 }
 
-fn note_durable(ledger: &mut Ledger) {
-    if let Some(handle) = &ledger.handle {
-        ledger.acknowledged = ledger.acknowledged.max(handle.durable_end().borrow().end);
+fn note_durable(model: &mut PartitionModel) {
+    if let Some(handle) = &model.handle {
+        model.acknowledged = model.acknowledged.max(handle.durable_end().borrow().end);
     }
 }
 
@@ -288,9 +288,9 @@ async fn run_machine(
     machine.restart().await?;
     for _ in 0..partitions {
         let store = machine.store.clone().ok_or("not started")?;
-        let mut ledger = Ledger::new(&store, SEGMENT_BYTES).await?;
-        ledger.check(&store).await?;
-        machine.ledgers.push(ledger);
+        let mut model = PartitionModel::new(&store, SEGMENT_BYTES).await?;
+        model.check(&store).await?;
+        machine.models.push(model);
     }
     for _ in 0..3 {
         machine.run_until_crash(40 * partitions.min(4)).await?;
@@ -319,36 +319,36 @@ async fn cut_power_after_each_operation(kind: u32) {
             let mut machine = Machine::new(seed, Durability::Fsync);
             machine.restart().await.expect("started");
             let store = machine.store.clone().expect("started");
-            let mut ledger = Ledger::new(&store, SEGMENT_BYTES).await.expect("created");
-            ledger.check(&store).await.expect("opened");
+            let mut model = PartitionModel::new(&store, SEGMENT_BYTES).await.expect("created");
+            model.check(&store).await.expect("opened");
             for _ in 0..18 {
-                ledger.change_of_kind(APPEND, &mut machine.random).await.expect("appended");
+                model.change_of_kind(APPEND, &mut machine.random).await.expect("appended");
             }
-            ledger.change_of_kind(WAIT, &mut machine.random).await.expect("flushed");
+            model.change_of_kind(WAIT, &mut machine.random).await.expect("flushed");
             if kind == ROLL {
                 // The name of the new segment is only in the page cache.
-                ledger.change_of_kind(ROLL, &mut machine.random).await.expect("rolled");
-                ledger.check(&store).await.expect("opened again");
-                ledger.change_of_kind(APPEND, &mut machine.random).await.expect("appended");
-                ledger.change_of_kind(WAIT, &mut machine.random).await.expect("flushed");
+                model.change_of_kind(ROLL, &mut machine.random).await.expect("rolled");
+                model.check(&store).await.expect("opened again");
+                model.change_of_kind(APPEND, &mut machine.random).await.expect("appended");
+                model.change_of_kind(WAIT, &mut machine.random).await.expect("flushed");
             }
             if kind == REPLACE || kind == TRIM {
                 // Writes the index files first, so that the power fails during the change itself.
-                ledger.change_of_kind(CHECKPOINT, &mut machine.random).await.expect("checkpointed");
+                model.change_of_kind(CHECKPOINT, &mut machine.random).await.expect("checkpointed");
             }
             if kind == CHECKPOINT {
-                let handle = ledger.handle.clone().expect("opened");
+                let handle = model.handle.clone().expect("opened");
                 handle.roll().expect("rolled");
             }
             machine.disk.cut_power_after(operation);
-            // The change may succeed or fail. The ledger accepts both.
-            _ = ledger.change_of_kind(kind, &mut machine.random).await;
-            note_durable(&mut ledger);
+            // The change may succeed or fail. The model accepts both.
+            _ = model.change_of_kind(kind, &mut machine.random).await;
+            note_durable(&mut model);
             for crash in 0..6 {
                 let mut after = Machine::new(seed, Durability::Fsync);
                 after.disk = machine.disk.fork();
                 after.disk.crash(operation * 1000 + seed * 100 + crash);
-                after.ledgers.push(ledger.clone());
+                after.models.push(model.clone());
                 if let Err(error) = after.restart().await {
                     panic!("seed {seed}, cut after {operation}, crash {crash}: {error}");
                 }
@@ -387,25 +387,25 @@ async fn write_ahead_log_keeps_acknowledged_records_at_10_000_cut_points() {
         machine.restart().await.expect("started");
         let store = machine.store.clone().expect("started");
         for _ in 0..1 + seed % 4 {
-            let mut ledger = Ledger::new(&store, 1 << 20).await.expect("created");
-            ledger.check(&store).await.expect("opened");
-            machine.ledgers.push(ledger);
+            let mut model = PartitionModel::new(&store, 1 << 20).await.expect("created");
+            model.check(&store).await.expect("opened");
+            machine.models.push(model);
         }
         machine.disk.cut_power_after(machine.random.random_range(0..300));
         for _ in 0..200 {
-            let at = machine.random.random_range(0..machine.ledgers.len());
+            let at = machine.random.random_range(0..machine.models.len());
             let kind = [APPEND, APPEND, WAIT, CHECKPOINT][machine.random.random_range(0..4)];
             let kind = if kind == CHECKPOINT && machine.random.random_bool(0.9) { WAIT } else { kind };
-            if machine.ledgers[at].change_of_kind(kind, &mut machine.random).await.is_err() {
+            if machine.models[at].change_of_kind(kind, &mut machine.random).await.is_err() {
                 break;
             }
         }
-        machine.ledgers.iter_mut().for_each(note_durable);
+        machine.models.iter_mut().for_each(note_durable);
         for crash in 0..CRASHES {
             let mut after = Machine::new(seed, Durability::Fsync);
             after.disk = machine.disk.fork();
             after.disk.crash(seed * CRASHES + crash);
-            after.ledgers.clone_from(&machine.ledgers);
+            after.models.clone_from(&machine.models);
             if let Err(error) = after.restart().await {
                 panic!("seed {seed}, crash {crash}: {error}");
             }
@@ -419,12 +419,12 @@ async fn bytes_of_a_failed_sync_are_written_again_after_a_kill() {
         let mut machine = Machine::new(seed, Durability::Fsync);
         machine.restart().await.expect("started");
         let store = machine.store.clone().expect("started");
-        let mut ledger = Ledger::new(&store, SEGMENT_BYTES).await.expect("created");
-        ledger.check(&store).await.expect("opened");
+        let mut model = PartitionModel::new(&store, SEGMENT_BYTES).await.expect("created");
+        model.check(&store).await.expect("opened");
         machine.disk.fail_syncs(1);
-        ledger.change_of_kind(APPEND, &mut machine.random).await.expect("appended");
-        ledger.change_of_kind(WAIT, &mut machine.random).await.expect_err("the sync fails");
-        machine.ledgers.push(ledger);
+        model.change_of_kind(APPEND, &mut machine.random).await.expect("appended");
+        model.change_of_kind(WAIT, &mut machine.random).await.expect_err("the sync fails");
+        machine.models.push(model);
         drop(store);
         machine.disk.kill();
         machine.store = None;

@@ -14,7 +14,7 @@ const ROUNDS_WITHOUT_WAIT: u32 = 16;
 #[derive(Default)]
 pub(super) struct FlushBatching {
     /// Requests for the next round so far.
-    asked: usize,
+    requested: usize,
     /// Requests that the current or last round serves.
     served: usize,
     /// The next round does not wait for more requests than this.
@@ -25,25 +25,25 @@ pub(super) struct FlushBatching {
 
 impl FlushBatching {
     pub(super) fn add_request(&mut self) {
-        self.asked += 1;
+        self.requested += 1;
     }
 
     /// Until when the next round waits; `None` if it starts at once.
     pub(super) fn wait_deadline(&self, now: Instant) -> Option<Instant> {
-        self.until.filter(|until| self.asked < self.expected && now < *until)
+        self.until.filter(|until| self.requested < self.expected && now < *until)
     }
 
     pub(super) fn begin_round(&mut self) {
         self.paused = match self.until.take() {
-            Some(_) if self.asked < self.expected => ROUNDS_WITHOUT_WAIT,
+            Some(_) if self.requested < self.expected => ROUNDS_WITHOUT_WAIT,
             _ => self.paused.saturating_sub(1),
         };
-        self.served = std::mem::take(&mut self.asked);
+        self.served = std::mem::take(&mut self.requested);
     }
 
     /// `average`: duration of a round; `None` if rounds are so short that waiting does not help.
     pub(super) fn end_round(&mut self, now: Instant, average: Option<Duration>) {
-        self.expected = self.served + self.asked;
+        self.expected = self.served + self.requested;
         self.until = average.filter(|_| self.paused == 0).map(|average| now + average / WAIT_DIVISOR);
     }
 }
@@ -55,7 +55,7 @@ mod tests {
     const AVERAGE: Duration = Duration::from_millis(4);
 
     #[test]
-    fn who_was_answered_is_waited_for_together_with_who_came_meanwhile() {
+    fn round_waits_for_served_and_new_producers() {
         let (mut batching, start) = (FlushBatching::default(), Instant::now());
         (0..2).for_each(|_| batching.add_request());
         assert_eq!(batching.wait_deadline(start), None, "no producers are known yet");
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_producer_and_one_with_a_pace_of_its_own_are_not_held_up() {
+    fn single_or_slow_producer_is_not_delayed() {
         let (mut batching, start) = (FlushBatching::default(), Instant::now());
         for _ in 0..10 {
             batching.add_request();
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_is_quick_is_not_waited_for() {
+    fn fast_disk_needs_no_wait() {
         let (mut batching, start) = (FlushBatching::default(), Instant::now());
         batching.add_request();
         batching.begin_round();

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_is_done_side_by_side_before_the_round_ends_and_without_the_crew_too() {
+    fn run_all_finishes_all_work_concurrently_or_without_workers() {
         let (workers, done) = (Arc::new(FlushWorkers::default()), AtomicUsize::new(0));
         // Returns only when two tasks run at the same time.
         let together = Barrier::new(2);

@@ -106,7 +106,7 @@ pub(super) fn remove_folder(fs: &dyn FileSystem, folder: &Path) -> io::Result<()
 /// incomplete partition.
 pub(super) fn create_partition_folder(fs: &dyn FileSystem, folder: &Path) -> Result<(), StoreError> {
     if exists(fs, folder)? {
-        return Err(rejected(format_args!("{} exists already", folder.display())));
+        return Err(rejected(format_args!("{} already exists", folder.display())));
     }
     let parent = folder.parent().expect("a partition's folder is inside that of all partitions");
     let beside = folder.with_added_extension(&NEW_EXTENSION[1..]);
@@ -120,8 +120,8 @@ pub(super) fn create_partition_folder(fs: &dyn FileSystem, folder: &Path) -> Res
         fs.sync_dir(&beside)?;
         fs.rename(&beside, folder)
     };
-    make().map_err(|error| write_error("making the partition", folder, &error))?;
-    fs.sync_dir(parent).map_err(|error| unknown(format_args!("making {}: {error}", folder.display())))
+    make().map_err(|error| write_error("creating the partition", folder, &error))?;
+    fs.sync_dir(parent).map_err(|error| unknown(format_args!("creating {}: {error}", folder.display())))
 }
 
 fn exists(fs: &dyn FileSystem, folder: &Path) -> Result<bool, StoreError> {
@@ -144,7 +144,7 @@ impl StoreContext {
         if last >= epoch.number {
             let raise = || -> io::Result<StoredEpoch> {
                 let number = epoch.number.checked_add(1);
-                let number = number.ok_or_else(|| io::Error::other("the leader epochs are used up"))?;
+                let number = number.ok_or_else(|| io::Error::other("leader epoch limit reached"))?;
                 let next = StoredEpoch { number, ..*epoch };
                 next.write(&*self.fs, &self.data)?;
                 Ok(next)
@@ -217,7 +217,7 @@ fn fence(handle: &LocalPartition) -> FileTrust {
         true => FileTrust::Unsynced,
         false => FileTrust::Nothing,
     };
-    handle.fail("the partition was opened again");
+    handle.fail("the partition was reopened");
     trust
 }
 
@@ -246,7 +246,7 @@ pub(super) fn move_folder(
     // Ends the handle first, so that its files are closed even if the move fails.
     let handle = entry.opened.lock().handle.take();
     if let Some(handle) = handle {
-        handle.fail("the partition was taken away");
+        handle.fail("the partition was deleted or set aside");
     }
     if !is_found(folder, retry_while_exhausted(|| fs.read_dir(folder)))? {
         return Err(StoreError::NotFound);

@@ -404,7 +404,7 @@ impl Store for LocalStore {
             let handles: Vec<_> = entries.iter().filter_map(|entry| entry.opened.lock().handle.clone()).collect();
             // After a failed opening, the next start has to check the partition.
             let mut result = match entries.iter().any(|entry| entry.opened.lock().is_broken()) {
-                true => Err(unknown("a partition could not be opened, so this is no clean shutdown")),
+                true => Err(unknown("a partition could not be opened, so the shutdown is not clean")),
                 false => Ok(()),
             };
             let open = handles.iter().filter(|handle| !handle.is_closed());

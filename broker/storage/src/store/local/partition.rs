@@ -377,7 +377,7 @@ impl LocalPartition {
             return Err(match writer.file.set_len(writer.len) {
                 Ok(()) => write_error("appending to the log", &self.folder, &error),
                 Err(again) => {
-                    let reason = format!("appending failed ({error}), and so did taking it back ({again})");
+                    let reason = format!("appending failed ({error}), and so did the rollback ({again})");
                     writer.failure = Some(reason.as_str().into());
                     unknown(reason)
                 }

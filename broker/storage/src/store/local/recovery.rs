@@ -101,10 +101,7 @@ impl PartitionRecovery<'_> {
         let bases = self.bases()?;
         let mark = self.state.checkpoint;
         let Some(from) = bases.iter().position(|base| *base == mark.base) else {
-            return Err(damage_error(format_args!(
-                "segment {} is missing, up to which everything was durable",
-                mark.base
-            )));
+            return Err(damage_error(format_args!("segment {}, which has the checkpoint, is missing", mark.base)));
         };
         let mut closed = Vec::new();
         for two in bases[..=from].windows(2) {
@@ -235,7 +232,7 @@ impl PartitionRecovery<'_> {
         }
         if position < len && self.trust == FileTrust::Clean {
             return Err(damage_error(format_args!(
-                "segment {base} is damaged at byte {position}, though it was whole at the last clean stop"
+                "segment {base} is damaged at byte {position}, though it was intact at the last clean stop"
             )));
         }
         if position < len {

@@ -40,7 +40,7 @@ impl LocalPartition {
         let covers = old.first().map(|first| first.base) == Some(offsets.start)
             && old.last().map(|last| last.end) == Some(offsets.end);
         if !covers {
-            return Err(rejected(format_args!("{offsets:?} is not what whole closed segments cover")));
+            return Err(rejected(format_args!("{offsets:?} does not match the bounds of closed segments")));
         }
         // Moves the checkpoint out of the replaced segments.
         self.update_state_locked(|_| {})?;

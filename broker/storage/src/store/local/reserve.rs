@@ -19,7 +19,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct SpaceReserve {
     bytes: u64,
     seen: Mutex<Option<SpaceReading>>,
-    told: Mutex<Option<Instant>>,
+    logged_at: Mutex<Option<Instant>>,
 }
 
 struct SpaceReading {
@@ -30,7 +30,7 @@ struct SpaceReading {
 
 impl SpaceReserve {
     pub(super) fn new(bytes: u64) -> Self {
-        Self { bytes, seen: Mutex::default(), told: Mutex::default() }
+        Self { bytes, seen: Mutex::default(), logged_at: Mutex::default() }
     }
 
     /// Fails if a file of `size` bytes would use the reserve.
@@ -59,7 +59,7 @@ impl SpaceReserve {
         if !seen.as_ref().is_some_and(fresh) {
             let space = volume.space();
             let free = space
-                .map_err(|error| StoreError::Rejected(format!("asking for the free space failed: {error}").into()))?
+                .map_err(|error| StoreError::Rejected(format!("reading the free space failed: {error}").into()))?
                 .free;
             *seen = Some(SpaceReading { at: Instant::now(), free, written: 0 });
         }
@@ -75,9 +75,9 @@ impl SpaceReserve {
     }
 
     fn log_full_volume(&self, free: u64) {
-        let mut told = self.told.lock();
-        if told.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-            *told = Some(Instant::now());
+        let mut logged_at = self.logged_at.lock();
+        if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            *logged_at = Some(Instant::now());
             tracing::warn!(
                 free,
                 reserve_bytes = self.bytes,

@@ -37,7 +37,7 @@ struct ScrubStopped;
 
 /// Result of reading one segment.
 enum ScrubResult {
-    Whole,
+    Intact,
     Damaged {
         /// First unreadable offset, and the position of its batch.
         from: Offset,
@@ -153,7 +153,7 @@ impl Scrubber {
         let path = file_path(segment.folder(), segment.base, LOG_EXTENSION);
         match found {
             ScrubResult::Unread => {}
-            ScrubResult::Whole => {
+            ScrubResult::Intact => {
                 let mut round = self.round.lock();
                 let before = round.damaged.len();
                 round.damaged.retain(|damage| !known(damage));
@@ -201,12 +201,12 @@ impl Scrubber {
                 Ok(Some((header, _))) if header.base_offset >= from && header.last_offset < segment.end => {
                     (position, from) = (position + header.size, header.last_offset + 1);
                 }
-                Ok(_) => return Ok(failed(io::Error::other("no whole record batch"), from, position)),
+                Ok(_) => return Ok(failed(io::Error::other("no valid record batch"), from, position)),
                 Err(_) if *self.stopped.lock() => return Err(ScrubStopped),
                 Err(error) => return Ok(failed(error, from, position)),
             }
         }
-        Ok(ScrubResult::Whole)
+        Ok(ScrubResult::Intact)
     }
 
     /// First offset after a damaged batch at which the index has an entry, so that reads can continue there.

@@ -250,9 +250,7 @@ pub(super) enum SearchResult {
 pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cached: bool) -> io::Result<SearchResult> {
     let mut scanner = HeaderScanner::new(span.file, span.len, cached);
     let mut header_at = |position: u64| -> io::Result<StoredBatchHeader> {
-        scanner
-            .header(position)?
-            .ok_or_else(|| damage_error(format_args!("no batch at byte {position}, where one must be")))
+        scanner.header(position)?.ok_or_else(|| damage_error(format_args!("expected a batch at byte {position}")))
     };
     let mut position = span.start;
     let first = loop {

@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_is_read_as_it_was_written_and_never_by_half() {
+    fn scrub_round_round_trips_and_truncated_input_is_refused() {
         let mut random = StdRng::seed_from_u64(3);
         for _ in 0..200 {
             let mut place = || -> SegmentId {

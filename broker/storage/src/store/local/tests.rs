@@ -29,7 +29,7 @@ pub(super) fn open(settings: LocalSettings) -> Arc<LocalStore> {
 }
 
 pub(super) fn temp() -> TempDir {
-    TempDir::new().expect("a temporary folder can be made")
+    TempDir::new().expect("a temporary folder can be created")
 }
 
 struct OnFiles(TempDir, Durability);
@@ -125,7 +125,7 @@ async fn open_by_a_second_process_is_refused() {
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    panic!("the lock is never given back");
+    panic!("the lock was not released");
 }
 
 /// Ends a store like a killed process.
@@ -154,7 +154,7 @@ async fn recovery_of_a_cut_log_keeps_all_complete_batches() {
         let file = fs::OpenOptions::new().write(true).open(&log).expect("opened");
         file.set_len(to).expect("cut");
         let store = open(settings(&folder));
-        let (handle, loaded) = store.open(id, options(1 << 20)).await.expect("a torn tail is no damage");
+        let (handle, loaded) = store.open(id, options(1 << 20)).await.expect("a torn tail is not damage");
         let size = made[0].len() as u64;
         let base: i64 = log.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).expect("a base offset");
         assert_eq!(loaded.end, base + (to / size) as i64, "round {round}: all complete batches are kept");
@@ -198,7 +198,7 @@ async fn damage_before_the_checkpoint_keeps_the_partition_offline() {
     disk.flip_byte(&log, made[0].len() * 7 + 70).expect("flipped");
     let store = on_disk(&disk, 0);
     let Err(StoreError::Corrupt(text)) = store.open(bad, options(1 << 20)).await.map(|_| ()) else {
-        panic!("damaged records were believed")
+        panic!("damaged records were accepted")
     };
     assert!(text.contains("below the checkpoint"), "{text}");
     assert_eq!(store.open(good, options(1 << 20)).await.expect("other partitions are not affected").1.end, 20);
@@ -308,7 +308,7 @@ async fn until(condition: impl Fn() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    panic!("it never happened");
+    panic!("timed out");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -429,7 +429,7 @@ async fn start_without_the_epoch_file_is_refused() {
     let store = open(settings(&folder));
     assert!(!folder.path().join("data/clean-shutdown").exists());
     store.close().await.expect("closed");
-    assert!(folder.path().join("data/clean-shutdown").exists(), "a clean stop leaves its mark");
+    assert!(folder.path().join("data/clean-shutdown").exists(), "a clean stop writes the marker file");
     fs::remove_file(folder.path().join("data/leader-epoch")).expect("removed");
     let started = LocalStore::open(settings(&folder), Arc::new(RealFs), Arc::new(ManualClock::at(0)));
     assert!(matches!(started.err(), Some(StoreError::Corrupt(_))), "epochs would be reused");
@@ -489,7 +489,7 @@ async fn clean_stop_writes_no_files_for_partitions_with_few_changes() {
     assert_eq!(store.open(much, options(1 << 30)).await.expect("opened").1.end, 10);
     store.close().await.expect("closed");
 
-    // After a clean stop, a damaged end of the log is no incomplete batch of a crash.
+    // After a clean stop, a damaged end of the log cannot be a torn write.
     let log = files(&place(little), "log").pop().expect("a segment");
     let mut bytes = fs::read(&log).expect("read");
     bytes[made[0].len() * 15 + 70] ^= 1;
@@ -552,7 +552,8 @@ async fn batch_that_ends_at_the_largest_offset_is_refused() {
     let store = on_disk(&FaultFs::new(1 << 30), 0);
     let (_, (handle, _)) = created(&store, 1 << 20).await;
     let bytes = batch(0, 1, 0, 0);
-    let last = NewBatch { base_offset: 0, last_offset: i64::MAX, max_timestamp: 0, parts: [&bytes, &[]], delta: &Vec::new };
+    let last =
+        NewBatch { base_offset: 0, last_offset: i64::MAX, max_timestamp: 0, parts: [&bytes, &[]], delta: &Vec::new };
     assert!(matches!(handle.append(last, FlushTiming::Soon), Err(StoreError::Rejected(_))));
 }
 

@@ -122,8 +122,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_part_of_a_file_is_read_either_way() {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+    fn any_range_is_read_with_direct_and_cached_io() {
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let path = folder.path().join("file");
         let bytes: Vec<u8> = (0..3 * BLOCK_BYTES + 17).map(|index| (index / 7) as u8).collect();
         std::fs::write(&path, &bytes).expect("written");

@@ -50,9 +50,9 @@ async fn conforms_in_memory() {
 #[tokio::test(flavor = "multi_thread")]
 async fn conforms_in_a_directory() {
     conformance::run(|| {
-        let folder = TempDir::new().expect("a temporary folder can be made");
+        let folder = TempDir::new().expect("a temporary folder can be created");
         let url: ClusterUrl = format!("file://{}", folder.path().display()).parse().expect("a URL");
-        let bucket = url.open().now_or_never().expect("a directory is asked nothing").expect("opened");
+        let bucket = url.open().now_or_never().expect("a file:// bucket can be opened").expect("opened");
         ShardedBucket { bucket, _folder: Some(folder) }
     })
     .await;

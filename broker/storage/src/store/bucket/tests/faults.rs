@@ -154,7 +154,7 @@ async fn opening_ends_at_its_timeout() {
     let short_timeout = BucketSettings { open_timeout: Duration::from_millis(200), ..settings() };
     test_store.hold(true);
     let error = Shard::open(&bucket, 0, None, environment(short_timeout)).await.err();
-    assert!(matches!(&error, Some(StoreError::Unknown(reason)) if reason.contains("took more than")), "{error:?}");
+    assert!(matches!(&error, Some(StoreError::Unknown(reason)) if reason.contains("timed out after")), "{error:?}");
     test_store.hold(false);
     // The opening continues after its timeout, uses up an epoch, and is closed then.
     for attempt in 0.. {

@@ -44,16 +44,16 @@ async fn probe_and_delete_leaves_no_objects() {
 
 #[tokio::test]
 async fn store_that_ignores_conditions_is_refused() {
-    assert!(is_refused(probe_store(ConditionalWrites::CreateOverwrites).await, "made only if absent"));
-    assert!(is_refused(probe_store(ConditionalWrites::UpdateOverwrites).await, "replaced only if unchanged"));
-    assert!(is_refused(probe_store(ConditionalWrites::RefusesAndWrites).await, "made only if absent"));
-    assert!(is_refused(probe_store(ConditionalWrites::Unsupported).await, "does not know conditional writes"));
+    assert!(is_refused(probe_store(ConditionalWrites::CreateOverwrites).await, "create-if-absent"));
+    assert!(is_refused(probe_store(ConditionalWrites::UpdateOverwrites).await, "replace-if-unchanged"));
+    assert!(is_refused(probe_store(ConditionalWrites::RefusesAndWrites).await, "create-if-absent"));
+    assert!(is_refused(probe_store(ConditionalWrites::Unsupported).await, "does not support conditional writes"));
 }
 
 #[tokio::test]
 async fn store_that_checks_conditions_too_early_is_refused() {
-    assert!(is_refused(probe_store(ConditionalWrites::ChecksFirst).await, "several requests at a time create"));
-    assert!(is_refused(probe_store(ConditionalWrites::ChecksUpdatesFirst).await, "several requests at a time replace"));
+    assert!(is_refused(probe_store(ConditionalWrites::ChecksFirst).await, "concurrent requests create"));
+    assert!(is_refused(probe_store(ConditionalWrites::ChecksUpdatesFirst).await, "concurrent requests replace"));
 }
 
 #[tokio::test]

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_read_as_written_and_never_incomplete_or_damaged() {
+    fn entries_round_trip_and_truncated_or_damaged_ones_are_refused() {
         let mut random = StdRng::seed_from_u64(5);
         let mut writer = EntryWriter::default();
         for _ in 0..200 {

@@ -113,7 +113,7 @@ async fn log_is_created_after_some_flushes_unless_space_is_short() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bytes_that_a_power_failure_took_from_real_files_are_restored() {
+async fn replay_restores_bytes_lost_from_real_files() {
     let folder = temp();
     let open =
         || LocalStore::open_with_wal(settings(&folder), Some(WAL), Arc::new(RealFs), Arc::new(ManualClock::at(0)));
