@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::{CloseReason, Connection, Transport};
 
-pub(super) const AUTHENTICATION_TIMEOUT: &str = "the client did not authenticate in time";
+pub(super) const AUTHENTICATION_TIMEOUT: &str = "authentication timed out";
 
 impl<T: Transport> Connection<T> {
     /// Checked after each request, because the timer does not fire while a client keeps the connection busy.
@@ -40,7 +40,7 @@ impl<T: Transport> Connection<T> {
     /// When the connection is closed unless something happens before, and the reason.
     fn deadline(&self) -> Option<(Instant, &'static str)> {
         if let Some(at) = self.stop_deadline {
-            return Some((at, "the broker stops"));
+            return Some((at, "the broker is shutting down"));
         }
         if let Some(deadline) = self.authentication.deadline() {
             return Some((deadline, AUTHENTICATION_TIMEOUT));
@@ -49,10 +49,10 @@ impl<T: Transport> Connection<T> {
             return None;
         }
         if let Some(started) = self.frame_started {
-            return Some((started + self.frame_timeout(), "the rest of a request did not come in time"));
+            return Some((started + self.frame_timeout(), "timed out reading a request"));
         }
-        let idle = Duration::from_secs(self.services.config.limits.idle_seconds);
-        self.pending.is_empty().then(|| (self.last_activity + idle, "the connection was idle for too long"))
+        let idle = idle_deadline(self.last_activity, self.services.config.limits.idle_seconds)?;
+        self.pending.is_empty().then_some((idle, "idle timeout reached"))
     }
 
     /// The longer a frame is, the longer it may take. A client does not lose time while the broker waits for memory.
@@ -78,5 +78,22 @@ impl<T: Transport> Connection<T> {
         self.muted_until = None;
         self.last_activity = now;
         self.frame_started = self.frame_started.map(|_| now);
+    }
+}
+
+/// `None` if `limits.idle_seconds` is too large for the clock: such a connection never times out.
+fn idle_deadline(last_activity: Instant, idle_seconds: u64) -> Option<Instant> {
+    last_activity.checked_add(Duration::from_secs(idle_seconds))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn largest_idle_seconds_means_no_deadline() {
+        let now = Instant::now();
+        assert_eq!(idle_deadline(now, 600), Some(now + Duration::from_secs(600)));
+        assert_eq!(idle_deadline(now, i64::MAX as u64), None);
     }
 }

@@ -186,6 +186,7 @@ impl Partition {
         flush: FlushTiming,
         delta: &dyn Fn() -> Vec<StateEntry>,
     ) -> Result<(), LogError> {
+        debug_assert!(handle.durable.borrow().end <= tail.next_offset, "the high watermark is not above the log end");
         header.base_offset = tail.next_offset;
         header.leader_epoch = handle.leader_epoch;
         let head = header.encode();
@@ -234,7 +235,7 @@ impl Partition {
                 handle.bytes.flush();
                 Err(LogError::NotLeader)
             }
-            _ => Err(refusal(ResponseError::DuplicateSequenceNumber, "the batch was appended before")),
+            _ => Err(refusal(ResponseError::DuplicateSequenceNumber, "duplicate batch: it is already in the log")),
         }
     }
 }

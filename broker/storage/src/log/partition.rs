@@ -189,7 +189,7 @@ impl Partition {
         }
     }
 
-    /// Stops using a handle. Nothing is logged here: the partition may be on its way to another broker, which is no
+    /// Stops using a handle. Nothing is logged here: the partition may be on its way to another broker, which is not a
     /// failure. Maintenance finds out when it reopens the partition.
     pub(super) fn mark_failed(&self, handle: &Arc<PartitionHandle>, reason: &str) {
         let mut phase = self.phase.write();
@@ -245,6 +245,10 @@ impl Partition {
         }
         match opened {
             Ok(handle) => {
+                debug_assert!(
+                    phase.last_handle().is_none_or(|last| last.leader_epoch <= handle.leader_epoch),
+                    "the leader epoch never goes back when a partition is reopened"
+                );
                 handle.note_reopening();
                 *phase = PartitionPhase::Open(Arc::new(handle));
             }

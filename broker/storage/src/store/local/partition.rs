@@ -288,6 +288,7 @@ impl LocalPartition {
     }
 
     fn advance_durable_end(&self, end: Offset) {
+        debug_assert!(end <= self.view.read().end, "the durable end is not above the log end");
         self.durable.send_if_modified(|durable| {
             let advances = durable.failed.is_none() && durable.end < end;
             if advances {
@@ -352,7 +353,8 @@ impl LocalPartition {
     fn append_locked(&self, writer: &mut LogWriter, batch: &NewBatch<'_>) -> Result<(), StoreError> {
         writer.check_open()?;
         let size = (batch.parts[0].len() + batch.parts[1].len()) as u64;
-        if batch.base_offset != writer.end || batch.last_offset < batch.base_offset || size > MAX_BATCH_BYTES {
+        let follows = batch.base_offset == writer.end && (writer.end..Offset::MAX).contains(&batch.last_offset);
+        if !follows || size > MAX_BATCH_BYTES {
             return Err(rejected(format_args!(
                 "a batch of {size} bytes at {}..={} cannot follow the log end {}",
                 batch.base_offset, batch.last_offset, writer.end
@@ -375,7 +377,7 @@ impl LocalPartition {
             return Err(match writer.file.set_len(writer.len) {
                 Ok(()) => write_error("appending to the log", &self.folder, &error),
                 Err(again) => {
-                    let reason = format!("appending failed ({error}), and so did taking it back ({again})");
+                    let reason = format!("appending failed ({error}), and so did the rollback ({again})");
                     writer.failure = Some(reason.as_str().into());
                     unknown(reason)
                 }

@@ -32,7 +32,7 @@ pub(super) fn file_path(folder: &Path, base: Offset, extension: &str) -> PathBuf
 /// Base offset in a file name of [`file_path`]; `None` for another extension.
 pub(super) fn base_of(name: &str, extension: &str) -> Option<Offset> {
     let digits = name.strip_suffix(extension)?.strip_suffix('.')?;
-    (digits.len() == 20).then(|| digits.parse().ok()).flatten()
+    (digits.len() == 20).then(|| digits.parse().ok()).flatten().filter(|base| *base >= 0)
 }
 
 pub(super) fn damage_error(what: impl std::fmt::Display) -> io::Error {
@@ -250,9 +250,7 @@ pub(super) enum SearchResult {
 pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cached: bool) -> io::Result<SearchResult> {
     let mut scanner = HeaderScanner::new(span.file, span.len, cached);
     let mut header_at = |position: u64| -> io::Result<StoredBatchHeader> {
-        scanner
-            .header(position)?
-            .ok_or_else(|| damage_error(format_args!("no batch at byte {position}, where one must be")))
+        scanner.header(position)?.ok_or_else(|| damage_error(format_args!("expected a batch at byte {position}")))
     };
     let mut position = span.start;
     let first = loop {
