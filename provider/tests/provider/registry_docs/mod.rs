@@ -1,6 +1,5 @@
 //! Generates the registry's documentation in `docs/` from the provider's schemas and from `examples/`, both in the layout of
-//! terraform-plugin-docs, and checks that it is up to date. `LOCKGATE_WRITE_DOCS=1 cargo test --workspace --test registry_docs`
-//! updates it.
+//! terraform-plugin-docs, and checks that it is up to date. `make docs` updates it.
 
 mod examples;
 mod function;
@@ -15,7 +14,7 @@ use terraform_provider_lockgate::provider::LockgateProvider;
 
 use examples::Folder;
 
-const WRITE: &str = "LOCKGATE_WRITE_DOCS=1 cargo test --workspace --test registry_docs";
+const WRITE: &str = "make docs";
 
 /// Folders below `docs/` with generated pages only. `docs/guides` is written by hand.
 const GENERATED_FOLDERS: [&str; 3] = ["resources", "data-sources", "functions"];
