@@ -7,7 +7,7 @@ use std::time::Duration;
 use lockgate_fleet::{Event, Fleet, FleetDefinition, FleetError, FleetPlan, FleetSecrets, HostStatus, Progress, Step};
 use tonic::async_trait;
 
-use super::program;
+use super::program::{self, Program};
 
 /// What an open fleet is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,8 +24,8 @@ pub(super) trait FleetEngine: Send + Sync + 'static {
     /// Reports everything that is wrong without a connection.
     fn validate(&self, definition: &FleetDefinition) -> Result<(), FleetError>;
 
-    /// Why the program `lockgate` cannot be uploaded from this machine, if the hosts have to run this version.
-    async fn program_problem(&self, version: Option<&str>) -> Option<String>;
+    /// The `lockgate` on this machine to upload to hosts that must run this version, or why there is none.
+    async fn find_program(&self, version: Option<&str>) -> Result<Program, String>;
 
     async fn open(
         &self,
@@ -57,14 +57,14 @@ impl FleetEngine for SshEngine {
         definition.validate()
     }
 
-    async fn program_problem(&self, version: Option<&str>) -> Option<String> {
+    async fn find_program(&self, version: Option<&str>) -> Result<Program, String> {
         match version {
-            Some(version) if version != program::VERSION => Some(format!(
+            Some(version) if version != program::VERSION => Err(format!(
                 "The fleet is to run version {version}, and the provider can upload only version {}. Set package to a .deb or .rpm \
                  of version {version}, or use the provider of that version.",
                 program::VERSION
             )),
-            _ => program::find().await.err(),
+            _ => program::find().await,
         }
     }
 
@@ -76,7 +76,7 @@ impl FleetEngine for SshEngine {
     ) -> Result<Box<dyn OpenFleet>, FleetError> {
         let program = match &definition.package {
             None if purpose == Purpose::Install => {
-                program::find().await.map_err(|problem| FleetError::Definition(vec![problem]))?
+                program::find().await.map_err(|problem| FleetError::Definition(vec![problem]))?.path
             }
             _ => PathBuf::new(),
         };

@@ -11,6 +11,7 @@ use tonic::async_trait;
 
 use super::definition::host_in;
 use super::engine::{FleetEngine, OpenFleet, Purpose};
+use super::program::Program;
 
 /// The version that an apply installs.
 pub(super) const VERSION: &str = "0.1.0";
@@ -23,6 +24,7 @@ pub(super) struct FakeContents {
     /// By address.
     pub(super) machines: BTreeMap<String, FakeMachine>,
     pub(super) program_problem: Option<String>,
+    pub(super) is_development_build: bool,
     /// The next apply fails after it has changed all hosts.
     pub(super) fails: bool,
     /// An apply never ends.
@@ -84,8 +86,10 @@ impl FleetEngine for FakeFleet {
         }
     }
 
-    async fn program_problem(&self, _version: Option<&str>) -> Option<String> {
-        self.contents().program_problem.clone()
+    async fn find_program(&self, _version: Option<&str>) -> Result<Program, String> {
+        let contents = self.contents();
+        let program = Program { path: "/usr/bin/lockgate".into(), is_development: contents.is_development_build };
+        contents.program_problem.clone().map_or(Ok(program), Err)
     }
 
     async fn open(

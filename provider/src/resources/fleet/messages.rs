@@ -1,9 +1,11 @@
 //! What the user reads: the changes that a plan brings to the hosts, and why something failed.
 
+use lockgate_common::version::DEVELOPMENT_WARNING;
 use lockgate_fleet::{Change, FleetError, FleetPlan, HostPlan, HostProblem, HostState};
 use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics};
 
 use super::model::FleetModel;
+use super::program::Program;
 
 /// The errors of an operation. The definition may have several problems.
 pub(super) fn fleet_errors(what: &str, error: &FleetError) -> Diagnostics {
@@ -81,6 +83,14 @@ pub(super) fn changes_warning(plan: &FleetPlan, removed: &[&str]) -> Option<Diag
         count => format!("The apply changes {count} hosts"),
     };
     Some(Diagnostic::warning(summary, lines.join("\n")))
+}
+
+/// The warning before a development build is uploaded to hosts.
+pub(super) fn development_warning(program: &Program) -> Option<Diagnostic> {
+    program.is_development.then(|| {
+        let detail = format!("{}: {DEVELOPMENT_WARNING}", program.path.display());
+        Diagnostic::warning("The apply installs a development build", detail)
+    })
 }
 
 /// The warning about brokers that `hosts` does not name.

@@ -146,13 +146,14 @@ fn program_attributes() -> Vec<Attribute> {
     vec![
         text(
             "version",
-            "Version of Lockgate that the hosts have to run, such as `0.1.0`. An apply with another program or package fails before it \
+            "Version of Lockgate that the hosts have to run, such as `1.2.3`. An apply with another program or package fails before it \
              changes a host.",
         ),
         text(
             "package",
             "Path of a `.deb` or `.rpm` to install. Without it, the provider uploads itself, since released providers \
-             are the program `lockgate`. Others upload the one of their version beside them or in `PATH`.",
+             are the program `lockgate`. Other builds upload a `lockgate` of the same version from their own folder or \
+             from `PATH`. The plan warns if that is a development build.",
         ),
     ]
 }

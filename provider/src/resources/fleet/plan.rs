@@ -8,7 +8,8 @@ use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, Field, Number, P
 use super::definition::{NEW_HOSTS, address_of, entries, known_definition, secrets};
 use super::engine::{FleetEngine, Purpose};
 use super::messages::{
-    changes_warning, deletion_protection_error, fleet_errors, single_broker_error, unlisted_warning,
+    changes_warning, deletion_protection_error, development_warning, fleet_errors, single_broker_error,
+    unlisted_warning,
 };
 use super::model::{FleetModel, HostModel, TextMap};
 use super::{FleetResource, UNFINISHED, UNREACHABLE, text_map};
@@ -161,12 +162,21 @@ fn has_drifted(host: &HostPlan, config: &FleetModel) -> bool {
     if host.changes.is_empty() { host.restart } else { !host.changes.iter().all(is_ignored) }
 }
 
+/// Whether an update uploads the program: to a host of the preview, or to a new machine, which may not exist yet.
+fn installs_program(preview: &FleetPlan, prior: &FleetModel, planned: &FleetModel) -> bool {
+    let mut changes = preview.hosts.values().flat_map(|host| &host.changes);
+    let is_new = |name: &String| !preview.hosts.contains_key(name) && !is_same_machine(name, Some(prior), planned);
+    planned.package.is_null()
+        && (changes.any(|change| matches!(change, Change::Version { .. }))
+            || planned.hosts.known().is_none_or(|hosts| hosts.keys().any(is_new)))
+}
+
 impl FleetResource {
     pub(super) async fn plan_hosts(&self, plan: &mut ResourcePlan<FleetModel>, private: &PrivateState) -> Diagnostics {
         let Some(prior) = &plan.prior else {
             // The apply looks at all hosts before it changes one, and the machines may not exist yet.
             plan.state.host_keys = planned_keys(None, &plan.state);
-            return self.program_error(&plan.state).await.into();
+            return self.check_program(&plan.state).await.into();
         };
         if !plan.requires_replace.is_empty() {
             return deletion_protection_error(prior, "replace it").into();
@@ -206,17 +216,26 @@ impl FleetResource {
         let mut diagnostics = Diagnostics::from(unlisted_warning(&preview));
         if plan.state.versions.is_unknown() {
             diagnostics.extend(changes_warning(&preview, &removed).into());
+            if installs_program(&preview, prior, &plan.state) {
+                // A missing program has already failed the preview, or fails the apply before any change.
+                let program = self.engine.find_program(plan.state.version.as_str()).await;
+                diagnostics.extend(program.ok().as_ref().and_then(development_warning).into());
+            }
         }
         diagnostics
     }
 
-    /// The error when nothing could be installed: without it, an apply would make the machines and then fail.
-    async fn program_error(&self, planned: &FleetModel) -> Option<Diagnostic> {
+    /// Checks the program that a new fleet gets. If it is missing, an apply would create the machines and then fail.
+    async fn check_program(&self, planned: &FleetModel) -> Option<Diagnostic> {
         if !planned.package.is_null() {
             return None;
         }
-        let problem = self.engine.program_problem(planned.version.as_str()).await?;
-        Some(Diagnostic::error("There is no program to install", problem).at(AttributePath::root("package")))
+        match self.engine.find_program(planned.version.as_str()).await {
+            Ok(program) => development_warning(&program),
+            Err(problem) => {
+                Some(Diagnostic::error("There is no program to install", problem).at(AttributePath::root("package")))
+            }
+        }
     }
 
     /// What an apply would do to the hosts that are known and answered the last refresh.

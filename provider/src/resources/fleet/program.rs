@@ -13,13 +13,21 @@ pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// `lockgate --version` answers at once. Another program of this name may not.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A `lockgate` of the provider's version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Program {
+    pub(super) path: PathBuf,
+    pub(super) is_development: bool,
+}
+
 /// The provider's own binary, which is `lockgate` in releases, or the program beside it or in `PATH`.
-pub(super) async fn find() -> Result<PathBuf, String> {
+pub(super) async fn find() -> Result<Program, String> {
     let own = std::env::current_exe().ok();
     if let Some(own) = &own
-        && version(own).await.as_deref() == Some(VERSION)
+        && let Some((version, is_development)) = version(own).await
+        && version == VERSION
     {
-        return Ok(own.clone());
+        return Ok(Program { path: own.clone(), is_development });
     }
     let beside = own.as_deref().and_then(Path::parent).map(Path::to_owned);
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -27,7 +35,7 @@ pub(super) async fn find() -> Result<PathBuf, String> {
     find_in(&folders).await
 }
 
-async fn find_in(folders: &[PathBuf]) -> Result<PathBuf, String> {
+async fn find_in(folders: &[PathBuf]) -> Result<Program, String> {
     let mut others = Vec::new();
     for folder in folders {
         let program = folder.join(NAME);
@@ -35,8 +43,10 @@ async fn find_in(folders: &[PathBuf]) -> Result<PathBuf, String> {
             continue;
         }
         match version(&program).await {
-            Some(version) if version == VERSION => return Ok(program),
-            Some(version) => others.push(format!("{} has version {version}", program.display())),
+            Some((version, is_development)) if version == VERSION => {
+                return Ok(Program { path: program, is_development });
+            }
+            Some((version, _)) => others.push(format!("{} has version {version}", program.display())),
             None => others.push(format!("{} does not say its version", program.display())),
         }
     }
@@ -52,13 +62,13 @@ async fn find_in(folders: &[PathBuf]) -> Result<PathBuf, String> {
     ))
 }
 
-/// The version that `lockgate --version` prints.
-async fn version(program: &Path) -> Option<String> {
+/// The version that `lockgate --version` prints, and whether it is a development build.
+async fn version(program: &Path) -> Option<(String, bool)> {
     let mut command = Command::new(program);
     command.arg("--version").stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(VERSION_TIMEOUT, command.output()).await.ok()?.ok()?;
     let text = String::from_utf8(output.stdout).ok()?;
-    ProgramVersion::parse(&text).map(|parsed| parsed.version.to_owned())
+    ProgramVersion::parse(&text).map(|parsed| (parsed.version.to_owned(), parsed.is_development))
 }
 
 #[cfg(test)]
@@ -82,10 +92,17 @@ mod tests {
             ["lockgate 0.0.1".to_owned(), format!("lockgate {VERSION}")].map(|o| folder_with_program(&o));
         let folders = |folders: &[&tempfile::TempDir]| folders.iter().map(|f| f.path().to_owned()).collect::<Vec<_>>();
         let found = find_in(&folders(&[&empty, &old, &right])).await;
-        assert_eq!(found, Ok(right.path().join(NAME)));
+        assert_eq!(found, Ok(Program { path: right.path().join(NAME), is_development: false }));
         let problem = find_in(&folders(&[&empty, &old])).await.expect_err("only another version");
         assert!(problem.contains("has version 0.0.1") && problem.contains("set package"), "{problem}");
         let problem = find_in(&folders(&[&empty])).await.expect_err("there is none");
         assert!(problem.starts_with("There is no program lockgate"), "{problem}");
+    }
+
+    #[tokio::test]
+    async fn a_development_build_is_found_and_marked() {
+        let folder = folder_with_program(&format!("lockgate {VERSION} (development build)"));
+        let found = find_in(&[folder.path().to_owned()]).await;
+        assert_eq!(found, Ok(Program { path: folder.path().join(NAME), is_development: true }));
     }
 }

@@ -120,6 +120,32 @@ async fn a_creation_without_a_program_is_refused_in_the_plan() {
 }
 
 #[tokio::test]
+async fn a_plan_warns_only_if_it_uploads_a_development_build() {
+    let machines = FakeFleet::with_machines(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
+    let resource = machines.resource();
+    let stored = create(&resource, &two_hosts()).await;
+    let (stored, _) = refresh(&resource, stored).await;
+    machines.contents().is_development_build = true;
+    let with_third = |third| fleet(&[("b1", host("10.0.0.1")), ("b2", host("10.0.0.2")), ("b3", third)]);
+    let with_package = |config| FleetModel { package: "lockgate.deb".into(), ..config };
+    let unknown = HostModel { address: Field::Unknown, ..HostModel::default() };
+    let cases = [
+        ("new fleet", None, two_hosts(), true),
+        ("new fleet from a package", None, with_package(two_hosts()), false),
+        ("no change", Some(&stored), two_hosts(), false),
+        ("changed setting", Some(&stored), FleetModel { port: 9095.into(), ..two_hosts() }, false),
+        ("new host", Some(&stored), with_third(host("10.0.0.3")), true),
+        ("new host with an unknown address", Some(&stored), with_third(unknown), true),
+        ("new host from a package", Some(&stored), with_package(with_third(host("10.0.0.3"))), false),
+    ];
+    for (case, prior, config, warns) in cases {
+        let (_, diagnostics) = plan(&resource, prior, &config).await;
+        assert!(!diagnostics.has_errors(), "{case}: {diagnostics:?}");
+        assert_eq!(text(&diagnostics).contains("development build"), warns, "{case}: {diagnostics:?}");
+    }
+}
+
+#[tokio::test]
 async fn an_added_host_is_the_only_one_that_the_apply_waits_for() {
     let machines = FakeFleet::with_machines(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
     let resource = machines.resource();
@@ -128,7 +154,7 @@ async fn an_added_host_is_the_only_one_that_the_apply_waits_for() {
     let three = fleet(&[("b1", host("10.0.0.1")), ("b2", host("10.0.0.2")), ("b3", host("10.0.0.3"))]);
     let (stored, _) = refresh(&resource, stored).await;
     let (_, warnings) = plan(&resource, Some(&stored), &three).await;
-    assert!(text(&warnings).contains("b3: new broker, version 0.1.0"), "{warnings:?}");
+    assert!(text(&warnings).contains(&format!("b3: new broker, version {VERSION}")), "{warnings:?}");
     let (stored, diagnostics) = update(&resource, stored, &three).await;
     assert!(diagnostics.is_empty(), "{diagnostics:?}");
     assert_eq!(machines.take_log(), ["wait for b3", "apply b1 b2 b3"]);
