@@ -7,6 +7,10 @@ const PROTOS: [&str; 3] = ["proto/tfplugin6.proto", "proto/go_plugin.proto", "pr
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(PROTOS, ["."])?;
-    tonic_prost_build::configure().compile_fds(descriptors)?;
+    // Terraform is the client; only tests need one in Rust.
+    tonic_prost_build::configure()
+        .build_transport(false)
+        .client_mod_attribute(".", "#[cfg(test)]")
+        .compile_fds(descriptors)?;
     Ok(())
 }

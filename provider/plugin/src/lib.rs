@@ -12,6 +12,7 @@ mod model;
 mod plan;
 mod plugin_services;
 mod provider;
+mod router;
 mod schema;
 mod serve;
 mod server;

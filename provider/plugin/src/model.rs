@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use super::value::string_map;
 use super::{Number, Type, Value};
 
 /// An attribute of a model.
@@ -193,7 +194,7 @@ impl<T: TypedValue> TypedValue for BTreeMap<String, T> {
 
     fn from_value(value: Value) -> Self {
         let Value::Map(entries) = value else { return wrong_type(&value) };
-        entries.into_iter().map(|(key, value)| (key, T::from_value(value))).collect()
+        string_map(entries.into_iter().map(|(key, value)| (key, T::from_value(value))))
     }
 
     fn into_value(self) -> Value {
@@ -264,29 +265,26 @@ macro_rules! model {
 
         impl $crate::TypedValue for $name {
             fn value_type() -> $crate::Type {
-                let attributes = [$((
-                    stringify!($attribute).trim_start_matches("r#").to_owned(),
-                    <$kind as $crate::TypedValue>::value_type(),
-                )),*];
-                $crate::Type::Object(attributes.into())
+                $crate::ModelAttributes::object_type(vec![$(
+                    (stringify!($attribute), <$kind as $crate::TypedValue>::value_type())
+                ),*])
             }
 
             fn from_value(value: $crate::Value) -> Self {
                 let mut attributes = $crate::ModelAttributes::new(value);
-                Self { $($attribute: attributes.take(stringify!($attribute).trim_start_matches("r#")),)* }
+                Self { $($attribute: attributes.take(stringify!($attribute)),)* }
             }
 
             fn into_value(self) -> $crate::Value {
-                $crate::Value::object([$((
-                    stringify!($attribute).trim_start_matches("r#"),
-                    $crate::TypedValue::into_value(self.$attribute),
-                )),*])
+                $crate::ModelAttributes::object(vec![$(
+                    (stringify!($attribute), $crate::TypedValue::into_value(self.$attribute))
+                ),*])
             }
         }
     };
 }
 
-/// The attributes of an object that is converted to a model.
+/// The attributes of an object that is converted to a model, and the code that all expansions of [`model!`] share.
 #[doc(hidden)]
 pub struct ModelAttributes(BTreeMap<String, Value>);
 
@@ -296,10 +294,27 @@ impl ModelAttributes {
         Self(attributes)
     }
 
-    pub fn take<T: TypedValue>(&mut self, name: &str) -> T {
-        let value = self.0.remove(name).unwrap_or_else(|| panic!("the schema has no attribute {name:?}"));
-        T::from_value(value)
+    pub fn take<T: TypedValue>(&mut self, field: &str) -> T {
+        T::from_value(self.take_value(field))
     }
+
+    fn take_value(&mut self, field: &str) -> Value {
+        let name = attribute_name(field);
+        self.0.remove(name).unwrap_or_else(|| panic!("the schema has no attribute {name:?}"))
+    }
+
+    pub fn object_type(fields: Vec<(&str, Type)>) -> Type {
+        Type::Object(string_map(fields.into_iter().map(|(field, kind)| (attribute_name(field), kind))))
+    }
+
+    pub fn object(fields: Vec<(&str, Value)>) -> Value {
+        Value::object(fields.into_iter().map(|(field, value)| (attribute_name(field), value)))
+    }
+}
+
+/// `type` for the field `r#type`.
+fn attribute_name(field: &str) -> &str {
+    field.trim_start_matches("r#")
 }
 
 #[cfg(test)]

@@ -19,11 +19,8 @@ use tonic::transport::server::Connected;
 
 use super::handshake::{self, HandshakeError, PluginEnvironment};
 use super::plugin_services::PluginServices;
-use super::proto::health::health_server::HealthServer;
-use super::proto::plugin::grpc_broker_server::GrpcBrokerServer;
-use super::proto::plugin::grpc_controller_server::GrpcControllerServer;
-use super::proto::plugin::grpc_stdio_server::GrpcStdioServer;
 use super::proto::tfplugin6::provider_server::ProviderServer;
+use super::router::Router;
 use super::server::GrpcProvider;
 use super::tls::{PluginTls, TlsError};
 use super::{Provider, logging};
@@ -104,13 +101,11 @@ pub(super) async fn serve_on(
     let provider = ProviderServer::new(GrpcProvider::new(provider))
         .max_decoding_message_size(MESSAGE_LIMIT)
         .max_encoding_message_size(MESSAGE_LIMIT);
-    let server = tonic::transport::Server::builder()
-        .add_service(provider)
-        .add_service(GrpcStdioServer::new(services.clone()))
-        .add_service(GrpcBrokerServer::new(services.clone()))
-        .add_service(GrpcControllerServer::new(services.clone()))
-        .add_service(HealthServer::new(services))
-        .serve_with_incoming_shutdown(ReceiverStream::new(accepted), stop.clone().cancelled_owned());
+    let server = tonic::transport::Server::builder().serve_with_incoming_shutdown(
+        Router { provider, services },
+        ReceiverStream::new(accepted),
+        stop.clone().cancelled_owned(),
+    );
     tokio::select! {
         served = server => served.map_err(ServeError::from),
         () = async { stop.cancelled().await; tokio::time::sleep(SHUTDOWN_TIMEOUT).await } => Ok(()),

@@ -460,6 +460,18 @@ async fn a_write_only_value_is_refused_when_terraform_would_store_it() {
 }
 
 #[tokio::test]
+async fn unknown_services_and_methods_are_unimplemented() {
+    let plugin = TestPlugin::start();
+    let mut client = tonic::client::Grpc::new(plugin.channel().await);
+    for path in ["/other.Service/Call", "/tfplugin6.Provider/MoveResourceState", "/"] {
+        client.ready().await.expect("connected");
+        let codec = tonic_prost::ProstCodec::<Empty, Empty>::default();
+        let response = client.unary(Request::new(Empty {}), path.parse().expect("a valid path"), codec).await;
+        assert_eq!(response.expect_err(path).code(), tonic::Code::Unimplemented, "{path}");
+    }
+}
+
+#[tokio::test]
 async fn a_shutdown_call_ends_streams_and_server() {
     let plugin = TestPlugin::start();
     let channel = plugin.channel().await;

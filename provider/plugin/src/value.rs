@@ -72,7 +72,7 @@ impl Value {
 
     /// An object or map.
     pub fn object<K: Into<String>>(attributes: impl IntoIterator<Item = (K, Self)>) -> Self {
-        Self::Map(attributes.into_iter().map(|(k, v)| (k.into(), v)).collect())
+        Self::Map(string_map(attributes))
     }
 
     pub fn is_null(&self) -> bool {
@@ -190,6 +190,15 @@ impl<T: Into<Value>> From<Option<T>> for Value {
     fn from(value: Option<T>) -> Self {
         value.map_or(Self::Null, Into::into)
     }
+}
+
+/// Like `collect`, which would compile a sort for each type of iterator, and so several for each model.
+pub(crate) fn string_map<K: Into<String>, V>(entries: impl IntoIterator<Item = (K, V)>) -> BTreeMap<String, V> {
+    let mut map = BTreeMap::new();
+    for (key, value) in entries {
+        map.insert(key.into(), value);
+    }
+    map
 }
 
 #[cfg(test)]
