@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use lockgate_client::{Error, Result};
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 
 /// One call's part of a request.
 pub(crate) trait BatchItem: Send + 'static {
@@ -73,7 +74,7 @@ impl<I: BatchItem, A: Send + 'static> RequestBatcher<I, A> {
             std::mem::replace(&mut queue.is_sending, true)
         };
         if !was_sending {
-            tokio::spawn(Arc::clone(&self.0).send_queued_calls());
+            spawn(Box::pin(Arc::clone(&self.0).send_queued_calls()));
         }
         result.await.unwrap_or_else(|_| Err(interrupted_error()))
     }
@@ -90,9 +91,9 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
         tokio::task::yield_now().await;
         while let Some(batch) = self.take_batch() {
             let (items, callers) = batch.into_iter().map(|call| (call.item, call.result)).unzip();
-            // In a task of its own: a panic fails one request, and the queue goes on.
-            let results = tokio::spawn((self.send)(items)).await;
-            deliver_results(results.unwrap_or_else(|_| Err(interrupted_error())), callers);
+            let request = (self.send)(items);
+            // In its own task: a panic drops the senders of one request, which fails its calls, and the queue continues.
+            let _ = spawn(Box::pin(async move { deliver_results(request.await, callers) })).await;
         }
     }
 
@@ -119,6 +120,11 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
         queue.is_sending = !batch.is_empty();
         queue.is_sending.then_some(batch)
     }
+}
+
+/// Not generic, so that tokio's task code is compiled once instead of twice for each kind of request.
+fn spawn(task: Pin<Box<dyn Future<Output = ()> + Send>>) -> JoinHandle<()> {
+    tokio::spawn(task)
 }
 
 /// Gives each caller the result of its item, or all of them the error of the whole request.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lockgate_ssh::{HostKeyPolicy, Secret, SshSettings};
 use tokio::io::AsyncWrite;
 use tokio::sync::OnceCell;
@@ -20,6 +21,9 @@ use crate::progress::Progress;
 use crate::run::{Member, Run};
 use crate::ssh_host::SshHost;
 use crate::{bundle, import, logs, settings_check};
+
+/// Boxed, because the body of an `async fn` is compiled again in each crate that awaits it.
+type Operation<'a, T> = BoxFuture<'a, Result<T, FleetError>>;
 
 /// A definition with the means to reach its hosts.
 pub struct Fleet {
@@ -77,72 +81,82 @@ impl Fleet {
 
     /// Waits until all hosts accept an SSH login, for machines that were created a moment ago. Hosts with a wrong key are reported at
     /// once.
-    pub async fn wait_until_reachable(&self, limit: Duration, progress: &dyn Progress) -> Result<(), FleetError> {
-        self.run(progress).wait_until_reachable(limit).await
+    pub fn wait_until_reachable<'a>(&'a self, limit: Duration, progress: &'a dyn Progress) -> Operation<'a, ()> {
+        Box::pin(async move { self.run(progress).wait_until_reachable(limit).await })
     }
 
     /// The definition with the cluster, ports, zones and settings that the hosts have now, for imports and for finding differences.
-    pub async fn read_definition(&self) -> Result<FleetDefinition, FleetError> {
-        let found = self.run(&()).inspect(self.members.values()).await;
-        if !found.problems.is_empty() {
-            return Err(FleetError::Refused(found.problems));
-        }
-        import::read_definition(&self.definition, &found.results)
+    pub fn read_definition(&self) -> Operation<'_, FleetDefinition> {
+        Box::pin(async move {
+            let found = self.run(&()).inspect(self.members.values()).await;
+            if !found.problems.is_empty() {
+                return Err(FleetError::Refused(found.problems));
+            }
+            import::read_definition(&self.definition, &found.results)
+        })
     }
 
     /// What [`Self::apply`] would do. Changes nothing.
-    pub async fn plan(&self, progress: &dyn Progress) -> Result<FleetPlan, FleetError> {
-        let payload = self.payload().await?;
-        self.run(progress).preview(&payload).await
+    pub fn plan<'a>(&'a self, progress: &'a dyn Progress) -> Operation<'a, FleetPlan> {
+        Box::pin(async move {
+            let payload = self.payload().await?;
+            self.run(progress).preview(&payload).await
+        })
     }
 
     /// Makes the hosts what the definition says. Returns what has changed.
-    pub async fn apply(&self, progress: &dyn Progress) -> Result<FleetPlan, FleetError> {
-        let payload = self.payload().await?;
-        self.run(progress).apply(&payload, Scope::Everything).await
+    pub fn apply<'a>(&'a self, progress: &'a dyn Progress) -> Operation<'a, FleetPlan> {
+        Box::pin(async move {
+            let payload = self.payload().await?;
+            self.run(progress).apply(&payload, Scope::Everything).await
+        })
     }
 
     /// Installs the program or package on all hosts that have a broker of another version, and restarts these. Configs stay.
-    pub async fn upgrade(&self, progress: &dyn Progress) -> Result<FleetPlan, FleetError> {
-        let payload = self.payload().await?;
-        self.run(progress).apply(&payload, Scope::Version).await
+    pub fn upgrade<'a>(&'a self, progress: &'a dyn Progress) -> Operation<'a, FleetPlan> {
+        Box::pin(async move {
+            let payload = self.payload().await?;
+            self.run(progress).apply(&payload, Scope::Version).await
+        })
     }
 
     /// Restarts all brokers, one after the other.
-    pub async fn restart(&self, progress: &dyn Progress) -> Result<(), FleetError> {
-        self.run(progress).restart().await
+    pub fn restart<'a>(&'a self, progress: &'a dyn Progress) -> Operation<'a, ()> {
+        Box::pin(async move { self.run(progress).restart().await })
     }
 
     /// Moves the shards of a host's broker to the others, stops it and disables it. The data stays.
-    pub async fn remove(&self, host: &str, progress: &dyn Progress) -> Result<(), FleetError> {
-        self.run(progress).remove(self.member(host)?).await
+    pub fn remove<'a>(&'a self, host: &'a str, progress: &'a dyn Progress) -> Operation<'a, ()> {
+        Box::pin(async move { self.run(progress).remove(self.member(host)?).await })
     }
 
     /// Stops and disables all brokers. The data stays.
-    pub async fn stop(&self, progress: &dyn Progress) -> Result<(), FleetError> {
-        self.run(progress).stop().await
+    pub fn stop<'a>(&'a self, progress: &'a dyn Progress) -> Operation<'a, ()> {
+        Box::pin(async move { self.run(progress).stop().await })
     }
 
-    pub async fn status(&self) -> Result<BTreeMap<String, HostStatus>, FleetError> {
-        Ok(self.run(&()).status().await)
+    pub fn status(&self) -> Operation<'_, BTreeMap<String, HostStatus>> {
+        Box::pin(async move { Ok(self.run(&()).status().await) })
     }
 
     /// Writes `HOST: line` for each line of the brokers' logs.
-    pub async fn logs(
-        &self,
-        options: &LogOptions,
-        output: &mut (dyn AsyncWrite + Send + Unpin),
-    ) -> Result<(), FleetError> {
-        let members = match options.hosts.is_empty() {
-            true => self.members.values().collect(),
-            false => options.hosts.iter().map(|name| self.member(name)).collect::<Result<Vec<_>, _>>()?,
-        };
-        logs::write(&self.run(&()), members, options, output).await
+    pub fn logs<'a>(
+        &'a self,
+        options: &'a LogOptions,
+        output: &'a mut (dyn AsyncWrite + Send + Unpin),
+    ) -> Operation<'a, ()> {
+        Box::pin(async move {
+            let members = match options.hosts.is_empty() {
+                true => self.members.values().collect(),
+                false => options.hosts.iter().map(|name| self.member(name)).collect::<Result<Vec<_>, _>>()?,
+            };
+            logs::write(&self.run(&()), members, options, output).await
+        })
     }
 
     /// A `.tar.gz` with logs, status, versions and configs of all hosts. Secrets in configs are replaced.
-    pub async fn support_bundle(&self, progress: &dyn Progress) -> Result<Vec<u8>, FleetError> {
-        bundle::collect(&self.run(progress)).await
+    pub fn support_bundle<'a>(&'a self, progress: &'a dyn Progress) -> Operation<'a, Vec<u8>> {
+        Box::pin(async move { bundle::collect(&self.run(progress)).await })
     }
 
     /// Public keys of the hosts that were connected, by name.

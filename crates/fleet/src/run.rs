@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::Semaphore;
 
 use crate::cluster::ClusterStatus;
@@ -43,6 +43,8 @@ pub(crate) struct Run<'a> {
     /// Who runs this, for others that find a host locked.
     pub holder: &'a str,
 }
+
+type BoxedStep<'a, 'f, T> = (&'a Member, BoxFuture<'f, Result<T, HostProblem>>);
 
 /// Results by host name, and the problems of the other hosts.
 pub(crate) struct Gathered<'a, T> {
@@ -100,15 +102,21 @@ impl<'a> Run<'a> {
         step: impl Fn(&'a Member) -> F,
     ) -> Gathered<'a, T>
     where
-        F: Future<Output = Result<T, HostProblem>>,
+        F: Future<Output = Result<T, HostProblem>> + Send,
     {
-        let turns = &Semaphore::new(at_once);
-        let steps = members.into_iter().map(|member| {
-            let work = step(member);
-            async move {
-                let _turn = turns.acquire().await;
-                (member, work.await)
-            }
+        let mut steps: Vec<BoxedStep<'a, '_, T>> = Vec::new();
+        for member in members {
+            steps.push((member, Box::pin(step(member))));
+        }
+        self.run_steps(steps, at_once).await
+    }
+
+    /// Takes boxed futures, so that `join_all` is not compiled for each step.
+    async fn run_steps<T>(&self, steps: Vec<BoxedStep<'a, '_, T>>, at_once: usize) -> Gathered<'a, T> {
+        let permits = &Semaphore::new(at_once);
+        let steps = steps.into_iter().map(|(member, work)| async move {
+            let _permit = permits.acquire().await;
+            (member, work.await)
         });
         let mut gathered = Gathered { results: BTreeMap::new(), problems: Vec::new() };
         for (member, result) in join_all(steps).await {

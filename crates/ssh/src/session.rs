@@ -1,6 +1,7 @@
 //! A connection to one host.
 
 use std::fmt;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,9 @@ use crate::error::SshError;
 use crate::jump_host::JumpHost;
 use crate::settings::SshSettings;
 use crate::stream::SshStream;
+
+/// Boxed, because the body of an `async fn` is compiled again in each crate that awaits it, here with most of russh.
+type SshFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SshError>> + Send + 'a>>;
 
 /// A connection to one host, over which commands and tunnels run in parallel. Closed when it and its tunnels are dropped.
 pub struct SshSession {
@@ -36,8 +40,8 @@ impl fmt::Debug for SshSession {
 
 impl SshSession {
     /// Connects and logs in.
-    pub async fn connect(address: &SshAddress, settings: &SshSettings) -> Result<Self, SshError> {
-        connect::connect(address, settings, &[]).await
+    pub fn connect<'a>(address: &'a SshAddress, settings: &'a SshSettings) -> SshFuture<'a, Self> {
+        Box::pin(connect::connect(address, settings, &[]))
     }
 
     /// Runs a command in the user's shell, with `input` as its standard input. If the returned future is dropped, the command's input and
@@ -74,7 +78,11 @@ impl SshSession {
     }
 
     /// Connects to `host:port` from there, where the name is looked up, too.
-    pub async fn open_tcp(&self, host: &str, port: u16) -> Result<SshStream, SshError> {
+    pub fn open_tcp<'a>(&'a self, host: &'a str, port: u16) -> SshFuture<'a, SshStream> {
+        Box::pin(self.open_direct_tcpip(host, port))
+    }
+
+    async fn open_direct_tcpip(&self, host: &str, port: u16) -> Result<SshStream, SshError> {
         let (handle, target) = (self.handle.clone(), host.to_owned());
         let opening = self.open(async move {
             // The host only logs where the connection comes from.

@@ -76,33 +76,38 @@ impl<Q: Query> DataSource for QueryDataSource<Q> {
 
     async fn read(&self, config: Q::Model) -> Result<Q::Model, Diagnostic> {
         let subject = Q::subject(&config);
-        let connection = match self.session.plan_connection().await {
-            PlanConnection::Ready(connection) => connection,
-            PlanConnection::Unknown => {
-                let detail = format!(
-                    "The lockgate provider block depends on something that is known only after apply, so {subject} cannot be \
-                     read during the plan. Give the data source a depends_on that names what makes the cluster; it is then \
-                     read during the apply."
-                );
-                return Err(Diagnostic::error("The cluster is not known yet", detail));
-            }
-            PlanConnection::Failed(failure) => {
-                return Err(self.session.change_error(&format!("read {subject}"), &failure));
-            }
-        };
-        match Q::read(&connection, config).await {
-            Ok(Some(state)) => Ok(state),
-            Ok(None) => {
-                let detail = format!(
-                    "The cluster {} has no such thing. If the same apply makes it, refer to the resource that does, or name \
-                     it in a depends_on.",
-                    connection.cluster.cluster_id
-                );
-                Err(Diagnostic::error(format!("Could not find {subject}"), detail))
-            }
-            Err(error) => Err(Diagnostic::error(format!("Could not read {subject}"), error.to_string())),
-        }
+        let connection = connection_for_query(&self.session, &subject).await?;
+        let state = Q::read(&connection, config).await.map_err(|error| read_error(&subject, &error))?;
+        state.ok_or_else(|| not_found_error(&subject, &connection))
     }
+}
+
+async fn connection_for_query(session: &Session, subject: &str) -> Result<ClusterConnection, Diagnostic> {
+    match session.plan_connection().await {
+        PlanConnection::Ready(connection) => Ok(connection),
+        PlanConnection::Unknown => {
+            let detail = format!(
+                "The lockgate provider block depends on a value that is known only after apply, so {subject} cannot be \
+                 read during the plan. Give the data source a depends_on that names the resource that creates the \
+                 cluster; it is then read during the apply."
+            );
+            Err(Diagnostic::error("The cluster is not known yet", detail))
+        }
+        PlanConnection::Failed(failure) => Err(session.change_error(&format!("read {subject}"), &failure)),
+    }
+}
+
+fn read_error(subject: &str, error: &lockgate_client::Error) -> Diagnostic {
+    Diagnostic::error(format!("Could not read {subject}"), error.to_string())
+}
+
+fn not_found_error(subject: &str, connection: &ClusterConnection) -> Diagnostic {
+    let detail = format!(
+        "It does not exist in the cluster {}. If the same apply creates it, refer to the resource that does, or name that \
+         resource in a depends_on.",
+        connection.cluster.cluster_id
+    );
+    Diagnostic::error(format!("Could not find {subject}"), detail)
 }
 
 #[cfg(test)]
