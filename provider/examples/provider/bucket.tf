@@ -1,9 +1,9 @@
 # A cluster on object storage
 
-# az://account/container/prefix and gs://bucket/prefix work as well. The provider reads admin/ and public/ under the URL as
-# whoever you are to your cloud: a profile, single sign-on, an assumed role, az login, gcloud's application-default credentials.
+# az://account/container/prefix and gs://bucket/prefix work as well. The provider reads admin/ and public/ under the URL with
+# your cloud credentials: a profile, single sign-on, an assumed role, az login, gcloud's application-default credentials.
 #
-# The same apply may make the bucket and the brokers: it waits until they are ready.
+# The same apply may create the bucket and the brokers: it waits until they are ready.
 provider "lockgate" {
   cluster = "s3://acme-events/prod"
 }

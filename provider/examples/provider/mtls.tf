@@ -1,6 +1,6 @@
 # Mutual TLS
 
-# The certificate says who the provider is; its principal needs the rights.
+# The certificate identifies the provider; its principal needs the ACLs.
 provider "lockgate" {
   bootstrap_servers = ["broker-1.example:9094"]
 

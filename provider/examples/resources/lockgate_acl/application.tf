@@ -3,7 +3,7 @@
 locals {
   application = "User:billing"
 
-  # Who consumes also needs its group, and who writes in transactions also its transactional ids.
+  # A consumer also needs its group, and a transactional producer its transactional ids.
   grants = {
     reads_orders   = { type = "Topic", name = "orders", pattern = "Literal", operations = ["Describe", "Read"] }
     writes_bills   = { type = "Topic", name = "bills", pattern = "Literal", operations = ["Describe", "Write"] }

@@ -1,4 +1,4 @@
-# This block needs no cluster: the fleet makes it.
+# This block needs no cluster: the fleet creates it.
 provider "lockgate" {
   alias = "hosts"
 }

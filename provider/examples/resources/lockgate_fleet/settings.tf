@@ -2,7 +2,7 @@
 
 resource "lockgate_fleet" "events" {
   cluster = "s3://acme-events/prod"
-  package = "packages/lockgate_0.1.0_amd64.deb"
+  package = "packages/lockgate_VERSION_amd64.deb"
 
   hosts = {
     kafka-1 = { address = "admin@kafka-1.example" }

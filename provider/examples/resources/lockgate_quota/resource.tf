@@ -1,4 +1,4 @@
-# Each broker allows so much. Who goes beyond it is slowed down, and gets no error.
+# The limits are per broker. A client that exceeds them is throttled, and gets no error.
 resource "lockgate_quota" "billing" {
   user               = "billing"
   producer_byte_rate = 5 * 1024 * 1024

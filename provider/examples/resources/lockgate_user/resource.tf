@@ -8,5 +8,5 @@ variable "billing_password" {
 resource "lockgate_user" "billing" {
   username            = "billing"
   password_wo         = var.billing_password
-  password_wo_version = 1 # raise it to set the password anew
+  password_wo_version = 1 # raise it to set the password again
 }
