@@ -220,7 +220,7 @@ impl BrokerAdmin {
     /// clusters may have a policy on names.
     async fn validate_topic(&self, topic: &NewTopic) -> Result<()> {
         let without_name = NewTopic { name: String::new(), ..topic.clone() };
-        let validations = || self.validations.lock().expect("nothing panics while it holds the lock");
+        let validations = || self.validations.lock().expect("the lock is not poisoned");
         let known = validations().get(&without_name).cloned();
         if let Some(validation) = known {
             let colliding = self.cache.colliding_topic(&self.client, &topic.name).await;

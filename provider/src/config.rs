@@ -96,9 +96,9 @@ pub(crate) fn schema() -> Schema {
             Attribute::nested(
                 "ssh",
                 ssh_attributes(),
-                "SSH host through which the provider reaches all brokers, for clusters in a private network. The host looks up \
-                 their names, so that no address has to be changed. What is not set here is taken from `~/.ssh/config` and the \
-                 SSH agent, as `ssh` does. Files and buckets under `cluster` are reached directly.",
+                "SSH host through which the provider reaches all brokers, for clusters in a private network. The host \
+                 resolves their names, so no address has to change. What is not set here is taken from `~/.ssh/config` \
+                 and the SSH agent, as `ssh` does. Files and buckets under `cluster` are reached directly.",
             ),
             Attribute::nested("timeouts", timeout_attributes(), "How long the provider tries to connect."),
         ],
@@ -165,7 +165,7 @@ fn ssh_attributes() -> Vec<Attribute> {
             .sensitive(),
         optional_text(
             "host_key",
-            "The host's public key, such as `ssh-ed25519 AAAA…` (`LOCKGATE_SSH_HOST_KEY`). Default: the key has to be in a \
+            "The host's public key, such as `ssh-ed25519 AAAA…` (`LOCKGATE_SSH_HOST_KEY`). Default: the key must be in a \
              `known_hosts` file.",
         ),
         optional_text(
@@ -176,8 +176,8 @@ fn ssh_attributes() -> Vec<Attribute> {
         Attribute::optional(
             "jump_hosts",
             Type::string_list(),
-            "Hosts on the way to `host`, the nearest first, written in the same way. Their keys have to be in a `known_hosts` \
-             file. Default: `ProxyJump` in `~/.ssh/config`.",
+            "Jump hosts for `host`, the nearest first, in the same format. Their keys must be in a `known_hosts` file. \
+             Default: `ProxyJump` in `~/.ssh/config`.",
         ),
     ]
 }
@@ -365,7 +365,7 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
     };
     match digits.parse::<u64>().ok().and_then(|count| count.checked_mul(unit_ms)) {
         Some(duration_ms) if duration_ms > 0 => Ok(Duration::from_millis(duration_ms)),
-        _ => Err(format!("{text:?} is not a time; write it as 500ms, 30s, 10m or 1h.")),
+        _ => Err(format!("{text:?} is not a valid duration; write it as 500ms, 30s, 10m or 1h.")),
     }
 }
 
@@ -382,8 +382,8 @@ impl ClusterConnector for SettingsConnector {
         let cluster = admin.describe_cluster().await?;
         if let Some(expected) = profile.cluster_id().filter(|id| *id != cluster.cluster_id) {
             return Err(lockgate_client::Error::Settings(format!(
-                "{} is the cluster {expected}, but the servers {} are the cluster {}. Check bootstrap_servers, or what is \
-                 under the URL.",
+                "{} is the cluster {expected}, but the servers {} are the cluster {}. Check bootstrap_servers and the \
+                 cluster's URL.",
                 self.cluster_name(),
                 profile.servers().join(", "),
                 cluster.cluster_id

@@ -49,7 +49,7 @@ struct OwnershipState {
 
 impl Ownership {
     fn lock_state(&self) -> MutexGuard<'_, OwnershipState> {
-        self.state.lock().expect("nothing panics while it holds the lock")
+        self.state.lock().expect("the lock is not poisoned")
     }
 
     /// Forgets everything: another plan or apply begins.
@@ -135,7 +135,7 @@ impl Ownership {
     /// Waits until no other resource changes the object, and keeps the others out until the guard is dropped.
     pub(crate) async fn lock_object(&self, name: String) -> OwnedMutexGuard<()> {
         let lock = {
-            let mut locks = self.locks.lock().expect("nothing panics while it holds the lock");
+            let mut locks = self.locks.lock().expect("the lock is not poisoned");
             Arc::clone(locks.entry(name).or_default())
         };
         lock.lock_owned().await

@@ -82,7 +82,7 @@ impl<I: BatchItem, A: Send + 'static> RequestBatcher<I, A> {
 
 impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
     fn lock_queue(&self) -> MutexGuard<'_, CallQueue<I, A>> {
-        self.queue.lock().expect("nothing panics while it holds the lock")
+        self.queue.lock().expect("the lock is not poisoned")
     }
 
     /// Makes requests until the queue is empty.
@@ -139,8 +139,8 @@ fn deliver_results<A>(results: BatchResults<A>, callers: Vec<oneshot::Sender<Res
 /// Only a request that panicked, or a runtime that ends, leaves a call without a result.
 fn interrupted_error() -> Error {
     Error::Failed {
-        what: "asking the cluster".to_owned(),
-        reason: "the request was interrupted, and nobody knows whether it was carried out".to_owned(),
+        what: "sending a request to the cluster".to_owned(),
+        reason: "interrupted, outcome unknown".to_owned(),
     }
 }
 
@@ -266,7 +266,7 @@ mod tests {
         cancelled.abort();
         cluster.permits.add_permits(2);
         assert_eq!(waiting.await.expect("no panic").expect("made"), "made c");
-        assert_eq!(cluster.requests(), [vec!["a"], vec!["b", "c"]], "cancelled calls are carried out all the same");
+        assert_eq!(cluster.requests(), [vec!["a"], vec!["b", "c"]], "cancelled calls are still sent");
     }
 
     #[tokio::test]

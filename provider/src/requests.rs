@@ -137,7 +137,7 @@ where
     RequestBatcher::new(limit, move |items| send(client.clone(), items))
 }
 
-/// Each request invalidates a part of the cache, also when it fails: the change may have been made all the same.
+/// Each request invalidates a part of the cache, also when it fails: the change may still have been made.
 fn change_batcher<I, A, Fut>(
     client: &Admin,
     cache: &Arc<ClusterCache>,
@@ -166,7 +166,7 @@ pub(crate) fn missing_answer(request: &str, subject: &str) -> Error {
     Error::Answer {
         what: request.to_owned(),
         server: "The broker".to_owned(),
-        reason: format!("it says nothing of {subject:?}"),
+        reason: format!("it has no result for {subject:?}"),
     }
 }
 

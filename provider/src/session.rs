@@ -2,7 +2,7 @@
 //! failure is reported.
 //!
 //! A plan makes one attempt, and its failure is reported once. An apply waits until the cluster is ready, because the same
-//! apply may create the cluster; an error that time does not heal ends the wait at once. Terraform shows no message of a
+//! apply may create the cluster; a permanent error ends the wait at once. Terraform shows no message of a
 //! provider before the call has ended, so the plan warns that the apply will wait, and the apply writes to the terminal itself.
 
 use std::collections::HashSet;
@@ -73,8 +73,8 @@ impl Default for ConnectionTimeouts {
 
 /// The error of everything that needs a cluster when the provider block has none.
 fn no_cluster_error() -> Error {
-    let sentence = "No cluster is named. Set cluster in the provider block (or LOCKGATE_CLUSTER), or bootstrap_servers \
-                    (or LOCKGATE_BOOTSTRAP_SERVERS) with tls and sasl.";
+    let sentence = "No cluster is configured. Set cluster in the provider block (or LOCKGATE_CLUSTER), or \
+         bootstrap_servers (or LOCKGATE_BOOTSTRAP_SERVERS) with tls and sasl.";
     Error::Settings(sentence.to_owned())
 }
 
@@ -89,7 +89,7 @@ pub enum ChangeKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionFailure {
     pub error: Error,
-    /// How long the apply waited; `None` when time does not heal the error.
+    /// How long the apply waited; `None` for a permanent error.
     waited: Option<Duration>,
     /// The call was for an existing resource, so the cluster has existed.
     cluster_existed: bool,
@@ -309,7 +309,7 @@ impl Session {
             if logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
                 let (cluster, waited_seconds) = (configured.connector.cluster_name(), since.elapsed().as_secs());
                 tracing::warn!(%error, cluster, waited_seconds, "waiting for cluster");
-                terminal::print(&format!("lockgate: waiting for {cluster} since {waited_seconds} s: {error}"));
+                terminal::print(&format!("lockgate: waiting for {cluster} ({waited_seconds} s elapsed): {error}"));
                 logged = Some(Instant::now());
             }
             tokio::select! {
@@ -321,16 +321,16 @@ impl Session {
 
     /// Whether this cause is reported for the first time. It is reported once, and not for each resource.
     pub(crate) fn is_first_report(&self, cause: &str) -> bool {
-        self.reported.lock().expect("nothing panics while it holds the lock").insert(cause.to_owned())
+        self.reported.lock().expect("the lock is not poisoned").insert(cause.to_owned())
     }
 
     /// The error for a failed connection, the first time only. On `None` the caller may return its state unchanged: the first
     /// error fails the whole operation.
     pub fn connection_error_once(&self, failure: &ConnectionFailure) -> Option<Diagnostic> {
-        self.is_first_report("failure").then(|| Diagnostic::error("The cluster cannot be reached", failure.to_string()))
+        self.is_first_report("failure").then(|| Diagnostic::error("The cluster is unreachable", failure.to_string()))
     }
 
-    /// The warning of a plan without a connection, the first time only. It is no error, because the apply may create the
+    /// The warning of a plan without a connection, the first time only. It is not an error, because the apply may create the
     /// cluster, unless none is named.
     pub async fn unreachable_warning_once(&self) -> Option<Diagnostic> {
         let PlanConnection::Failed(failure) = self.plan_connection().await else { return None };
@@ -343,13 +343,13 @@ impl Session {
             (configured.connector.cluster_name(), &failure.error, configured.timeouts.ready);
         let outlook = if error.is_transient() {
             format!(
-                "If the same apply makes the cluster, there is nothing to do: it waits up to {ready:?} (timeouts.ready) for it. \
-                 If not, correct the provider block first."
+                "If the same apply creates the cluster, there is nothing to do: it waits up to {ready:?} \
+                 (timeouts.ready) for it. If not, correct the provider block first."
             )
         } else {
-            "The apply will fail for the same reason, unless it changes that itself.".to_owned()
+            "The apply will fail for the same reason, unless it fixes the cause itself.".to_owned()
         };
-        let summary = format!("There was no way to the cluster {cluster_name} at the time of the plan");
+        let summary = format!("Cluster {cluster_name} unreachable during plan");
         Some(Diagnostic::warning(summary, format!("{error} {outlook}")))
     }
 
@@ -367,8 +367,14 @@ impl Session {
     /// The error for a change without a connection: the first time with the cause, then short.
     pub fn change_error(&self, what: &str, failure: &ConnectionFailure) -> Diagnostic {
         self.connection_error_once(failure).map_or_else(
-            || Diagnostic::error(format!("Could not {what}"), "The cluster cannot be reached; another error says why."),
-            |full| Diagnostic::error(format!("Could not {what}: the cluster cannot be reached"), full.detail),
+            || {
+                Diagnostic::error(
+                    format!("Could not {what}"),
+                    "The cluster is unreachable; see the other error for the \
+                 cause.",
+                )
+            },
+            |full| Diagnostic::error(format!("Could not {what}: the cluster is unreachable"), full.detail),
         )
     }
 }
@@ -558,7 +564,7 @@ mod tests {
         let error = session.apply_connection(ChangeKind::CreateOrUpdate).await.err().expect("refused");
         assert_eq!(attempts.load(Ordering::SeqCst), 1);
         assert!(session.change_error("create a topic", &error).detail.contains("wrong password"));
-        assert!(session.change_error("create a topic", &error).detail.contains("another error says why"));
+        assert!(session.change_error("create a topic", &error).detail.contains("see the other error"));
     }
 
     #[tokio::test]

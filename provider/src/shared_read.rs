@@ -55,7 +55,7 @@ impl<T> SharedRead<T> {
     where
         Fut: Future<Output = Result<T>>,
     {
-        let attempt = Arc::clone(&self.current.lock().expect("nothing panics while it holds the lock"));
+        let attempt = Arc::clone(&self.current.lock().expect("the lock is not poisoned"));
         let result = attempt.result.get_or_init(|| async { read().await.map(Arc::new) }).await;
         result.clone().map_err(|error| match attempt.is_reported.swap(true, Ordering::SeqCst) {
             false => ReadError::Shared { what: self.what, error },
@@ -65,7 +65,7 @@ impl<T> SharedRead<T> {
 
     /// Makes the next call read again.
     pub(crate) fn invalidate(&self) {
-        *self.current.lock().expect("nothing panics while it holds the lock") = ReadAttempt::new();
+        *self.current.lock().expect("the lock is not poisoned") = ReadAttempt::new();
     }
 }
 

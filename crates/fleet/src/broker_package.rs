@@ -36,8 +36,8 @@ impl BrokerPackage {
         {
             let (image_major, image_minor) = IMAGE_GLIBC;
             return Err(format!(
-                "{} needs glibc {major}.{minor}, but the cloud's stock image has {image_major}.{image_minor}. Name a package of Lockgate that \
-                 was built for it",
+                "{} needs glibc {major}.{minor}, but the cloud's stock image has {image_major}.{image_minor}. Use a \
+                 Lockgate package that was built for that image",
                 path.display()
             ));
         }

@@ -7,7 +7,7 @@ use flate2::write::GzEncoder;
 use toml::{Table, Value};
 
 use crate::error::FleetError;
-use crate::run::{HOSTS_AT_ONCE, Member, Run};
+use crate::run::{Member, PARALLEL_HOSTS, Run};
 
 /// Folder in the archive.
 const FOLDER: &str = "lockgate-support";
@@ -20,7 +20,7 @@ type Files = Vec<(String, Vec<u8>)>;
 pub(crate) async fn collect<'a>(run: &Run<'a>) -> Result<Vec<u8>, FleetError> {
     let status = serde_json::to_vec_pretty(&run.status().await).unwrap_or_default();
     let collect = |member: &'a Member| async move { host_files(member).await.map_err(|error| member.problem(error)) };
-    let collected = run.on_each(run.members.values(), HOSTS_AT_ONCE, collect).await;
+    let collected = run.on_each(run.members.values(), PARALLEL_HOSTS, collect).await;
     let mut files = vec![("status.json".to_owned(), status)];
     for (host, reports) in collected.results {
         files.extend(reports.into_iter().map(|(name, content)| (format!("{host}/{name}"), content)));
@@ -59,7 +59,7 @@ fn without_secrets(config: &str) -> String {
             table.iter_mut().for_each(|(name, value)| replace_secrets(name, value));
             table.to_string()
         }
-        Err(error) => format!("# The configuration is not TOML: {}\n", error.message()),
+        Err(error) => format!("# The configuration is not valid TOML: {}\n", error.message()),
     }
 }
 

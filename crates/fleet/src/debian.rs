@@ -46,7 +46,7 @@ pub(crate) fn package(program: &Payload) -> io::Result<Vec<u8>> {
 }
 
 fn control_file(program: &Payload) -> String {
-    let PayloadKind::Program { glibc } = program.kind else { panic!("a package is not packed again") };
+    let PayloadKind::Program { glibc } = program.kind else { panic!("the payload must be a program, not a package") };
     let (major, minor) = glibc.unwrap_or((2, 0));
     let architecture = if program.architecture == Some("aarch64") { "arm64" } else { "amd64" };
     include_str!("../../../packaging/deb/control")

@@ -24,7 +24,10 @@ pub(crate) fn parse(text: &str) -> Result<BTreeMap<String, Secret>, Vec<String>>
 pub(crate) fn check(variables: &BTreeMap<String, Secret>) -> Result<(), Vec<String>> {
     let wrong = variables.iter().filter_map(|(name, value)| {
         if !is_name(name) {
-            return Some(format!("environment: {name:?} is not a name; it must consist of letters, digits and '_'"));
+            return Some(format!(
+                "environment: {name:?} is not a valid variable name; it must consist of letters, digits \
+                 and '_'"
+            ));
         }
         value.expose().contains('\0').then(|| format!("environment: the value of {name} contains a NUL character"))
     });

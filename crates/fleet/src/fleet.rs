@@ -178,7 +178,7 @@ impl Fleet {
     fn member(&self, name: &str) -> Result<&Member, FleetError> {
         self.members.get(name).ok_or_else(|| {
             let known = self.members.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-            FleetError::Definition(vec![format!("there is no host {name:?}; the fleet has {known}")])
+            FleetError::Definition(vec![format!("host {name:?} not found; the fleet has {known}")])
         })
     }
 
@@ -201,8 +201,9 @@ fn read_payload(definition: &FleetDefinition, program: &std::path::Path, config:
     };
     let payload = payload.map_err(|problem| vec![problem])?;
     if let Some(wanted) = definition.version.as_ref().filter(|wanted| **wanted != payload.version) {
-        let remedy = if payload.is_package() { "name another package" } else { "use `lockgate` of that version" };
-        return Err(vec![format!("version: the fleet is to run {wanted}, and this is {}; {remedy}", payload.version)]);
+        let remedy =
+            if payload.is_package() { "set `package` to that version" } else { "use `lockgate` of that version" };
+        return Err(vec![format!("version: the fleet must run {wanted}, but this is {}; {remedy}", payload.version)]);
     }
     if !payload.is_package() {
         settings_check::check(program, config)?;
@@ -230,7 +231,7 @@ fn common_files(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result<
     };
     let metrics_token = metrics_token.map(|token| Secret::from(token.expose().trim()));
     if metrics_token.as_ref().is_some_and(|token| token.expose().is_empty()) {
-        return Err(vec!["metrics_token_file: the token is empty, so nobody could read metrics".to_owned()]);
+        return Err(vec!["metrics_token_file: the token must not be empty".to_owned()]);
     }
     Ok(CommonFiles { environment, metrics_token })
 }

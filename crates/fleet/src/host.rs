@@ -41,8 +41,8 @@ pub(crate) enum Readiness {
     Failed(String),
 }
 
-/// What a new configuration is tried with before anything changes.
-pub(crate) struct Trial<'a> {
+/// What a new configuration is checked with before anything changes.
+pub(crate) struct ConfigCheck<'a> {
     /// `None`: the installed program.
     pub payload: Option<&'a Payload>,
     /// Files as they will be.
@@ -72,7 +72,7 @@ pub(crate) trait Host: Send + Sync {
     async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult;
 
     /// Lets the program check the new configuration, and whether the bucket can be used from here. Returns what is wrong.
-    async fn check(&self, trial: Trial<'_>) -> HostResult<Vec<String>>;
+    async fn check(&self, check: ConfigCheck<'_>) -> HostResult<Vec<String>>;
 
     /// Installs what was uploaded, with the files that a program needs and a package has. The running broker continues.
     async fn install(&self, payload: &Payload, service_files: &[HostFile]) -> HostResult;

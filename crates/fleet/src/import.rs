@@ -22,7 +22,7 @@ pub(crate) fn read_definition(
         let config = match found.config.as_ref().map(|text| text.parse::<Table>()) {
             Some(Ok(config)) => config,
             Some(Err(error)) => {
-                problems.push(problem(name, format!("{} is not TOML: {}", files::CONFIG, error.message())));
+                problems.push(problem(name, format!("{} is not valid TOML: {}", files::CONFIG, error.message())));
                 continue;
             }
             None => {

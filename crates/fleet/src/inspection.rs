@@ -152,7 +152,7 @@ impl ServiceState {
     pub(crate) fn set(&mut self, name: &str, value: &str) {
         match name {
             "UnitFileState" => self.is_enabled = value == "enabled",
-            // A broker that reloads its configuration goes on serving.
+            // A broker that reloads its configuration keeps serving.
             "ActiveState" => self.is_active = matches!(value, "active" | "reloading"),
             "MainPID" => self.has_process = value != "0",
             // Such as: Thu 2026-12-24 07:49:46.123456 UTC

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use crate::error::{FleetError, HostProblem};
 use crate::fleet::LogOptions;
 use crate::host::LogLine;
-use crate::run::{HOSTS_AT_ONCE, Member, Run};
+use crate::run::{Member, PARALLEL_HOSTS, Run};
 
 /// Interval between looks for new lines.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ async fn read<'a>(
         let after = read_after.get(member.name.as_str()).map(String::as_str);
         member.host.log(lines, after).await.map_err(|error| member.problem(error))
     };
-    let logs = run.on_each(members.iter().copied(), HOSTS_AT_ONCE, read).await;
+    let logs = run.on_each(members.iter().copied(), PARALLEL_HOSTS, read).await;
     let mut merged: Vec<(&str, LogLine)> = Vec::new();
     for (name, lines) in logs.results {
         if let Some(last) = lines.last() {

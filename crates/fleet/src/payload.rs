@@ -86,7 +86,7 @@ impl Payload {
         let content = read(path)?;
         let described = package::read(&content).map_err(|reason| format!("{}: {reason}", path.display()))?;
         if described.name != "lockgate" {
-            return Err(format!("{} is a package of {:?}; lockgate is needed", path.display(), described.name));
+            return Err(format!("{} is the package {:?}, not lockgate", path.display(), described.name));
         }
         Ok(Self {
             kind: PayloadKind::Package {
@@ -133,11 +133,13 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
 
 /// The version that `lockgate --version` prints.
 fn version_of(program: &Path) -> Result<String, String> {
-    let failed = |reason: String| format!("{} --version fails: {reason}", program.display());
+    let failed = |reason: String| format!("{} --version failed: {reason}", program.display());
     let output = command(program).arg("--version").output().map_err(|error| failed(error.to_string()))?;
     let printed = String::from_utf8_lossy(&output.stdout);
     let version = ProgramVersion::parse(&printed).filter(|_| output.status.success());
-    version.map(|parsed| parsed.version.to_owned()).ok_or_else(|| failed(format!("it prints {:?}", printed.trim())))
+    version
+        .map(|parsed| parsed.version.to_owned())
+        .ok_or_else(|| failed(format!("unexpected output {:?}", printed.trim())))
 }
 
 /// Runs this file, also if its path has no slash and would be looked up in PATH.
@@ -153,7 +155,7 @@ pub(crate) fn sha256(content: &[u8]) -> String {
 fn gzip(content: &[u8]) -> Arc<[u8]> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     let packed = encoder.write_all(content).and_then(|()| encoder.finish());
-    packed.expect("memory accepts all bytes").into()
+    packed.expect("writing to a Vec cannot fail").into()
 }
 
 /// The machine in the header of an ELF file with 64 bits.

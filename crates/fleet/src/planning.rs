@@ -132,20 +132,20 @@ fn payload_problems(payload: &Payload, found: &Inspection) -> Vec<String> {
     if payload.architecture.is_some_and(|built| built != found.architecture) {
         let built = payload.architecture.unwrap_or_default();
         let remedy = "set `package` to one for its architecture";
-        problems.push(format!("the machine is {}, and the program is for {built}; {remedy}", found.architecture));
+        problems.push(format!("the machine is {}, but the program is for {built}; {remedy}", found.architecture));
     }
     let needed_space = match &payload.kind {
         PayloadKind::Program { glibc } => {
             if let Some((major, minor)) = glibc.filter(|needed| found.glibc < Some(*needed)) {
                 let present = found.glibc.map_or("none".to_owned(), |(major, minor)| format!("{major}.{minor}"));
-                problems.push(format!("the program needs glibc {major}.{minor}, and the machine has {present}"));
+                problems.push(format!("the program needs glibc {major}.{minor}, but the machine has {present}"));
             }
             vec![("/usr/bin", payload.size)]
         }
         PayloadKind::Package { format, name } => {
             if found.package_format != Some(*format) {
                 let wanted = if found.package_format == Some(PackageFormat::Deb) { "a .deb" } else { "an .rpm" };
-                problems.push(format!("{name} does not fit the machine's distribution, which needs {wanted}"));
+                problems.push(format!("{name} does not match the machine's distribution, which needs {wanted}"));
             }
             vec![("/var/cache", payload.size), ("/usr/bin", payload.size * UNPACKED_FACTOR)]
         }
@@ -154,7 +154,7 @@ fn payload_problems(payload: &Payload, found: &Inspection) -> Vec<String> {
         let free = found.free.get(folder).copied().unwrap_or_default();
         if free < size + SPACE_MARGIN {
             let [needed, free] = [size + SPACE_MARGIN, free].map(|bytes| bytes >> 20);
-            problems.push(format!("{folder} has {free} MiB of free space, and {needed} MiB are needed"));
+            problems.push(format!("{folder} has {free} MiB of free space, but {needed} MiB are needed"));
         }
     }
     problems
@@ -166,8 +166,8 @@ fn version_change(payload: &Payload, found: &Inspection) -> Result<Option<Change
     let installed = found.package.as_ref().or(found.version.as_ref());
     if let Some(installed) = installed.filter(|installed| is_older(wanted, installed)) {
         return Err(format!(
-            "version {installed} is installed, and this is {wanted}; a broker cannot go back to an older version, so use {installed} or a \
-             newer one"
+            "version {installed} is installed, but this is {wanted}; downgrades are not supported, so use {installed} or \
+             newer"
         ));
     }
     let mut to = wanted.clone();
@@ -303,9 +303,7 @@ fn port_problems(wanted: &Table, found: &Inspection) -> Vec<String> {
     let own: BTreeSet<u16> = present.map(|config| ports(&config)).into_iter().flatten().map(|(_, port)| port).collect();
     let taken = ports(wanted).into_iter().filter(|(_, port)| found.listening.contains(port) && !own.contains(port));
     let sentence = |(setting, port)| {
-        format!(
-            "port {port} ({setting}) is used by another program, which this command shows: ss -ltnp sport = :{port}"
-        )
+        format!("port {port} ({setting}) is already in use; find the program with: ss -ltnp sport = :{port}")
     };
     taken.map(sentence).collect()
 }

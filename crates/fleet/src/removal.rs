@@ -1,4 +1,4 @@
-//! Stops brokers for good, and tells what the hosts are now.
+//! Stops brokers permanently, and reports the status of hosts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::inspection::Inspection;
 use crate::plan::{HostState, HostStatus};
 use crate::planning;
 use crate::progress::Step;
-use crate::run::{HOSTS_AT_ONCE, Member, Run};
+use crate::run::{Member, PARALLEL_HOSTS, Run};
 
 /// Interval between attempts to reach a new machine.
 const CONNECT_INTERVAL: Duration = Duration::from_secs(2);
@@ -31,8 +31,8 @@ impl<'a> Run<'a> {
             })?;
             self.hand_over(member, &found, &status).await?;
         } else if found.service.has_process {
-            let reason = "is a single broker, so its topics would become unavailable. To stop it all the same, run there: \
-                          systemctl disable --now lockgate";
+            let reason = "is a single broker, so its topics would become unavailable. To stop it anyway, run on the \
+                 host: systemctl disable --now lockgate";
             return Err(refuse(member.problem(reason)));
         }
         self.report(member, Step::Stopping);
@@ -50,7 +50,7 @@ impl<'a> Run<'a> {
                 Err(error) => Err(member.problem(error)),
             }
         };
-        let locks = self.on_each(self.members.values(), HOSTS_AT_ONCE, lock).await;
+        let locks = self.on_each(self.members.values(), PARALLEL_HOSTS, lock).await;
         if !locks.problems.is_empty() {
             return Err(FleetError::Refused(locks.problems));
         }
@@ -74,8 +74,8 @@ impl<'a> Run<'a> {
     async fn hand_over(&self, member: &Member, found: &Inspection, status: &ClusterStatus) -> Result<(), FleetError> {
         let Some(broker) = status.find(&member.peer_addresses(Some(found))) else { return Ok(()) };
         if status.brokers.len() == 1 {
-            let reason = "is the last broker of its cluster. To stop it and make its topics unavailable, run there: \
-                          systemctl disable --now lockgate";
+            let reason = "is the last broker of its cluster. To stop it and make its topics unavailable, run on the \
+                 host: systemctl disable --now lockgate";
             return Err(FleetError::Refused(vec![member.problem(reason)]));
         }
         self.report(member, Step::Draining);
@@ -112,7 +112,7 @@ impl<'a> Run<'a> {
                 }
             }
         };
-        let connected = self.on_each(self.members.values(), HOSTS_AT_ONCE, connect).await;
+        let connected = self.on_each(self.members.values(), PARALLEL_HOSTS, connect).await;
         if connected.problems.is_empty() { Ok(()) } else { Err(FleetError::Refused(connected.problems)) }
     }
 
@@ -123,7 +123,8 @@ impl<'a> Run<'a> {
             member.host.readiness(Duration::ZERO).await.map_err(|error| member.problem(error))
         };
         let running = found.results.iter().filter(|(_, found)| found.service.has_process);
-        let mut ready = self.on_each(running.map(|(name, _)| &self.members[*name]), HOSTS_AT_ONCE, ready).await.results;
+        let mut ready =
+            self.on_each(running.map(|(name, _)| &self.members[*name]), PARALLEL_HOSTS, ready).await.results;
         let mut hosts: BTreeMap<_, _> = found
             .results
             .iter()
@@ -166,7 +167,7 @@ fn unknown(problem: HostProblem) -> HostStatus {
     HostStatus {
         state: HostState::Stopped,
         version: None,
-        ready: Err("the host cannot be reached".to_owned()),
+        ready: Err("the host is unreachable".to_owned()),
         broker: None,
         shards: Vec::new(),
         is_controller: false,

@@ -9,13 +9,13 @@ use tokio::time::Instant;
 use crate::cluster::{BrokerStatus, ClusterStatus};
 use crate::error::{FleetError, HostProblem};
 use crate::files::{CONFIG, ENVIRONMENT};
-use crate::host::{HostError, Readiness, Trial};
+use crate::host::{ConfigCheck, HostError, Readiness};
 use crate::inspection::{Inspection, Mark};
 use crate::payload::Payload;
 use crate::plan::{Change, FleetPlan};
 use crate::planning::{self, HostWork, Scope};
 use crate::progress::Step;
-use crate::run::{HOSTS_AT_ONCE, INSTALLATIONS_AT_ONCE, Member, Run, Survey, home_of};
+use crate::run::{FleetState, Member, PARALLEL_HOSTS, PARALLEL_INSTALLATIONS, Run, home_of};
 
 /// Interval at which a waiting run reports the present reason.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -27,18 +27,18 @@ impl<'a> Run<'a> {
     /// What [`Self::apply`] would do.
     pub(crate) async fn preview(&self, payload: &Payload) -> Result<FleetPlan, FleetError> {
         let found = self.inspect(self.members.values()).await;
-        let (work, survey) = self.examine(found.results, found.problems, payload, Scope::Everything).await?;
-        Ok(self.fleet_plan(&work, &survey))
+        let (work, state) = self.examine(found.results, found.problems, payload, Scope::Everything).await?;
+        Ok(self.fleet_plan(&work, &state))
     }
 
     pub(crate) async fn apply(&self, payload: &Payload, scope: Scope) -> Result<FleetPlan, FleetError> {
         let locks = self.lock().await;
         let found = self.inspect(locks.results.keys().map(|name| &self.members[*name])).await;
         let problems = [locks.problems, found.problems].concat();
-        let (work, survey) = self.examine(found.results, problems, payload, scope).await?;
+        let (work, state) = self.examine(found.results, problems, payload, scope).await?;
         self.prepare(payload, &work).await?;
-        self.carry_out(Some(payload), &work, &survey).await?;
-        Ok(self.fleet_plan(&work, &survey))
+        self.carry_out(Some(payload), &work, &state).await?;
+        Ok(self.fleet_plan(&work, &state))
     }
 
     /// Restarts all brokers, or those that an interrupted run has left.
@@ -53,19 +53,19 @@ impl<'a> Run<'a> {
         if !problems.is_empty() {
             return Err(FleetError::Refused(problems));
         }
-        let survey = Survey { status: self.cluster_status(&found.results).await.ok(), inspections: found.results };
-        let is_continued = self.mark_restarts(&survey).await?;
-        let selected = survey.inspections.iter().filter(|(_, found)| {
+        let state = FleetState { status: self.cluster_status(&found.results).await.ok(), inspections: found.results };
+        let is_continued = self.mark_restarts(&state).await?;
+        let selected = state.inspections.iter().filter(|(_, found)| {
             !is_continued || found.marks.contains(&Mark::Restart) || planning::has_unread_files(found)
         });
         let work: Work<'a> = selected.map(|(name, found)| (*name, HostWork::restart(found))).collect();
-        self.carry_out(None, &work, &survey).await
+        self.carry_out(None, &work, &state).await
     }
 
     /// Marks all brokers, unless an interrupted run has done that. Each step is completed on all hosts before the next one starts, so a
     /// run counts as started when all brokers are marked. The playbook `rolling_restart` does the same.
-    async fn mark_restarts(&self, survey: &Survey<'a>) -> Result<bool, FleetError> {
-        let is_set = |mark| survey.inspections.values().any(|found| found.marks.contains(&mark));
+    async fn mark_restarts(&self, state: &FleetState<'a>) -> Result<bool, FleetError> {
+        let is_set = |mark| state.inspections.values().any(|found| found.marks.contains(&mark));
         if is_set(Mark::Restart) && is_set(Mark::Roll) {
             return Ok(true);
         }
@@ -73,7 +73,7 @@ impl<'a> Run<'a> {
             let set = |member: &'a Member| async move {
                 member.host.set_mark(mark, value).await.map_err(|error| member.problem(error))
             };
-            self.on_each(self.members.values(), HOSTS_AT_ONCE, set).await.or_failed()?;
+            self.on_each(self.members.values(), PARALLEL_HOSTS, set).await.or_failed()?;
         }
         Ok(false)
     }
@@ -85,7 +85,7 @@ impl<'a> Run<'a> {
         mut problems: Vec<HostProblem>,
         payload: &Payload,
         scope: Scope,
-    ) -> Result<(Work<'a>, Survey<'a>), FleetError> {
+    ) -> Result<(Work<'a>, FleetState<'a>), FleetError> {
         let planned = self.plan(&inspections, payload, scope);
         problems.extend(planned.problems);
         if scope == Scope::Everything {
@@ -97,7 +97,7 @@ impl<'a> Run<'a> {
             return Err(FleetError::Refused(problems));
         }
         let status = self.cluster_status(&inspections).await.ok();
-        Ok((planned.results, Survey { inspections, status }))
+        Ok((planned.results, FleetState { inspections, status }))
     }
 
     /// A broker would leave its records behind in another cluster or folder. One that never became ready has none.
@@ -106,8 +106,8 @@ impl<'a> Run<'a> {
         let (present, wanted) = (home_of(&present), home_of(&member.files.config));
         (present != wanted).then(|| {
             member.problem(format!(
-                "the broker runs with {present}, and its records would stay there. If it is to start anew with {wanted}, stop it first: \
-                 systemctl disable --now lockgate"
+                "the broker runs with {present}, and its records would stay there. To start it empty with {wanted}, stop \
+                 it first: systemctl disable --now lockgate"
             ))
         })
     }
@@ -119,12 +119,12 @@ impl<'a> Run<'a> {
             member.host.upload(payload, &sent).await.map_err(|error| member.problem(error))
         };
         let installed = work.iter().filter(|(_, work)| work.install).map(|(name, _)| &self.members[*name]);
-        let uploaded = self.on_each(installed, INSTALLATIONS_AT_ONCE, upload).await;
+        let uploaded = self.on_each(installed, PARALLEL_INSTALLATIONS, upload).await;
         let check = |member: &'a Member| async move {
             let payload = work[member.name.as_str()].install.then_some(payload);
             let files = &member.files.files;
             self.report(member, Step::Checking);
-            member.host.check(Trial { payload, files }).await.map_err(|error| member.problem(error))
+            member.host.check(ConfigCheck { payload, files }).await.map_err(|error| member.problem(error))
         };
         let is_uploaded = |name: &str| uploaded.results.contains_key(name);
         let is_checked = |name: &str, work: &HostWork| match work.install {
@@ -132,7 +132,7 @@ impl<'a> Run<'a> {
             false => work.files.iter().any(|file| [CONFIG, ENVIRONMENT].contains(&file.path)),
         };
         let checked = work.iter().filter(|(name, work)| is_checked(name, work)).map(|(name, _)| &self.members[*name]);
-        let checked = self.on_each(checked, HOSTS_AT_ONCE, check).await;
+        let checked = self.on_each(checked, PARALLEL_HOSTS, check).await;
         let mut problems = [uploaded.problems, checked.problems].concat();
         for (name, reasons) in checked.results {
             problems.extend(reasons.iter().map(|reason| self.members[name].problem(reason)));
@@ -141,30 +141,30 @@ impl<'a> Run<'a> {
     }
 
     /// Id of a host's broker in its cluster.
-    fn broker_of(&self, name: &str, survey: &Survey<'a>) -> Option<i32> {
-        let addresses = self.members[name].peer_addresses(survey.inspections.get(name));
-        Some(survey.status.as_ref()?.find(&addresses)?.id)
+    fn broker_of(&self, name: &str, state: &FleetState<'a>) -> Option<i32> {
+        let addresses = self.members[name].peer_addresses(state.inspections.get(name));
+        Some(state.status.as_ref()?.find(&addresses)?.id)
     }
 
     async fn carry_out(
         &self,
         payload: Option<&Payload>,
         work: &Work<'a>,
-        survey: &Survey<'a>,
+        state: &FleetState<'a>,
     ) -> Result<(), FleetError> {
         let is_serving = |name: &str| {
-            let broker = self.broker_of(name, survey);
+            let broker = self.broker_of(name, state);
             let has_shards =
-                broker.zip(survey.status.as_ref()).is_some_and(|(id, status)| !status.shards_of(id).is_empty());
-            survey.inspections[name].service.is_active || has_shards
+                broker.zip(state.status.as_ref()).is_some_and(|(id, status)| !status.shards_of(id).is_empty());
+            state.inspections[name].service.is_active || has_shards
         };
         let (one_by_one, at_once): (Vec<_>, Vec<_>) =
             work.iter().partition(|(name, work)| work.plan.restart && is_serving(name));
-        self.bring_up(payload, &at_once, survey).await?;
+        self.bring_up(payload, &at_once, state).await?;
         let runs =
-            |name: &str| survey.inspections[name].service.has_process || work.get(name).is_some_and(|work| work.start);
-        let running = survey.inspections.keys().filter(|name| runs(name)).count();
-        self.replace(payload, &one_by_one, survey, running).await
+            |name: &str| state.inspections[name].service.has_process || work.get(name).is_some_and(|work| work.start);
+        let running = state.inspections.keys().filter(|name| runs(name)).count();
+        self.replace(payload, &one_by_one, state, running).await
     }
 
     /// Work that interrupts no client. Also waits for brokers that an interrupted run has started.
@@ -172,34 +172,34 @@ impl<'a> Run<'a> {
         &self,
         payload: Option<&Payload>,
         work: &[(&&'a str, &HostWork)],
-        survey: &Survey<'a>,
+        state: &FleetState<'a>,
     ) -> Result<(), FleetError> {
         let work: BTreeMap<&str, &HostWork> = work.iter().map(|(name, work)| (**name, *work)).collect();
         let work = &work;
         let is_restarted = &|name: &str| work.get(name).is_some_and(|work| work.start || work.plan.restart);
         let is_awaited = &|name: &str| {
-            let service = &survey.inspections[name].service;
+            let service = &state.inspections[name].service;
             is_restarted(name) || (service.has_process && !service.is_active)
         };
         let start = |member: &'a Member| async move {
             let name = member.name.as_str();
-            self.begin(member, payload, work[name], survey).await?;
+            self.begin(member, payload, work[name], state).await?;
             if !is_awaited(name) {
                 self.report(member, Step::Done);
             }
             Ok(())
         };
         let members = work.keys().map(|name| &self.members[*name]);
-        self.on_each(members, INSTALLATIONS_AT_ONCE, start).await.or_failed()?;
+        self.on_each(members, PARALLEL_INSTALLATIONS, start).await.or_failed()?;
         let wait = |member: &'a Member| async move {
             self.wait_until_ready(member).await?;
             let marks = if is_restarted(&member.name) { &[Mark::Drain, Mark::Restart][..] } else { &[Mark::Drain] };
-            self.clear_marks(member, &survey.inspections[member.name.as_str()], marks).await?;
+            self.clear_marks(member, &state.inspections[member.name.as_str()], marks).await?;
             self.report(member, Step::Done);
             Ok(())
         };
         // All at once, because a broker may need the others to become ready.
-        let awaited: Vec<_> = survey.inspections.keys().filter(|name| is_awaited(name)).collect();
+        let awaited: Vec<_> = state.inspections.keys().filter(|name| is_awaited(name)).collect();
         let count = awaited.len().max(1);
         self.on_each(awaited.into_iter().map(|name| &self.members[*name]), count, wait).await.or_failed()
     }
@@ -209,9 +209,9 @@ impl<'a> Run<'a> {
         member: &Member,
         payload: Option<&Payload>,
         work: &HostWork,
-        survey: &Survey<'a>,
+        state: &FleetState<'a>,
     ) -> MemberResult {
-        let found = &survey.inspections[member.name.as_str()];
+        let found = &state.inspections[member.name.as_str()];
         self.put_in_place(member, payload, work).await?;
         if work.plan.restart {
             self.report(member, Step::Restarting);
@@ -220,7 +220,7 @@ impl<'a> Run<'a> {
             self.report(member, Step::Starting);
             member.host.start().await.map_err(|error| member.problem(error))?;
         } else if planning::is_left_drained(work, found)
-            && let Some(broker) = self.broker_of(&member.name, survey)
+            && let Some(broker) = self.broker_of(&member.name, state)
         {
             member.host.resume(broker).await.map_err(|error| member.problem(error))?;
             self.clear_marks(member, found, &[Mark::Drain]).await?;
@@ -233,34 +233,34 @@ impl<'a> Run<'a> {
         &self,
         payload: Option<&Payload>,
         work: &[(&&'a str, &'w HostWork)],
-        survey: &Survey<'a>,
+        state: &FleetState<'a>,
         running: usize,
     ) -> Result<(), FleetError> {
         if work.is_empty() {
             return Ok(());
         }
-        let status = self.cluster_status(&survey.inspections).await.ok().filter(|_| self.is_cluster);
+        let status = self.cluster_status(&state.inspections).await.ok().filter(|_| self.is_cluster);
         let status = status.unwrap_or_default();
-        let turn = |(name, work): &(&&'a str, &'w HostWork)| {
+        let restart = |(name, work): &(&&'a str, &'w HostWork)| {
             let member = &self.members[**name];
-            let broker = status.find(&member.peer_addresses(survey.inspections.get(**name))).cloned();
-            Turn { member, work, broker }
+            let broker = status.find(&member.peer_addresses(state.inspections.get(**name))).cloned();
+            Restart { member, work, broker }
         };
-        let mut turns: Vec<_> = work.iter().map(turn).collect();
-        turns.sort_by_key(|turn| match &turn.broker {
+        let mut restarts: Vec<_> = work.iter().map(restart).collect();
+        restarts.sort_by_key(|restart| match &restart.broker {
             Some(broker) if Some(broker.id) == status.controller => 2,
-            _ => u8::from(!turn.is_away()),
+            _ => u8::from(!restart.is_away()),
         });
-        let mut expected = self.brokers_taking_shards(&status, survey, running, &turns);
+        let mut expected = self.brokers_taking_shards(&status, state, running, &restarts);
         let mut is_balanced = false;
-        for turn in &turns {
-            if !is_balanced && !turn.is_away() {
-                self.wait_until_balanced(turn.member, expected).await.map_err(failed)?;
+        for restart in &restarts {
+            if !is_balanced && !restart.is_away() {
+                self.wait_until_balanced(restart.member, expected).await.map_err(failed)?;
             }
-            expected += usize::from(turn.is_away());
+            expected += usize::from(restart.is_away());
             let others = status.brokers.len() > 1;
-            self.renew(payload, turn, others, expected).await.map_err(|problem| {
-                self.report(turn.member, Step::Failed { message: problem.message.clone() });
+            self.renew(payload, restart, others, expected).await.map_err(|problem| {
+                self.report(restart.member, Step::Failed { message: problem.message.clone() });
                 failed(problem)
             })?;
             is_balanced = true;
@@ -272,33 +272,33 @@ impl<'a> Run<'a> {
     fn brokers_taking_shards(
         &self,
         status: &ClusterStatus,
-        survey: &Survey<'a>,
+        state: &FleetState<'a>,
         running: usize,
-        turns: &[Turn<'a, '_>],
+        restarts: &[Restart<'a, '_>],
     ) -> usize {
         let addresses: Vec<_> = self
             .members
             .values()
-            .flat_map(|member| member.peer_addresses(survey.inspections.get(member.name.as_str())))
+            .flat_map(|member| member.peer_addresses(state.inspections.get(member.name.as_str())))
             .collect();
         let is_listed =
             |broker: &BrokerStatus| broker.address.as_ref().is_some_and(|address| addresses.contains(address));
         let unlisted = status.brokers.iter().filter(|broker| !broker.draining && !is_listed(broker)).count();
-        let is_turn = |id| turns.iter().any(|turn| turn.broker.as_ref().is_some_and(|broker| broker.id == id));
+        let is_restarted = |id| restarts.iter().any(|restart| restart.broker.as_ref().is_some_and(|broker| broker.id == id));
         let drained =
-            status.brokers.iter().filter(|broker| broker.draining && is_listed(broker) && !is_turn(broker.id)).count();
-        let away = turns.iter().filter(|turn| turn.is_away()).count();
+            status.brokers.iter().filter(|broker| broker.draining && is_listed(broker) && !is_restarted(broker.id)).count();
+        let away = restarts.iter().filter(|restart| restart.is_away()).count();
         (running + unlisted).saturating_sub(drained + away)
     }
 
     async fn renew(
         &self,
         payload: Option<&Payload>,
-        turn: &Turn<'a, '_>,
+        restart: &Restart<'a, '_>,
         others: bool,
         expected: usize,
     ) -> MemberResult {
-        let Turn { member, work, broker } = turn;
+        let Restart { member, work, broker } = restart;
         let failed = |error: HostError| member.problem(error);
         self.put_in_place(member, payload, work).await?;
         if let Some(broker) = broker.as_ref().filter(|_| others) {
@@ -374,14 +374,14 @@ impl<'a> Run<'a> {
 }
 
 /// A broker that is restarted while the others serve.
-struct Turn<'a, 'w> {
+struct Restart<'a, 'w> {
     member: &'a Member,
     work: &'w HostWork,
     /// `None` for a single broker, and for one that its cluster does not know.
     broker: Option<BrokerStatus>,
 }
 
-impl Turn<'_, '_> {
+impl Restart<'_, '_> {
     /// Its shards are at other brokers already, for example because a run was interrupted.
     fn is_away(&self) -> bool {
         self.broker.as_ref().is_none_or(|broker| broker.draining)

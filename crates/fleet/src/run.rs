@@ -18,9 +18,9 @@ use crate::planning::{self, HostWork, Scope};
 use crate::progress::{Event, Progress, Step};
 
 /// Connections and light commands at the same time.
-pub(crate) const HOSTS_AT_ONCE: usize = 64;
+pub(crate) const PARALLEL_HOSTS: usize = 64;
 /// Uploads and installations at the same time, since they share this machine's network.
-pub(crate) const INSTALLATIONS_AT_ONCE: usize = 16;
+pub(crate) const PARALLEL_INSTALLATIONS: usize = 16;
 /// Hosts that are asked for the cluster's status before it counts as unknown.
 const STATUS_ATTEMPTS: usize = 3;
 /// Lines of the broker's log in an error.
@@ -47,12 +47,12 @@ pub(crate) struct Run<'a> {
 type BoxedStep<'a, 'f, T> = (&'a Member, BoxFuture<'f, Result<T, HostProblem>>);
 
 /// Results by host name, and the problems of the other hosts.
-pub(crate) struct Gathered<'a, T> {
+pub(crate) struct HostResults<'a, T> {
     pub results: BTreeMap<&'a str, T>,
     pub problems: Vec<HostProblem>,
 }
 
-impl<T> Gathered<'_, T> {
+impl<T> HostResults<'_, T> {
     /// Fails if a host has a problem after something was changed.
     pub(crate) fn or_failed(self) -> Result<(), FleetError> {
         if self.problems.is_empty() { Ok(()) } else { Err(FleetError::Failed(self.problems)) }
@@ -61,7 +61,7 @@ impl<T> Gathered<'_, T> {
 
 /// What was found on the hosts.
 #[derive(Default)]
-pub(crate) struct Survey<'a> {
+pub(crate) struct FleetState<'a> {
     pub inspections: BTreeMap<&'a str, Inspection>,
     /// `None` if no broker answers.
     pub status: Option<ClusterStatus>,
@@ -100,7 +100,7 @@ impl<'a> Run<'a> {
         members: impl IntoIterator<Item = &'a Member>,
         at_once: usize,
         step: impl Fn(&'a Member) -> F,
-    ) -> Gathered<'a, T>
+    ) -> HostResults<'a, T>
     where
         F: Future<Output = Result<T, HostProblem>> + Send,
     {
@@ -112,13 +112,13 @@ impl<'a> Run<'a> {
     }
 
     /// Takes boxed futures, so that `join_all` is not compiled for each step.
-    async fn run_steps<T>(&self, steps: Vec<BoxedStep<'a, '_, T>>, at_once: usize) -> Gathered<'a, T> {
+    async fn run_steps<T>(&self, steps: Vec<BoxedStep<'a, '_, T>>, at_once: usize) -> HostResults<'a, T> {
         let permits = &Semaphore::new(at_once);
         let steps = steps.into_iter().map(|(member, work)| async move {
             let _permit = permits.acquire().await;
             (member, work.await)
         });
-        let mut gathered = Gathered { results: BTreeMap::new(), problems: Vec::new() };
+        let mut gathered = HostResults { results: BTreeMap::new(), problems: Vec::new() };
         for (member, result) in join_all(steps).await {
             match result {
                 Ok(result) => drop(gathered.results.insert(member.name.as_str(), result)),
@@ -133,7 +133,7 @@ impl<'a> Run<'a> {
 
     /// Locks all hosts that can be reached. The first one decides between runs that begin at the same time, so that one of them
     /// succeeds.
-    pub(crate) async fn lock(&self) -> Gathered<'a, HostLock> {
+    pub(crate) async fn lock(&self) -> HostResults<'a, HostLock> {
         let connect = |member: &'a Member| async move {
             self.report(member, Step::Connecting);
             member.host.connect().await.map_err(|error| member.problem(error))
@@ -141,22 +141,22 @@ impl<'a> Run<'a> {
         let lock = |member: &'a Member| async move {
             member.host.lock(self.holder).await.map_err(|error| member.problem(error))
         };
-        let connected = self.on_each(self.members.values(), HOSTS_AT_ONCE, connect).await;
+        let connected = self.on_each(self.members.values(), PARALLEL_HOSTS, connect).await;
         let reachable: Vec<_> = connected.results.keys().map(|name| &self.members[*name]).collect();
         let mut locked = self.on_each(reachable.iter().copied().take(1), 1, lock).await;
-        let others = self.on_each(reachable.into_iter().skip(1), HOSTS_AT_ONCE, lock).await;
+        let others = self.on_each(reachable.into_iter().skip(1), PARALLEL_HOSTS, lock).await;
         locked.results.extend(others.results);
         locked.problems.extend(connected.problems);
         locked.problems.extend(others.problems);
         locked
     }
 
-    pub(crate) async fn inspect(&self, members: impl IntoIterator<Item = &'a Member>) -> Gathered<'a, Inspection> {
+    pub(crate) async fn inspect(&self, members: impl IntoIterator<Item = &'a Member>) -> HostResults<'a, Inspection> {
         let inspect = |member: &'a Member| async move {
             self.report(member, Step::Checking);
             member.host.inspect().await.map_err(|error| member.problem(error))
         };
-        self.on_each(members, HOSTS_AT_ONCE, inspect).await
+        self.on_each(members, PARALLEL_HOSTS, inspect).await
     }
 
     /// Asks a broker for the status of its cluster.
@@ -181,8 +181,8 @@ impl<'a> Run<'a> {
         inspections: &BTreeMap<&'a str, Inspection>,
         payload: &Payload,
         scope: Scope,
-    ) -> Gathered<'a, HostWork> {
-        let mut gathered = Gathered { results: BTreeMap::new(), problems: Vec::new() };
+    ) -> HostResults<'a, HostWork> {
+        let mut gathered = HostResults { results: BTreeMap::new(), problems: Vec::new() };
         for (name, found) in inspections {
             let member = &self.members[*name];
             match planning::plan_host(&member.files, payload, found, scope) {
@@ -193,13 +193,13 @@ impl<'a> Run<'a> {
         gathered
     }
 
-    pub(crate) fn fleet_plan(&self, work: &BTreeMap<&'a str, HostWork>, survey: &Survey<'a>) -> FleetPlan {
+    pub(crate) fn fleet_plan(&self, work: &BTreeMap<&'a str, HostWork>, state: &FleetState<'a>) -> FleetPlan {
         let addresses = self
             .members
             .values()
-            .map(|member| (member.name.clone(), member.peer_addresses(survey.inspections.get(member.name.as_str()))));
+            .map(|member| (member.name.clone(), member.peer_addresses(state.inspections.get(member.name.as_str()))));
         let unlisted =
-            survey.status.as_ref().filter(|_| self.is_cluster).map(|status| status.unlisted(&addresses.collect()));
+            state.status.as_ref().filter(|_| self.is_cluster).map(|status| status.unlisted(&addresses.collect()));
         FleetPlan {
             hosts: work.iter().map(|(name, work)| ((*name).to_owned(), work.plan.clone())).collect(),
             unlisted_brokers: unlisted.unwrap_or_default(),

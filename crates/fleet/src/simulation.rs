@@ -13,7 +13,7 @@ use crate::cluster::{BrokerStatus, ClusterStatus, ShardStatus};
 use crate::definition::FleetDefinition;
 use crate::error::FleetError;
 use crate::files::{CommonFiles, HostFile, HostFiles};
-use crate::host::{Host, HostError, HostLock, HostResult, LogLine, Readiness, SentBytes, Trial};
+use crate::host::{ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, Readiness, SentBytes};
 use crate::inspection::{FileState, Inspection, Mark, ServiceState};
 use crate::package::PackageFormat;
 use crate::payload::{Payload, sha256};
@@ -21,7 +21,7 @@ use crate::planning::PROGRAM;
 use crate::run::{Member, Run};
 
 /// Calls after which a started broker is ready, and after which the shards are balanced again.
-const SLOWNESS: u32 = 2;
+const POLLS_UNTIL_READY: u32 = 2;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Fault {
@@ -157,7 +157,7 @@ impl State {
             version: machine.version.clone().expect("an installed program"),
             started,
             address: advertised,
-            ready_in: SLOWNESS,
+            ready_in: POLLS_UNTIL_READY,
             is_draining: false,
         });
     }
@@ -292,8 +292,8 @@ impl Host for SimulatedHost {
         .await
     }
 
-    async fn check(&self, trial: Trial<'_>) -> HostResult<Vec<String>> {
-        assert!(trial.files.iter().any(|file| file.path == crate::files::CONFIG));
+    async fn check(&self, check: ConfigCheck<'_>) -> HostResult<Vec<String>> {
+        assert!(check.files.iter().any(|file| file.path == crate::files::CONFIG));
         self.act(|state, name| {
             let is_refused = state.machine(name).fault == Some(Fault::RefusedConfig);
             Ok(is_refused.then(|| "`data` is refused".to_owned()).into_iter().collect())
@@ -365,7 +365,7 @@ impl Host for SimulatedHost {
     async fn readiness(&self, _: Duration) -> HostResult<Readiness> {
         self.act(|state, name| {
             if state.machine(name).fault == Some(Fault::CrashingBroker) {
-                return Ok(Readiness::Failed("the broker has ended with exit status 1".to_owned()));
+                return Ok(Readiness::Failed("the broker exited with status 1".to_owned()));
             }
             let Some(process) = &mut state.machine(name).process else {
                 return Ok(Readiness::Waiting("the broker is stopped".to_owned()));
@@ -375,7 +375,7 @@ impl Host for SimulatedHost {
                 1 => {
                     process.ready_in = 0;
                     state.served.insert(name.to_owned());
-                    state.unbalanced_for = SLOWNESS;
+                    state.unbalanced_for = POLLS_UNTIL_READY;
                     Ok(Readiness::Waiting("consumer groups are still being read from their log".to_owned()))
                 }
                 _ => {

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::ClusterStatus;
 use crate::definition::DEFAULT_DATA;
 use crate::files::HostFile;
-use crate::host::{Host, HostError, HostLock, HostResult, LogLine, Readiness, SentBytes, Trial};
+use crate::host::{ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, Readiness, SentBytes};
 use crate::inspection::{Inspection, Mark};
 use crate::payload::{Payload, PayloadKind};
 use crate::planning;
@@ -43,7 +43,7 @@ const STAGED_PROGRAM: &str = "/usr/bin/.lockgate-new";
 /// Exit status of a broker with an invalid configuration.
 const INVALID_CONFIG: &str = "64";
 /// Folder for files that are checked before they are written.
-const TRIAL_FOLDER: &str = "/run/lockgate-fleet";
+const CHECK_FOLDER: &str = "/run/lockgate-fleet";
 
 pub(crate) struct SshHost {
     pub address: SshAddress,
@@ -132,7 +132,7 @@ impl SshHost {
         let connection = self.connection().await?;
         let ran = timeout(at_most, connection.run(&script, &self.setup, input)).await;
         let late = |_| {
-            HostError::Failed(format!("a step takes longer than {} s; is the machine overloaded?", at_most.as_secs()))
+            HostError::Failed(format!("a step timed out after {} s; is the machine overloaded?", at_most.as_secs()))
         };
         ran.map_err(late)?.map_err(unreachable)
     }
@@ -149,8 +149,8 @@ impl SshHost {
     fn failure(&self, output: &CommandOutput) -> HostError {
         let text = [&output.stderr, &output.stdout].map(|text| String::from_utf8_lossy(text).trim().to_owned());
         let text = text.into_iter().find(|text| !text.is_empty()).unwrap_or_else(|| match output.status {
-            Some(status) => format!("a step ends with exit status {status} and no message"),
-            None => "a signal has ended a step".to_owned(),
+            Some(status) => format!("a step failed with exit status {status} and no message"),
+            None => "a step was killed by a signal".to_owned(),
         });
         if text.starts_with("sudo: ") || text.contains("sudo: not found") {
             let reason = text.lines().next().unwrap_or_default();
@@ -217,7 +217,7 @@ impl Host for SshHost {
         let (mut signs, input) = tokio::io::duplex(1);
         let mut holding = tokio::spawn(async move { connection.run(&script, &setup, input).await });
         // The host releases the lock when this task ends.
-        let lock = LockSigns(tokio::spawn(async move {
+        let lock = LockHeartbeat(tokio::spawn(async move {
             while signs.write_all(b".").await.is_ok() {
                 sleep(LOCK_INTERVAL).await;
             }
@@ -231,12 +231,12 @@ impl Host for SshHost {
                     return Err(self.failure(&output));
                 }
                 let other = if other.is_empty() { "another run".to_owned() } else { other };
-                Err(HostError::Failed(format!("is in use by {other}; wait until that run has ended")))
+                Err(HostError::Failed(format!("is in use by {other}; wait until that run has finished")))
             }
             confirmed = self.run(confirm, empty(), SHORT) => {
                 confirmed?;
                 self.is_locked.store(true, Ordering::Relaxed);
-                Ok(Box::new(SshLock { _signs: lock, is_locked: self.is_locked.clone() }))
+                Ok(Box::new(SshLock { _heartbeat: lock, is_locked: self.is_locked.clone() }))
             }
         }
     }
@@ -253,14 +253,14 @@ impl Host for SshHost {
         self.run(script.set("mode", mode).set("sha256", &payload.sha256), input, LONG).await.map(drop)
     }
 
-    async fn check(&self, trial: Trial<'_>) -> HostResult<Vec<String>> {
-        let target = trial.payload.map_or(planning::PROGRAM.to_owned(), upload_target);
-        let is_package = trial.payload.is_some_and(Payload::is_package);
+    async fn check(&self, check: ConfigCheck<'_>) -> HostResult<Vec<String>> {
+        let target = check.payload.map_or(planning::PROGRAM.to_owned(), upload_target);
+        let is_package = check.payload.is_some_and(Payload::is_package);
         let (program, package) = if is_package { ("", target.as_str()) } else { (target.as_str(), "") };
         let script = Script::new(include_str!("scripts/check.sh")).set("program", program).set("package", package);
-        let lines: String = trial.files.iter().filter_map(|file| file.line_in(TRIAL_FOLDER)).collect();
+        let lines: String = check.files.iter().filter_map(|file| file.line_in(CHECK_FOLDER)).collect();
         let problems = self.run(script, lines.as_bytes(), CHECK).await?;
-        let shorten = |line: &str| line.trim_start_matches("lockgate: ").replace(TRIAL_FOLDER, "/etc/lockgate");
+        let shorten = |line: &str| line.trim_start_matches("lockgate: ").replace(CHECK_FOLDER, "/etc/lockgate");
         Ok(problems.lines().map(shorten).filter(|line| !line.is_empty()).collect())
     }
 
@@ -354,16 +354,16 @@ impl Host for SshHost {
 }
 
 /// Tells the host that this run continues, until it is dropped.
-struct LockSigns(tokio::task::JoinHandle<()>);
+struct LockHeartbeat(tokio::task::JoinHandle<()>);
 
-impl Drop for LockSigns {
+impl Drop for LockHeartbeat {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
 struct SshLock {
-    _signs: LockSigns,
+    _heartbeat: LockHeartbeat,
     is_locked: Arc<AtomicBool>,
 }
 
@@ -384,14 +384,12 @@ fn parse_readiness(text: &str) -> Readiness {
         "failed" if exit_status == INVALID_CONFIG => {
             Readiness::Failed("the broker refuses its configuration".to_owned())
         }
-        "failed" => Readiness::Failed(format!("the broker has ended with exit status {exit_status}")),
+        "failed" => Readiness::Failed(format!("the broker exited with status {exit_status}")),
         _ if starts >= MAX_STARTS => {
-            Readiness::Failed(format!("the broker ends again and again, last with exit status {exit_status}"))
+            Readiness::Failed(format!("the broker keeps exiting, last with status {exit_status}"))
         }
         _ if !status.is_empty() => Readiness::Waiting(status.to_owned()),
-        _ if starts > 0 => {
-            Readiness::Waiting(format!("the broker has ended with exit status {exit_status}, and starts again"))
-        }
+        _ if starts > 0 => Readiness::Waiting(format!("the broker exited with status {exit_status} and is restarting")),
         _ => Readiness::Waiting("the broker is starting".to_owned()),
     }
 }

@@ -8,8 +8,8 @@ use toml::Value;
 use crate::definition::{DEFAULT_DATA, FleetDefinition, HostDefinition};
 use crate::files;
 
-/// Settings of brokers with a place of their own in the definition.
-const OWN_PLACES: &[(&str, &str)] = &[
+/// Settings of brokers that have their own key in the definition.
+const DEDICATED_SETTINGS: &[(&str, &str)] = &[
     ("data", "`data` of the fleet"),
     ("cluster.url", "`cluster` of the fleet"),
     ("cluster.bind", "`peer_port` of the fleet"),
@@ -21,7 +21,9 @@ const OWN_PLACES: &[(&str, &str)] = &[
 pub(crate) fn find_problems(definition: &FleetDefinition) -> Vec<String> {
     let mut problems = Vec::new();
     if definition.hosts.is_empty() {
-        problems.push("hosts: there is none. Add one, such as [hosts.kafka-1] with address = \"10.0.1.11\"".to_owned());
+        problems.push(
+            "hosts: at least one host is required, such as [hosts.kafka-1] with address = \"10.0.1.11\"".to_owned(),
+        );
     }
     check_fleet(definition, &mut problems);
     check_ports(definition, &mut problems);
@@ -37,10 +39,10 @@ fn check_fleet(definition: &FleetDefinition, problems: &mut Vec<String>) {
     if let Some(url) = &definition.cluster {
         let is_known = ["s3://", "az://", "gs://", "file:///"].iter().any(|scheme| url.starts_with(scheme));
         if !is_known {
-            problems.push(format!("cluster: {url:?} is no URL of a bucket, such as s3://my-bucket/kafka"));
+            problems.push(format!("cluster: {url:?} is not a valid bucket URL, such as s3://my-bucket/kafka"));
         } else if url.starts_with("file:") && definition.hosts.len() > 1 {
             problems.push(format!(
-                "cluster: {url} is another folder on each host, so the brokers would not find each other"
+                "cluster: {url} is a different folder on each host, so the brokers would not find each other"
             ));
         }
         if definition.data.is_some() {
@@ -66,7 +68,7 @@ fn check_ports(definition: &FleetDefinition, problems: &mut Vec<String>) {
     }
     for (index, (name, port)) in ports.iter().enumerate() {
         if *port == 0 {
-            problems.push(format!("{name}: 0 is not a port"));
+            problems.push(format!("{name}: 0 is not a valid port"));
         } else if let Some((other, _)) = ports[..index].iter().find(|(_, other)| other == port) {
             problems.push(format!("{name}: {port} is also the value of {other}"));
         }
@@ -75,21 +77,21 @@ fn check_ports(definition: &FleetDefinition, problems: &mut Vec<String>) {
 
 fn check_config(definition: &FleetDefinition, problems: &mut Vec<String>) {
     let settings = files::flatten(&definition.config);
-    for (setting, place) in OWN_PLACES {
+    for (setting, place) in DEDICATED_SETTINGS {
         if settings.contains_key(*setting) {
             problems.push(format!("config.{setting}: set {place} instead"));
         }
     }
     if let Some(reason) = files::conflict(definition) {
         problems.push(format!(
-            "config: the settings are in conflict with each other or with those of every broker: {reason}"
+            "config: the settings conflict with each other or with the settings that every broker gets: {reason}"
         ));
     }
     let listeners = definition.config.get("listeners").and_then(Value::as_array).into_iter().flatten();
     let clients = listeners.filter_map(Value::as_table).filter(|listener| files::is_clients(listener));
     for key in clients.flat_map(|listener| listener.keys()).filter(|key| ["bind", "advertised"].contains(&key.as_str()))
     {
-        let reason = "it follows from `port` of the fleet and `advertised` of the hosts";
+        let reason = "it is derived from `port` of the fleet and `advertised` of the hosts";
         problems.push(format!("config.listeners: remove `{key}` of the listener \"clients\"; {reason}"));
     }
 }
@@ -113,7 +115,7 @@ fn host_problems(name: &str, host: &HostDefinition) -> Vec<String> {
         problems.push(format!("advertised: {advertised:?} is not a host name or address; a port is added to it"));
     } else if is_local || advertised == "localhost" {
         problems.push(format!(
-            "advertised: {advertised} leads every machine to itself; set an address at which clients reach this host"
+            "advertised: {advertised} is a loopback or wildcard address; set an address at which clients reach this host"
         ));
     }
     if host.zone.as_ref().is_some_and(|zone| zone.chars().any(char::is_control)) {
@@ -131,7 +133,7 @@ fn check_duplicates(definition: &FleetDefinition, problems: &mut Vec<String>) {
         for key in [ssh, ("advertised", host.advertised_host(name))] {
             if let Some(other) = seen.get(&key) {
                 problems.push(format!(
-                    "hosts.{name}: {}: {} is also that of {other}",
+                    "hosts.{name}: {}: {} is also used by {other}",
                     key.0,
                     key.1.trim_end_matches(":22")
                 ));
@@ -163,23 +165,23 @@ mod tests {
     #[test]
     fn find_problems_names_place_and_remedy() {
         let cases = [
-            ("", "hosts: there is none"),
-            ("cluster = \"my-bucket\"\nhosts.a = {}", "cluster: \"my-bucket\" is no URL"),
-            ("cluster = \"file:///a\"\nhosts.a = {}\nhosts.b = {}", "another folder on each host"),
+            ("", "hosts: at least one host is required"),
+            ("cluster = \"my-bucket\"\nhosts.a = {}", "cluster: \"my-bucket\" is not a valid bucket URL"),
+            ("cluster = \"file:///a\"\nhosts.a = {}\nhosts.b = {}", "a different folder on each host"),
             ("cluster = \"s3://a/b\"\ndata = \"/a\"\nhosts.a = {}", "data: has no effect in a cluster"),
             ("data = \"/a b\"\nhosts.a = {}", "data: \"/a b\" is not"),
             ("port = 9644\nhosts.a = {}", "http_port: 9644 is also the value of port"),
             ("config.cluster.zone = \"a\"\nhosts.a = {}", "config.cluster.zone: set `zone` of the hosts"),
             ("config.listeners = [{name = \"clients\", bind = \"a\"}]\nhosts.a = {}", "remove `bind` of the listener"),
-            ("config.http = 5\nhosts.a = {}", "config: the settings are in conflict"),
-            ("config.listeners = 5\nhosts.a = {}", "config: the settings are in conflict"),
+            ("config.http = 5\nhosts.a = {}", "config: the settings conflict"),
+            ("config.listeners = 5\nhosts.a = {}", "config: the settings conflict"),
             ("hosts.\"a b\" = {address = \"a\"}", "hosts.a b: the name must consist of"),
-            ("hosts.a.advertised = \"localhost\"", "hosts.a: advertised: localhost leads every machine to itself"),
+            ("hosts.a.advertised = \"localhost\"", "hosts.a: advertised: localhost is a loopback or wildcard address"),
             ("hosts.a.address = \"127.0.0.1\"", "hosts.a: advertised: 127.0.0.1 leads"),
             ("hosts.a.advertised = \"a:9093\"", "hosts.a: advertised: \"a:9093\" is not a host name"),
             (
                 "hosts.a.address = \"c\"\nhosts.b = {address = \"c\", advertised = \"d\"}",
-                "hosts.b: address: c is also that of a",
+                "hosts.b: address: c is also used by a",
             ),
         ];
         for (text, expected) in cases {

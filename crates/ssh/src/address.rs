@@ -5,9 +5,9 @@ use std::net::Ipv6Addr;
 use std::str::FromStr;
 
 /// Characters that OpenSSH refuses in host names, because a config may pass them to a shell, and those with a meaning in `known_hosts`.
-const NOT_IN_HOSTS: &str = "'`\"$\\;&<>|(){},/@*?!";
+const FORBIDDEN_IN_HOST: &str = "'`\"$\\;&<>|(){},/@*?!";
 /// The same for user names.
-const NOT_IN_USERS: &str = "'`\";&<>|(){}";
+const FORBIDDEN_IN_USER: &str = "'`\";&<>|(){}";
 
 /// A host to connect to. `host` may be a name of `~/.ssh/config`; what is not set comes from there.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -22,7 +22,7 @@ impl SshAddress {
     pub(crate) fn check(&self) -> Result<(), String> {
         check_host(&self.host)?;
         self.user.as_deref().map_or(Ok(()), check_user)?;
-        if self.port == Some(0) { Err("port 0 does not exist".to_owned()) } else { Ok(()) }
+        if self.port == Some(0) { Err("0 is not a valid port".to_owned()) } else { Ok(()) }
     }
 }
 
@@ -31,8 +31,9 @@ impl FromStr for SshAddress {
 
     /// `host`, `user@host:port`, `[::1]:22`, or the same after `ssh://`.
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong =
-            |reason: String| format!("{text:?} is no SSH address such as admin@bastion or bastion:2222: {reason}");
+        let wrong = |reason: String| {
+            format!("{text:?} is not a valid SSH address such as admin@bastion or bastion:2222: {reason}")
+        };
         let address = text.trim();
         let address = address.strip_prefix("ssh://").map_or(address, |url| url.strip_suffix('/').unwrap_or(url));
         // A user name may contain `@`, a host name may not.
@@ -41,7 +42,8 @@ impl FromStr for SshAddress {
             None => (None, address),
         };
         let (host, port) = host_and_port(place).map_err(wrong)?;
-        let port = port.map(|port| port.parse().map_err(|_| wrong(format!("{port:?} is no port")))).transpose()?;
+        let port =
+            port.map(|port| port.parse().map_err(|_| wrong(format!("{port:?} is not a valid port")))).transpose()?;
         let address = Self { user, host: host.to_owned(), port };
         address.check().map_err(wrong)?;
         Ok(address)
@@ -55,7 +57,7 @@ fn host_and_port(place: &str) -> Result<(&str, Option<&str>), String> {
         return match rest.strip_prefix(':') {
             Some(port) => Ok((host, Some(port))),
             None if rest.is_empty() => Ok((host, None)),
-            None => Err(format!("{rest:?} after the bracket")),
+            None => Err(format!("unexpected {rest:?} after the bracket")),
         };
     }
     match place.split_once(':') {
@@ -65,30 +67,30 @@ fn host_and_port(place: &str) -> Result<(&str, Option<&str>), String> {
 }
 
 fn check_host(host: &str) -> Result<(), String> {
-    let refused = |c: char| c.is_whitespace() || c.is_control() || "[]".contains(c) || NOT_IN_HOSTS.contains(c);
+    let refused = |c: char| c.is_whitespace() || c.is_control() || "[]".contains(c) || FORBIDDEN_IN_HOST.contains(c);
     if host.is_empty() {
         Err("the host is missing".to_owned())
     } else if host.starts_with('-') {
-        Err("a host does not start with a hyphen".to_owned())
+        Err("the host must not start with a hyphen".to_owned())
     } else if host.contains(':') && host.split('%').next().is_none_or(|ip| ip.parse::<Ipv6Addr>().is_err()) {
-        Err(format!("{host:?} is no IPv6 address"))
+        Err(format!("{host:?} is not a valid IPv6 address"))
     } else if let Some(c) = host.chars().find(|c| refused(*c)) {
-        Err(format!("a host does not contain {c:?}"))
+        Err(format!("the host must not contain {c:?}"))
     } else {
         Ok(())
     }
 }
 
 fn check_user(user: &str) -> Result<(), String> {
-    let refused = |c: char| c.is_whitespace() || c.is_control() || NOT_IN_USERS.contains(c);
+    let refused = |c: char| c.is_whitespace() || c.is_control() || FORBIDDEN_IN_USER.contains(c);
     if user.is_empty() {
         Err("the user before the @ is missing".to_owned())
     } else if user.starts_with('-') {
-        Err("a user does not start with a hyphen".to_owned())
+        Err("the user must not start with a hyphen".to_owned())
     } else if let Some(c) = user.chars().find(|c| refused(*c)) {
-        Err(format!("a user does not contain {c:?}"))
+        Err(format!("the user must not contain {c:?}"))
     } else if user.ends_with('\\') {
-        Err("a user does not end with a backslash".to_owned())
+        Err("the user must not end with a backslash".to_owned())
     } else {
         Ok(())
     }

@@ -16,13 +16,13 @@ use crate::stream::CloseOnDrop;
 const PARALLEL_COMMANDS: usize = 10;
 
 /// How long a command waits for another one to end if the server allows fewer than [`PARALLEL_COMMANDS`]. Some never end.
-const PLACE_TIME: Duration = Duration::from_secs(60);
+const SLOT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The same if no command runs here: the server may not have noticed yet that the last one has ended.
-const CLOSING_TIME: Duration = Duration::from_secs(2);
+const IDLE_SLOT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A refused command is tried again after this time, or at once when another one ends.
-const RETRY_TIME: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Output that is kept of one command, so that a mistake such as reading a device ends with an error and not without memory.
 const OUTPUT_BYTES: usize = 512 << 20;
@@ -30,7 +30,7 @@ const OUTPUT_BYTES: usize = 512 << 20;
 /// Input is sent in pieces of this size: the largest that fits into one packet.
 const PIECE_BYTES: usize = 32 << 10;
 
-/// What a command has left.
+/// The exit status and output of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandOutput {
     /// Exit status. `None` if a signal ended the command.
@@ -50,53 +50,53 @@ pub(crate) enum CommandProblem {
 }
 
 /// Limits how many commands run at once on a connection.
-pub(crate) struct CommandPlaces {
+pub(crate) struct CommandSlots {
     free: Semaphore,
     running: AtomicUsize,
     ended: Notify,
 }
 
 /// The right to run one command.
-pub(crate) struct CommandPlace<'a> {
-    places: &'a CommandPlaces,
+pub(crate) struct CommandSlot<'a> {
+    slots: &'a CommandSlots,
     _free: SemaphorePermit<'a>,
     counted: bool,
 }
 
-impl CommandPlaces {
+impl CommandSlots {
     pub(crate) fn new() -> Self {
         Self { free: Semaphore::new(PARALLEL_COMMANDS), running: AtomicUsize::new(0), ended: Notify::new() }
     }
 
-    pub(crate) async fn take(&self) -> CommandPlace<'_> {
+    pub(crate) async fn take(&self) -> CommandSlot<'_> {
         let free = self.free.acquire().await.expect("never closed");
-        CommandPlace { places: self, _free: free, counted: false }
+        CommandSlot { slots: self, _free: free, counted: false }
     }
 }
 
-impl CommandPlace<'_> {
+impl CommandSlot<'_> {
     /// The server has accepted the command.
     pub(crate) fn started(&mut self) {
         self.counted = true;
-        self.places.running.fetch_add(1, Ordering::AcqRel);
+        self.slots.running.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// After the server had no place, for the first time at `refused`: waits for one. `false` if there will be none.
+    /// After the server had no free slot, for the first time at `refused`: waits for one. `false` if there will be none.
     pub(crate) async fn wait_for_another(&self, refused: Instant) -> bool {
-        let is_alone = self.places.running.load(Ordering::Acquire) == 0;
-        let is_in_time = refused.elapsed() < if is_alone { CLOSING_TIME } else { PLACE_TIME };
+        let is_alone = self.slots.running.load(Ordering::Acquire) == 0;
+        let is_in_time = refused.elapsed() < if is_alone { IDLE_SLOT_TIMEOUT } else { SLOT_TIMEOUT };
         if is_in_time {
-            let _ = tokio::time::timeout(RETRY_TIME, self.places.ended.notified()).await;
+            let _ = tokio::time::timeout(RETRY_INTERVAL, self.slots.ended.notified()).await;
         }
         is_in_time
     }
 }
 
-impl Drop for CommandPlace<'_> {
+impl Drop for CommandSlot<'_> {
     fn drop(&mut self) {
         if self.counted {
-            self.places.running.fetch_sub(1, Ordering::AcqRel);
-            self.places.ended.notify_waiters();
+            self.slots.running.fetch_sub(1, Ordering::AcqRel);
+            self.slots.ended.notify_waiters();
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::error::SshError;
 use crate::settings::SshSettings;
 
 /// Time for `ssh -G`, which may run commands of the config (`Match exec`).
-const OPENSSH_TIME: Duration = Duration::from_secs(20);
+const OPENSSH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Keys that OpenSSH tries if the config names none.
 const DEFAULT_IDENTITY_FILES: [&str; 3] = ["~/.ssh/id_rsa", "~/.ssh/id_ecdsa", "~/.ssh/id_ed25519"];
@@ -102,11 +102,11 @@ async fn openssh(address: &SshAddress, set: &str, file: Option<&Path>) -> Result
         };
     }
     let problem = |reason: String| SshError::Settings(format!("the SSH config for {address} cannot be read: {reason}"));
-    let output = match tokio::time::timeout(OPENSSH_TIME, command.arg("--").arg(&address.host).output()).await {
+    let output = match tokio::time::timeout(OPENSSH_TIMEOUT, command.arg("--").arg(&address.host).output()).await {
         Ok(Ok(output)) => output,
         Ok(Err(error)) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Ok(Err(error)) => return Err(problem(format!("`ssh -G`: {error}"))),
-        Err(_) => return Err(problem(format!("`ssh -G` takes longer than {} s", OPENSSH_TIME.as_secs()))),
+        Err(_) => return Err(problem(format!("`ssh -G` timed out after {} s", OPENSSH_TIMEOUT.as_secs()))),
     };
     if !output.status.success() {
         return Err(problem(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
@@ -148,11 +148,12 @@ impl<'a> Lines<'a> {
             return Err(self.problem(&format!("ProxyCommand ({command}) is not supported; ProxyJump is")));
         }
         let user = self.first("user").map(str::to_owned).or_else(config_file::local_user);
-        let port = self.first("port").map(str::parse).transpose().map_err(|_| self.problem("the port is no number"))?;
+        let port =
+            self.first("port").map(str::parse).transpose().map_err(|_| self.problem("the port is not a number"))?;
         let mut config = HostConfig {
             host_name: self.first("hostname").unwrap_or(&self.address.host).to_owned(),
             port: port.unwrap_or(22),
-            user: user.ok_or_else(|| self.problem("it names no user, and neither does the address"))?,
+            user: user.ok_or_else(|| self.problem("no user is set there or in the address"))?,
             address_family: match self.first("addressfamily") {
                 Some("inet") => AddressFamily::V4,
                 Some("inet6") => AddressFamily::V6,

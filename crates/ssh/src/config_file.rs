@@ -31,7 +31,7 @@ const SUPPORTED: [&str; 18] = [
 ];
 
 /// Keywords that are about terminals, forwarding and other things that do not happen here.
-const WITHOUT_EFFECT: [&str; 24] = [
+const IGNORED_KEYWORDS: [&str; 24] = [
     "addkeystoagent",
     "batchmode",
     "checkhostip",
@@ -96,7 +96,7 @@ fn applying(text: &str, file: &Path, host: &str) -> Result<String, SshError> {
         } else if applies && SUPPORTED.contains(&keyword.as_str()) {
             let value = if keyword == "hostname" { value.replace("%h", host) } else { value.to_owned() };
             lines += &format!("{keyword} {}\n", value.replace('"', ""));
-        } else if keyword == "match" || (applies && !WITHOUT_EFFECT.contains(&keyword.as_str())) {
+        } else if keyword == "match" || (applies && !IGNORED_KEYWORDS.contains(&keyword.as_str())) {
             return Err(SshError::Settings(format!(
                 "{} line {number}: {} needs the program `ssh`, which is missing: install OpenSSH's client",
                 file.display(),

@@ -15,7 +15,7 @@ use russh::{Preferred, SshId, cipher, kex};
 use tokio::net::{TcpStream, lookup_host};
 
 use crate::address::SshAddress;
-use crate::command::CommandPlaces;
+use crate::command::CommandSlots;
 use crate::config::{AddressFamily, HostConfig};
 use crate::error::SshError;
 use crate::host_key::{HostKeyCheck, host_key_text};
@@ -24,19 +24,19 @@ use crate::login::{Attempt, Keys, Login};
 use crate::prompt_socket::PromptSocket;
 use crate::session::SshSession;
 use crate::settings::{HostKeyPolicy, SshSettings};
-use crate::transport::{STALL_TIME, Transport, WatchedTransport};
+use crate::transport::{Transport, WRITE_TIMEOUT, WatchedTransport};
 
 /// For each step, if neither the settings nor the config say another time.
-const STEP_TIME: Duration = Duration::from_secs(30);
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// After this time without a message from the host, it is asked for one. Firewalls forget silent connections after some minutes.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// Unanswered questions after which the connection is taken for lost.
+/// Unanswered keep-alive messages after which the connection counts as lost.
 const KEEP_ALIVE_COUNT: usize = 3;
 
 /// Time for the end of a connection to be noticed after the server has refused a login.
-const END_TIME: Duration = Duration::from_secs(1);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What is known about a connection apart from its channels.
 pub(crate) struct Connection {
@@ -81,9 +81,9 @@ impl client::Handler for Events {
 /// The library's words are for developers.
 fn reason(error: &russh::Error) -> String {
     match error {
-        russh::Error::IO(error) if error.kind() == ErrorKind::UnexpectedEof => "the host has closed it".to_owned(),
-        russh::Error::Disconnect | russh::Error::HUP => "the host has closed it".to_owned(),
-        russh::Error::KeepaliveTimeout => "the host does not answer any more".to_owned(),
+        russh::Error::IO(error) if error.kind() == ErrorKind::UnexpectedEof => "closed by the host".to_owned(),
+        russh::Error::Disconnect | russh::Error::HUP => "closed by the host".to_owned(),
+        russh::Error::KeepaliveTimeout => "keep-alive timed out".to_owned(),
         error => error.to_string(),
     }
 }
@@ -97,7 +97,7 @@ pub(crate) async fn connect(
     let mut address = address.clone();
     address.user = address.user.or_else(|| settings.user.clone());
     address.check().map_err(|problem| {
-        SshError::Settings(format!("the SSH address {:?} is wrong: {problem}", address.to_string()))
+        SshError::Settings(format!("the SSH address {:?} is invalid: {problem}", address.to_string()))
     })?;
     let mut config = HostConfig::read(&address, settings).await?;
     if let Some(file) = &settings.known_hosts_file {
@@ -106,26 +106,27 @@ pub(crate) async fn connect(
     let host = address.to_string();
     let check = HostKeyCheck::read(&host, &config, &settings.host_key)?;
     let keys = read_keys(settings, &config, !behind.is_empty()).await?;
-    let step_time = settings.connect_timeout.or(config.connect_timeout).unwrap_or(STEP_TIME);
+    let step_timeout = settings.connect_timeout.or(config.connect_timeout).unwrap_or(STEP_TIMEOUT);
     let library = Arc::new(library_config(&config, &check));
     let connection = Arc::new(Connection { host, check, host_key: OnceLock::new(), end: Mutex::new(None) });
 
     let jump_host = jump_host(settings, &config, behind).await?;
     let step = |name, host: &str| {
-        let message = format!("{host} does not answer: no {name} after {} s", step_time.as_secs());
+        let message = format!("{host} is unreachable: {name} timed out after {} s", step_timeout.as_secs());
         move |_| SshError::Unreachable(message)
     };
     let stream: Box<dyn Transport> = match &jump_host {
         Some(jump_host) => Box::new(jump_host.session().open_tcp(&config.host_name, config.port).await?),
         None => {
-            let connecting = tokio::time::timeout(step_time, connect_tcp(&connection.host, &config));
+            let connecting = tokio::time::timeout(step_timeout, connect_tcp(&connection.host, &config));
             Box::new(PromptSocket(connecting.await.map_err(step("TCP connection", &connection.host))??))
         }
     };
     let is_logged_in = Arc::new(AtomicBool::new(false));
-    let stream = WatchedTransport::new(stream, STALL_TIME, step_time * 2 + END_TIME, is_logged_in.clone());
+    let stream =
+        WatchedTransport::new(stream, WRITE_TIMEOUT, step_timeout * 2 + DISCONNECT_TIMEOUT, is_logged_in.clone());
     let handshake = client::connect_stream(library, stream, Events(connection.clone()));
-    let handshake = tokio::time::timeout(step_time, handshake).await;
+    let handshake = tokio::time::timeout(step_timeout, handshake).await;
     // A refused host key has ended the handshake, and explains it best.
     let host_key = match connection.host_key.get() {
         Some(Err(error)) => return Err(error.clone()),
@@ -136,11 +137,11 @@ pub(crate) async fn connect(
     let mut handle = handshake.map_err(|error| handshake_problem(&connection.host, &error))?;
 
     let login = log_in(&mut handle, &config.user, &keys, &connection);
-    tokio::time::timeout(step_time, login).await.map_err(step("end of the login", &connection.host))??;
+    tokio::time::timeout(step_timeout, login).await.map_err(step("SSH login", &connection.host))??;
     is_logged_in.store(true, Ordering::Relaxed);
     tracing::debug!(host = connection.host, user = config.user, "SSH session opened");
-    let (handle, places) = (Arc::new(handle), CommandPlaces::new());
-    Ok(SshSession { handle, connection, host_key, step_time, places, _jump_host: jump_host })
+    let (handle, slots) = (Arc::new(handle), CommandSlots::new());
+    Ok(SshSession { handle, connection, host_key, step_timeout, slots, _jump_host: jump_host })
 }
 
 /// Decrypting keys takes long on purpose, so it does not happen among other tasks.
@@ -205,14 +206,14 @@ async fn jump_host(
 async fn connect_tcp(host: &str, config: &HostConfig) -> Result<TcpStream, SshError> {
     let HostConfig { host_name, port, .. } = config;
     let place = if host.contains(host_name) { String::new() } else { format!(" ({host_name})") };
-    let problem = |reason: String| SshError::Unreachable(format!("no SSH connection to {host}{place}: {reason}"));
+    let problem = |reason: String| SshError::Unreachable(format!("cannot connect over SSH to {host}{place}: {reason}"));
     let addresses = lookup_host((host_name.as_str(), *port)).await.map_err(|error| problem(error.to_string()))?;
     let wanted = |address: &SocketAddr| match config.address_family {
         AddressFamily::Any => true,
         AddressFamily::V4 => address.is_ipv4(),
         AddressFamily::V6 => address.is_ipv6(),
     };
-    let mut reason = "the name has no address".to_owned();
+    let mut reason = "the name resolves to no address".to_owned();
     for address in addresses.filter(wanted) {
         match TcpStream::connect(address).await {
             Ok(stream) => {
@@ -231,16 +232,16 @@ fn handshake_problem(host: &str, error: &russh::Error) -> SshError {
     match error {
         russh::Error::NoCommonAlgo { kind, theirs, .. } => {
             let kind = format!("{kind:?}").to_lowercase();
-            // The list of key exchanges also has names that are no algorithms.
+            // The list of key exchanges also has names that are not algorithms.
             let theirs: Vec<_> =
                 theirs.iter().map(String::as_str).filter(|name| !name.starts_with("kex-strict-")).collect();
             let theirs = theirs.join(", ");
             SshError::Other(format!(
-                "{host} has no {kind} algorithm that is supported, only {theirs}: update its SSH server or allow others there"
+                "{host} offers no supported {kind} algorithm, only {theirs}: update its SSH server or allow others there"
             ))
         }
         error => SshError::Unreachable(format!(
-            "there is no SSH handshake with {host} ({}): another service listens there, or the SSH server has too many connections",
+            "the SSH handshake with {host} failed ({}): another service listens there, or the SSH server has too many connections",
             reason(error)
         )),
     }
@@ -257,10 +258,10 @@ async fn log_in(handle: &mut Handle<Events>, user: &str, keys: &Keys, connection
         Attempt::Refused => Err(SshError::Login(format!("{host} refuses the login{whose}. {explanation}"))),
         Attempt::Disconnected => {
             // The reason is there when the connection's task has ended.
-            let _ = tokio::time::timeout(END_TIME, handle).await;
-            let reason = connection.end.lock().clone().unwrap_or_else(|| "the host has closed it".to_owned());
+            let _ = tokio::time::timeout(DISCONNECT_TIMEOUT, handle).await;
+            let reason = connection.end.lock().clone().unwrap_or_else(|| "closed by the host".to_owned());
             Err(SshError::Login(format!(
-                "{host} has ended the connection during the login{whose}: {reason}. {explanation}"
+                "{host} closed the connection during the login{whose}: {reason}. {explanation}"
             )))
         }
     }

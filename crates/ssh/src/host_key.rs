@@ -180,9 +180,9 @@ impl HostKeyCheck {
         let reason = if !certificate.cert_type().is_host() {
             "it is for users, not for hosts".to_owned()
         } else if sha1 || certificate.validate_at(certificate.valid_after(), &trusted).is_err() {
-            "its signature is wrong".to_owned()
+            "its signature is invalid".to_owned()
         } else if certificate.validate(&trusted).is_err() {
-            "it has expired or is not valid yet; the clocks of both machines matter, too".to_owned()
+            "it has expired or is not valid yet; check the clocks of both machines".to_owned()
         } else if !names_host {
             format!("it is for {}, not for {}", listed.join(", "), self.principal)
         } else if !certificate.critical_options().is_empty() {
@@ -201,16 +201,17 @@ impl HostKeyCheck {
     fn differs_from(&self, expected: &PublicKey, key: &PublicKey) -> SshError {
         let (host, expected, actual) = (&self.host, fingerprint(expected), fingerprint(key));
         SshError::HostKey(format!(
-            "{host} has the host key {actual}, but {expected} is required. Either somebody intercepts the connection, or the host was \
-             set up anew: then its new key has to be set"
+            "{host} has the host key {actual}, but {expected} is required. Either the connection is being intercepted, \
+             or the host was reinstalled; in that case, set its new key"
         ))
     }
 
     fn changed(&self, other: &FileKey, key: &PublicKey) -> SshError {
         let (host, place, actual, name) = (&self.host, other.place(), fingerprint(key), &self.name);
         SshError::HostKey(format!(
-            "the host key of {host} has changed: it is {actual}, but {place} lists another one. Either somebody intercepts the \
-             connection, or the host was set up anew: then remove the old key with `ssh-keygen -f '{}' -R '{name}'`",
+            "the host key of {host} has changed: it is {actual}, but {place} lists another one. Either the connection is \
+             being intercepted, or the host was reinstalled; in that case, remove the old key with `ssh-keygen -f '{}' \
+             -R '{name}'`",
             other.file.display()
         ))
     }
@@ -218,7 +219,7 @@ impl HostKeyCheck {
     fn revoked(&self, listed: &FileKey, key: &PublicKey) -> SshError {
         let (host, place, actual) = (&self.host, listed.place(), fingerprint(key));
         SshError::HostKey(format!(
-            "the host key {actual} of {host} is revoked in {place}: whoever has it may not be the host. The host needs a new key"
+            "the host key {actual} of {host} is revoked in {place}, so it does not identify the host. The host needs a new key"
         ))
     }
 
@@ -249,8 +250,8 @@ fn rule(host: &str, policy: &HostKeyPolicy) -> Result<Rule, SshError> {
     let key = |text: &str| match public_key(text) {
         Some(key) => Ok(Box::new(key)),
         None => Err(SshError::Settings(format!(
-            "the host key that is set for {host} is no public key such as `ssh-ed25519 AAAA…`: it is what \
-             /etc/ssh/ssh_host_ed25519_key.pub contains there"
+            "the host key that is set for {host} is not a valid public key such as `ssh-ed25519 AAAA…`: copy it from \
+             /etc/ssh/ssh_host_ed25519_key.pub on the host"
         ))),
     };
     match policy {

@@ -13,7 +13,7 @@ use crate::session::SshSession;
 use crate::settings::SshSettings;
 
 /// Longer ways are mistakes.
-const MOST_JUMP_HOSTS: usize = 8;
+const MAX_JUMP_HOSTS: usize = 8;
 
 /// All that are in use.
 static JUMP_HOSTS: Mutex<Vec<Weak<JumpHost>>> = Mutex::new(Vec::new());
@@ -36,7 +36,7 @@ impl JumpHost {
         settings: &SshSettings,
         behind: &[SshAddress],
     ) -> Result<Arc<Self>, SshError> {
-        if behind.contains(address) || behind.len() >= MOST_JUMP_HOSTS {
+        if behind.contains(address) || behind.len() >= MAX_JUMP_HOSTS {
             let way: Vec<_> = behind.iter().chain([address]).map(ToString::to_string).collect();
             return Err(SshError::Settings(format!(
                 "the jump hosts form a loop: {}. Set `ProxyJump none` for the one that is reached directly",

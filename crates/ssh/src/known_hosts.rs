@@ -72,7 +72,7 @@ pub fn line_for(name: &str, key: &PublicKey, hashed: bool) -> String {
 /// A key as in public key files, without a comment.
 pub(crate) fn key_text(key: &PublicKey) -> String {
     let key = PublicKey::new(key.key_data().clone(), "");
-    key.to_openssh().expect("a key that was read can be written")
+    key.to_openssh().expect("a parsed key can be encoded")
 }
 
 /// Role, host names, and the rest with the key. `None` for comments and empty lines.
@@ -84,7 +84,7 @@ fn fields(line: &str) -> Option<(KeyRole, &str, &str)> {
     let role = match first {
         "@cert-authority" => KeyRole::Authority,
         "@revoked" => KeyRole::Revoked,
-        // A marker of the future may restrict the key, so the line is no proof.
+        // An unknown marker may restrict the key, so the line is not trusted.
         marker if marker.starts_with('@') => return None,
         _ => KeyRole::Host,
     };
@@ -166,7 +166,7 @@ fn name_hash(salt: &[u8], name: &str) -> hmac::Tag {
 
 fn hashed_name(name: &str) -> String {
     let mut salt = [0; SALT_BYTES];
-    SystemRandom::new().fill(&mut salt).expect("the system has random numbers");
+    SystemRandom::new().fill(&mut salt).expect("the system's random number generator works");
     format!("|1|{}|{}", STANDARD.encode(salt), STANDARD.encode(name_hash(&salt, name)))
 }
 

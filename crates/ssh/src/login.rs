@@ -22,7 +22,7 @@ use crate::private_key::{self, KeyProblem};
 use crate::settings::SshSettings;
 
 /// Time for the agent to list its keys, which needs no consent of the user.
-const AGENT_TIME: Duration = Duration::from_secs(10);
+const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A key that may be tried, read before the connection is made.
 pub(crate) struct KeyFile {
@@ -55,9 +55,7 @@ impl Keys {
         let set = match (&settings.private_key, &settings.private_key_file) {
             (Some(_), Some(file)) => {
                 let file = file.display();
-                return Err(SshError::Settings(format!(
-                    "both an SSH key and the key file {file} are set: one is enough"
-                )));
+                return Err(SshError::Settings(format!("both an SSH key and the key file {file} are set: remove one")));
             }
             (Some(text), None) => Some(KeyFile::new("the SSH key that is set".to_owned(), text.expose(), passphrase)),
             (None, Some(file)) => Some(KeyFile::read(file, passphrase, &certificates).map_err(|error| {
@@ -246,7 +244,7 @@ impl<'a, H: Handler> Login<'a, H> {
             let identities = agent.request_identities().await?;
             Ok::<_, russh::keys::Error>((agent, identities))
         };
-        let (mut agent, identities) = match tokio::time::timeout(AGENT_TIME, listing).await {
+        let (mut agent, identities) = match tokio::time::timeout(AGENT_TIMEOUT, listing).await {
             Ok(Ok(found)) => found,
             problem => {
                 let reason = problem.map_or_else(
@@ -284,7 +282,7 @@ impl<'a, H: Handler> Login<'a, H> {
         if let Err(error) = &result
             && !self.handle.is_closed()
         {
-            self.unusable.push(format!("the SSH agent does not sign with its key {comment:?}: {error}"));
+            self.unusable.push(format!("the SSH agent failed to sign with its key {comment:?}: {error}"));
             return Attempt::Refused;
         }
         self.outcome(result)
@@ -315,7 +313,7 @@ impl<'a, H: Handler> Login<'a, H> {
             (true, false) => format!("No key can be used: {}.", list(&self.unusable)),
             (true, true) if !accepts_keys => "No key was tried.".to_owned(),
             (true, true) => {
-                "There is no key to try: set one, add one to the SSH agent, or make one with `ssh-keygen -t ed25519`."
+                "There is no key to try: set one, add one to the SSH agent, or create one with `ssh-keygen -t ed25519`."
                     .to_owned()
             }
         };
@@ -324,15 +322,15 @@ impl<'a, H: Handler> Login<'a, H> {
             text += &format!(" The host accepts: {}.", list(&methods));
         }
         if self.more_wanted {
-            text += " It has accepted a key, but wants a second proof, which is not supported.";
+            text += " It accepted a key, but requires a second authentication method, which is not supported.";
         } else if !accepts_keys {
-            text += " Only keys are supported here: `PubkeyAuthentication` has to be allowed in its sshd_config.";
+            text += " Only keys are supported here: `PubkeyAuthentication` must be enabled in its sshd_config.";
         } else if self.tried.len() > 2 {
             // Most servers allow six attempts.
             text +=
                 " If the right key is not among them, set it, or name it in the SSH config with `IdentitiesOnly yes`.";
         } else if !self.tried.is_empty() {
-            text += " The public key has to be in ~/.ssh/authorized_keys of that user.";
+            text += " The public key must be in ~/.ssh/authorized_keys of that user.";
         }
         text
     }

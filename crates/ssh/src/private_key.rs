@@ -16,11 +16,11 @@ pub(crate) enum KeyProblem {
     Missing,
     #[error("cannot be read: {0}")]
     Unreadable(String),
-    #[error("is no private key: there is no -----BEGIN line")]
+    #[error("is not a private key: the -----BEGIN line is missing")]
     NotAKey,
     #[error("is a public key; the private one is in the file without .pub")]
     PublicKey,
-    #[error("is cut off or damaged; copy the whole text, from -----BEGIN to the end of the -----END line")]
+    #[error("is truncated or damaged; copy the whole text, from -----BEGIN to the end of the -----END line")]
     Damaged,
     #[error("is encrypted: set its passphrase, or add the key to the SSH agent with `ssh-add`")]
     Encrypted(Option<Box<PublicKey>>),
@@ -28,9 +28,9 @@ pub(crate) enum KeyProblem {
     SecurityKey(Box<PublicKey>),
     #[error("is encrypted, and the passphrase is wrong")]
     WrongPassphrase,
-    #[error("is of a kind that is not supported ({0}): make a new one with `ssh-keygen -t ed25519`")]
+    #[error("has an unsupported type ({0}): create a new one with `ssh-keygen -t ed25519`")]
     Unsupported(String),
-    #[error("is encrypted in a way that is not supported: write it anew with `ssh-keygen -p -f FILE`")]
+    #[error("uses unsupported encryption: convert it with `ssh-keygen -p -f FILE`")]
     UnsupportedEncryption,
 }
 
@@ -56,7 +56,7 @@ pub struct SshKeyPair {
 impl SshKeyPair {
     /// `comment` tells people what the key is for.
     pub fn generate(comment: &str) -> Result<Self, SshError> {
-        let failed = |error: &dyn std::fmt::Display| SshError::Settings(format!("no SSH key can be made: {error}"));
+        let failed = |error: &dyn std::fmt::Display| SshError::Settings(format!("cannot generate an SSH key: {error}"));
         let mut key = PrivateKey::random(&mut safe_rng(), Algorithm::Ed25519).map_err(|error| failed(&error))?;
         key.set_comment(comment);
         let private_key = key.to_openssh(ssh_key::LineEnding::LF).map_err(|error| failed(&error))?;
@@ -133,7 +133,7 @@ impl<'a> Block<'a> {
 fn openssh(base64: &str) -> Result<PrivateKey, KeyProblem> {
     let bytes = STANDARD.decode(base64).map_err(|_| KeyProblem::Damaged)?;
     let key = PrivateKey::from_bytes(&bytes).map_err(|error| match error {
-        ssh_key::Error::AlgorithmUnknown => KeyProblem::Unsupported("of an unknown algorithm".to_owned()),
+        ssh_key::Error::AlgorithmUnknown => KeyProblem::Unsupported("unknown algorithm".to_owned()),
         ssh_key::Error::AlgorithmUnsupported { algorithm } => KeyProblem::Unsupported(algorithm.to_string()),
         _ => KeyProblem::Damaged,
     })?;
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_no_private_key_is_named() {
+    fn text_that_is_not_a_private_key_is_reported() {
         let key = new_key();
         let public = key.public_key().to_openssh().expect("a text");
         let text = openssh_text(&key);

@@ -10,7 +10,7 @@ use russh::client::Handle;
 use tokio::io::AsyncRead;
 
 use crate::address::SshAddress;
-use crate::command::{self, CommandOutput, CommandPlaces, CommandProblem};
+use crate::command::{self, CommandOutput, CommandProblem, CommandSlots};
 use crate::connect::{self, Connection, Events};
 use crate::error::SshError;
 use crate::jump_host::JumpHost;
@@ -26,8 +26,8 @@ pub struct SshSession {
     pub(crate) connection: Arc<Connection>,
     pub(crate) host_key: String,
     /// For one step, such as a TCP connection from there.
-    pub(crate) step_time: Duration,
-    pub(crate) places: CommandPlaces,
+    pub(crate) step_timeout: Duration,
+    pub(crate) slots: CommandSlots,
     /// Carries this connection.
     pub(crate) _jump_host: Option<Arc<JumpHost>>,
 }
@@ -47,23 +47,23 @@ impl SshSession {
     /// Runs a command in the user's shell, with `input` as its standard input. If the returned future is dropped, the command's input and
     /// output are closed.
     pub async fn run(&self, command: &str, input: impl AsyncRead + Send + Unpin) -> Result<CommandOutput, SshError> {
-        let mut place = self.places.take().await;
+        let mut slot = self.slots.take().await;
         let mut refused = None;
         let channel = loop {
             let handle = self.handle.clone();
             match self.open(async move { handle.channel_open_session().await }).await? {
                 Ok(channel) => break channel,
-                Err(_) if place.wait_for_another(*refused.get_or_insert_with(Instant::now)).await => {}
+                Err(_) if slot.wait_for_another(*refused.get_or_insert_with(Instant::now)).await => {}
                 Err(reason) => {
                     return Err(SshError::Other(format!(
-                        "{} starts no command ({reason:?}): `MaxSessions` in its sshd_config has to allow it, and so do the options of the \
-                         key in authorized_keys",
+                        "{} refuses to open a session ({reason:?}): check `MaxSessions` in its sshd_config, and the \
+                         options of the key in authorized_keys",
                         self.connection.host
                     )));
                 }
             }
         };
-        place.started();
+        slot.started();
         let host = &self.connection.host;
         command::run(channel, command, input).await.map_err(|problem| match problem {
             CommandProblem::Disconnected => self.connection.lost(),
@@ -77,7 +77,7 @@ impl SshSession {
         })
     }
 
-    /// Connects to `host:port` from there, where the name is looked up, too.
+    /// Connects to `host:port` from there, where the name is also resolved.
     pub fn open_tcp<'a>(&'a self, host: &'a str, port: u16) -> SshFuture<'a, SshStream> {
         Box::pin(self.open_direct_tcpip(host, port))
     }
@@ -90,21 +90,21 @@ impl SshSession {
         });
         let via = &self.connection.host;
         let target = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-        let opened = tokio::time::timeout(self.step_time, opening).await.map_err(|_| {
-            let seconds = self.step_time.as_secs();
-            SshError::TargetUnreachable(format!("{via} has no connection to {target} after {seconds} s"))
+        let opened = tokio::time::timeout(self.step_timeout, opening).await.map_err(|_| {
+            let seconds = self.step_timeout.as_secs();
+            SshError::TargetUnreachable(format!("{via} cannot connect to {target}: timed out after {seconds} s"))
         })?;
         opened?.map(SshStream::new).map_err(|reason| match reason {
             ChannelOpenFailure::ConnectFailed => SshError::TargetUnreachable(format!(
-                "{via} cannot connect to {target}: nothing listens there, a firewall is in between, or the name is unknown on {via}"
+                "{via} cannot connect to {target}: nothing listens there, a firewall blocks it, or the name is unknown on {via}"
             )),
             ChannelOpenFailure::AdministrativelyProhibited | ChannelOpenFailure::UnknownChannelType => {
                 SshError::ForwardingRefused(format!(
-                    "{via} makes no connection to {target}: `AllowTcpForwarding` and `PermitOpen` in its sshd_config have to allow it, \
-                     and so do the options of the key in authorized_keys"
+                    "{via} refuses to forward to {target}: check `AllowTcpForwarding` and `PermitOpen` in its \
+                     sshd_config, and the options of the key in authorized_keys"
                 ))
             }
-            reason => SshError::Other(format!("{via} makes no connection to {target}: {reason:?}")),
+            reason => SshError::Other(format!("{via} cannot connect to {target}: {reason:?}")),
         })
     }
 

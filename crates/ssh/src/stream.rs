@@ -171,7 +171,7 @@ impl CloseOnDrop {
     }
 
     pub(crate) fn channel(&self) -> &ChannelWriteHalf<Msg> {
-        self.0.as_ref().expect("only dropping takes it")
+        self.0.as_ref().expect("present until drop")
     }
 }
 

@@ -11,13 +11,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 /// Time in which at least one byte has to go out. While data waits to be sent, keep-alive messages cannot find a lost connection.
-pub(crate) const STALL_TIME: Duration = Duration::from_secs(60);
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Transport for S {}
 
-/// Ends by itself when writing makes no progress, or when nobody waits for the login any more: the library reads on until the other side
+/// Ends by itself when writing makes no progress, or when the login has timed out: the library reads on until the other side
 /// says something.
 pub(crate) struct WatchedTransport<S> {
     inner: S,
@@ -45,7 +45,7 @@ impl<S: Transport> WatchedTransport<S> {
         }
         let waiting = self.writing.get_or_insert_with(|| Box::pin(tokio::time::sleep(self.stall_time)));
         ready!(waiting.as_mut().poll(cx));
-        let message = format!("nothing could be sent for {} s", self.stall_time.as_secs());
+        let message = format!("write timed out after {} s", self.stall_time.as_secs());
         Poll::Ready(Err(io::Error::new(ErrorKind::TimedOut, message)))
     }
 }
@@ -58,7 +58,7 @@ impl<S: Transport> AsyncRead for WatchedTransport<S> {
             let is_logged_in = login.is_logged_in.load(Ordering::Relaxed);
             self.login = None;
             if !is_logged_in {
-                return Poll::Ready(Err(io::Error::new(ErrorKind::TimedOut, "the login takes too long")));
+                return Poll::Ready(Err(io::Error::new(ErrorKind::TimedOut, "login timed out")));
             }
         }
         Pin::new(&mut self.inner).poll_read(cx, buf)

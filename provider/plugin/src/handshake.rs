@@ -27,9 +27,7 @@ pub(super) enum HandshakeError {
          Use Terraform 1.1 or later."
     )]
     NoCommonVersion { offered: String },
-    #[error(
-        "Terraform gave no client certificate (PLUGIN_CLIENT_CERT), and this provider never serves without mutual TLS."
-    )]
+    #[error("Terraform passed no client certificate (PLUGIN_CLIENT_CERT), but this provider requires mutual TLS.")]
     NoClientCertificate,
 }
 

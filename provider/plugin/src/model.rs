@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn values_survive_the_conversion_to_a_model_and_back() {
+    fn values_round_trip_through_a_model() {
         let part = Value::object([("id", Value::from(3))]);
         let known = Value::object([
             ("name", Value::from("orders")),
@@ -369,7 +369,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "no attribute \"name\"")]
-    fn an_attribute_that_the_schema_lacks_is_no_null() {
+    fn an_attribute_that_the_schema_lacks_is_not_null() {
         TestModel::from_value(Value::object([("nam", Value::Null)]));
     }
 }

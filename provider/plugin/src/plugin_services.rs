@@ -68,7 +68,7 @@ impl Health for PluginServices {
     async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
         match request.into_inner().service.as_str() {
             "" | "plugin" => Ok(Response::new(HealthCheckResponse { status: ServingStatus::Serving.into() })),
-            other => Err(Status::not_found(format!("no service is called {other:?}"))),
+            other => Err(Status::not_found(format!("unknown service {other:?}"))),
         }
     }
 }

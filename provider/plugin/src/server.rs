@@ -81,23 +81,26 @@ impl<P: Provider> GrpcProvider<P> {
     }
 
     fn resource(&self, name: &str) -> Result<&TypeEntry<dyn DynResource>, Status> {
-        self.resources.get(name).ok_or_else(|| Status::invalid_argument(format!("no resource is called {name:?}")))
+        self.resources.get(name).ok_or_else(|| Status::invalid_argument(format!("unknown resource type {name:?}")))
     }
 
     fn data_source(&self, name: &str) -> Result<&TypeEntry<dyn DynDataSource>, Status> {
-        self.data_sources
-            .get(name)
-            .ok_or_else(|| Status::invalid_argument(format!("no data source is called {name:?}")))
+        self.data_sources.get(name).ok_or_else(|| Status::invalid_argument(format!("unknown data source {name:?}")))
     }
 }
 
 fn decode(value: Option<&DynamicValue>, kind: &Type) -> Result<Value, Status> {
-    wire::decode(value, kind).map_err(|e| Status::invalid_argument(format!("Terraform sent a value amiss: {e}")))
+    wire::decode(value, kind).map_err(|e| Status::invalid_argument(format!("Terraform sent an invalid value: {e}")))
 }
 
 fn encode(value: &Value, kind: &Type) -> Result<Option<DynamicValue>, Status> {
     // Only a mistake in the provider makes a value that its own schema refuses.
-    let internal = |e: WireError| Status::internal(format!("the provider made a value that its schema refuses: {e}"));
+    let internal = |e: WireError| {
+        Status::internal(format!(
+            "the provider returned a value that does not match its \
+         schema: {e}"
+        ))
+    };
     wire::encode(value, kind).map(Some).map_err(internal)
 }
 
@@ -107,8 +110,7 @@ fn not_null(object: Value) -> Option<Value> {
 }
 
 fn decode_private(bytes: &[u8]) -> Result<PrivateState, Status> {
-    PrivateState::decode(bytes)
-        .map_err(|e| Status::invalid_argument(format!("the private part of the state is damaged: {e}")))
+    PrivateState::decode(bytes).map_err(|e| Status::invalid_argument(format!("the private state is damaged: {e}")))
 }
 
 /// The errors for write-only values in a configuration of a Terraform that would keep them in the state.
@@ -193,7 +195,7 @@ impl<P: Provider> ProviderRpc for GrpcProvider<P> {
         let mut response = UpgradeResourceStateResponse::default();
         if request.version > entry.schema.version {
             let detail = format!(
-                "The state of this {} has schema version {}, and this provider knows up to {}. Upgrade the provider.",
+                "The state of this {} has schema version {}, but this provider supports up to {}. Upgrade the provider.",
                 request.type_name, request.version, entry.schema.version
             );
             let error = Diagnostic::error("The state was written by a newer provider", detail);
@@ -311,11 +313,11 @@ impl<P: Provider> ProviderRpc for GrpcProvider<P> {
 
     async fn call_function(&self, request: Request<CallFunctionRequest>) -> RpcResult<CallFunctionResponse> {
         let CallFunctionRequest { name, arguments } = request.into_inner();
-        let unknown = || Status::invalid_argument(format!("no function is called {name:?}"));
+        let unknown = || Status::invalid_argument(format!("unknown function {name:?}"));
         let FunctionEntry { handler, signature } = self.functions.get(&name).ok_or_else(unknown)?;
         if arguments.len() != signature.parameters.len() {
             let (wanted, got) = (signature.parameters.len(), arguments.len());
-            return Err(Status::invalid_argument(format!("{name} takes {wanted} arguments, and got {got}")));
+            return Err(Status::invalid_argument(format!("{name} takes {wanted} arguments, but got {got}")));
         }
         let arguments = arguments.iter().zip(&signature.parameters).map(|(a, p)| decode(Some(a), &p.kind));
         let arguments = arguments.collect::<Result<Vec<_>, _>>()?;

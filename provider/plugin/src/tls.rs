@@ -21,7 +21,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 pub(super) enum TlsError {
     #[error("PLUGIN_CLIENT_CERT is not a PEM certificate: {0}")]
     ClientCertificate(#[from] rustls::pki_types::pem::Error),
-    #[error("could not make a certificate for this process: {0}")]
+    #[error("could not generate a certificate for this process: {0}")]
     ServerCertificate(#[from] rcgen::Error),
     #[error("could not set up TLS: {0}")]
     Rustls(#[from] rustls::Error),
@@ -96,7 +96,7 @@ impl ClientCertVerifier for PinnedClientVerifier {
         _certificate: &CertificateDer<'_>,
         _signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Err(rustls::Error::General("plugins speak TLS 1.3 only".to_owned()))
+        Err(rustls::Error::General("only TLS 1.3 is supported".to_owned()))
     }
 
     fn verify_tls13_signature(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// A number. Terraform's numbers are decimal and have no bounds, so a number that is no `i64` stays decimal text: 12.1 as a
+/// A number. Terraform's numbers are decimal and have no bounds, so a number that does not fit an `i64` stays decimal text: 12.1 as a
 /// float would come back as another number than the configured one.
 #[derive(Debug, Clone, PartialEq, PartialOrd)]
 pub enum Number {

@@ -99,9 +99,8 @@ fn from_msgpack(packed: rmpv::Value, kind: &Type, path: &AttributePath) -> Resul
             let mut object: BTreeMap<_, _> = attributes.keys().map(|name| (name.clone(), Value::Null)).collect();
             for (key, value) in entries {
                 let key = text_key(key, path)?;
-                let kind = attributes
-                    .get(&key)
-                    .ok_or_else(|| WireError::new(path, format!("no attribute is called {key:?}")))?;
+                let kind =
+                    attributes.get(&key).ok_or_else(|| WireError::new(path, format!("unknown attribute {key:?}")))?;
                 let value = from_msgpack(value, kind, &path.clone().attribute(&key))?;
                 object.insert(key, value);
             }
@@ -184,7 +183,7 @@ fn to_msgpack(value: &Value, kind: &Type, path: &AttributePath) -> Result<rmpv::
         }
         (Value::Map(entries), Type::Object(attributes)) => {
             if let Some(unknown) = entries.keys().find(|name| !attributes.contains_key(*name)) {
-                return Err(WireError::new(path, format!("no attribute is called {unknown:?}")));
+                return Err(WireError::new(path, format!("unknown attribute {unknown:?}")));
             }
             let attributes = attributes.iter().map(|(name, kind)| {
                 let value = entries.get(name).unwrap_or(&Value::Null);
@@ -233,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_every_type_survive_encoding_and_decoding() {
+    fn values_of_every_type_round_trip() {
         let (kind, value) = value_of_every_type();
         let sent = encode(&value, &kind).expect("encodes");
         assert_eq!(decode(Some(&sent), &kind).expect("decodes"), value);

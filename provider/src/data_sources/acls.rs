@@ -16,7 +16,7 @@ const PARTS: [(&str, &str); 7] = [
     ("principal", "The principal, such as `User:alice`."),
     ("host", "The client's address, or `*` for any."),
     ("resource_type", "`Topic`, `Group`, `Cluster`, `TransactionalId`, `DelegationToken`, `User` or `Subject`."),
-    ("resource_name", "Name of the resource, or its beginning with the pattern type `Prefixed`; `*` for all."),
+    ("resource_name", "Name of the resource, or its prefix with the pattern type `Prefixed`; `*` for all."),
     ("pattern_type", "`Literal` or `Prefixed`."),
     ("operation", "One operation, such as `Read`."),
     ("permission", "`Allow` or `Deny`."),

@@ -69,7 +69,11 @@ impl Query for ConsumerGroupQuery {
         let offset = vec![
             Attribute::computed("topic", Type::String, "Name of the topic."),
             Attribute::computed("partition", Type::Number, "Index of the partition."),
-            Attribute::computed("offset", Type::Number, "The committed offset: of the next record to read."),
+            Attribute::computed(
+                "offset",
+                Type::Number,
+                "The committed offset, which is that of the next record to read.",
+            ),
             Attribute::computed(
                 "end_offset",
                 Type::Number,
@@ -82,7 +86,7 @@ impl Query for ConsumerGroupQuery {
             ),
         ];
         Schema::new(
-            "A consumer group as it is now.",
+            "The current state, members and offsets of a consumer group.",
             vec![
                 Attribute::required("group_id", Type::String, "Name of the group."),
                 Attribute::computed("state", Type::String, "Such as `Stable`, or `Empty` without members."),

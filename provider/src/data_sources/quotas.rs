@@ -57,7 +57,7 @@ impl Query for QuotasQuery {
         if entity.ip.is_none() || (entity.user.is_none() && entity.client_id.is_none()) {
             return Diagnostics::new();
         }
-        let detail = "ip stands alone: there is no quota of an address together with a user or a client id.";
+        let detail = "ip cannot be combined with user or client_id.";
         Diagnostic::error("Invalid ip", detail).at(AttributePath::root("ip")).into()
     }
 

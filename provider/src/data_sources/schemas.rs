@@ -34,13 +34,13 @@ impl Query for SchemaQuery {
             vec![
                 Attribute::required("subject", Type::String, "Name of the subject."),
                 Attribute::optional("version", Type::Number, "The version. Default: the latest one.").or_computed(),
-                Attribute::computed("schema_id", Type::Number, "The id that records with this schema have."),
+                Attribute::computed("schema_id", Type::Number, "The schema id, as written in records."),
                 Attribute::computed("type", Type::String, "`AVRO`, `JSON` or `PROTOBUF`."),
                 Attribute::computed("schema", Type::String, "The schema's text."),
                 Attribute::computed_list(
                     "references",
                     reference_attributes(Attribute::computed),
-                    "Schemas that this one uses.",
+                    "Schemas that this one references.",
                 ),
                 Attribute::computed("compatibility", Type::String, "The subject's own compatibility level, or null."),
             ],

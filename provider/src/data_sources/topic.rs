@@ -35,7 +35,7 @@ impl Query for TopicQuery {
             "A topic by its name.",
             vec![
                 Attribute::required("name", Type::String, "Name of the topic."),
-                Attribute::computed("topic_id", Type::String, "The id that the cluster gave the topic."),
+                Attribute::computed("topic_id", Type::String, "The topic id, assigned by the cluster."),
                 Attribute::computed("internal", Type::Bool, "Whether it is an internal topic of the cluster."),
                 Attribute::computed("partitions", Type::Number, "Number of partitions."),
                 Attribute::computed("replication_factor", Type::Number, "Number of replicas of each partition."),

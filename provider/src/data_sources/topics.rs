@@ -39,7 +39,7 @@ impl Query for TopicsQuery {
     fn schema() -> Schema {
         let topic = vec![
             Attribute::computed("name", Type::String, "Name of the topic."),
-            Attribute::computed("topic_id", Type::String, "The id that the cluster gave the topic."),
+            Attribute::computed("topic_id", Type::String, "The topic id, assigned by the cluster."),
             Attribute::computed("internal", Type::Bool, "Whether it is an internal topic of the cluster."),
             Attribute::computed("partitions", Type::Number, "Number of partitions."),
             Attribute::computed("replication_factor", Type::Number, "Number of replicas of each partition."),
@@ -48,7 +48,7 @@ impl Query for TopicsQuery {
             "The topics that match a filter. Kafka leaves out topics that the provider's user may not describe, without an \
              error.",
             vec![
-                Attribute::optional("name_prefix", Type::String, "The beginning of the name."),
+                Attribute::optional("name_prefix", Type::String, "A prefix of the name."),
                 Attribute::optional(
                     "name_regex",
                     Type::String,
@@ -59,7 +59,7 @@ impl Query for TopicsQuery {
                     Type::Bool,
                     "`true` for the cluster's internal topics only, `false` for the others only. Both when it is not set.",
                 ),
-                Attribute::computed("names", Type::string_list(), "The names, in order."),
+                Attribute::computed("names", Type::string_list(), "The names, sorted."),
                 Attribute::computed_list("topics", topic, "The topics, by name."),
             ],
         )
@@ -67,7 +67,7 @@ impl Query for TopicsQuery {
 
     fn validate(config: &TopicsModel) -> Diagnostics {
         let Some(Err(error)) = config.name_regex.as_str().map(Regex::new) else { return Diagnostics::new() };
-        let detail = format!("name_regex is not a regular expression: {error}");
+        let detail = format!("name_regex is not a valid regular expression: {error}");
         Diagnostic::error("Invalid name_regex", detail).at(AttributePath::root("name_regex")).into()
     }
 

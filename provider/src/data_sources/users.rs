@@ -48,7 +48,7 @@ impl Query for UsersQuery {
         Schema::new(
             "The users that have credentials for SASL/SCRAM.",
             vec![
-                Attribute::computed("usernames", Type::string_list(), "The names, in order."),
+                Attribute::computed("usernames", Type::string_list(), "The names, sorted."),
                 Attribute::computed_list("users", user, "The users, by name."),
             ],
         )

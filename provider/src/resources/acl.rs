@@ -77,7 +77,7 @@ impl Resource for AclResource {
                 Attribute::required(
                     "resource_name",
                     Type::String,
-                    "Name of the resource, or with `Prefixed` the beginning of names; `*` for all; `kafka-cluster` for the \
+                    "Name of the resource, or with `Prefixed` a prefix of names; `*` for all; `kafka-cluster` for the \
                      type `Cluster`.",
                 )
                 .replaces(),
@@ -117,7 +117,7 @@ impl Resource for AclResource {
                 let detail = "resource_name must not be empty; * stands for all.";
                 diagnostics.push(invalid_attribute("resource_name", detail));
             } else if is_cluster && name != CLUSTER_RESOURCE_NAME {
-                let detail = "The one resource of type Cluster is called kafka-cluster.";
+                let detail = "resource_name must be kafka-cluster for the resource type Cluster.";
                 diagnostics.push(invalid_attribute("resource_name", detail));
             }
         }
@@ -387,7 +387,7 @@ pub(crate) fn enum_errors(
     diagnostics
 }
 
-/// The error for a text that is no operation.
+/// The error for an invalid operation.
 pub(crate) fn operation_error(attribute: &str, found: &str) -> Option<Diagnostic> {
     check_enum(attribute, found, &names(AclOperation::ALL, AclOperation::name))
 }
@@ -410,7 +410,7 @@ fn operations_errors(operations: &Field<StringSet>) -> Diagnostics {
     diagnostics
 }
 
-/// Why a text is no principal.
+/// Why a principal is invalid.
 pub(crate) fn principal_problem(principal: &str) -> Option<String> {
     let is_valid = principal.split_once(':').is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty());
     (!is_valid).then(|| format!("{principal:?} has no type before its name; a user is written User:name."))

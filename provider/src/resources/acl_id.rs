@@ -33,7 +33,7 @@ pub(crate) fn parse(id: &str) -> Result<(AclScope, BTreeSet<AclOperation>), Stri
     match readings.as_slice() {
         [reading] => Ok(reading.clone()),
         [] => Err(format!(
-            "{id:?} is not an ACL id. Write it as {FORM}, for example \
+            "{id:?} is not a valid ACL id. Write it as {FORM}, for example \
              User:alice|*|Read,Describe|Allow|Topic|orders|Literal, with | as %7C and % as %25 inside a part."
         )),
         several => Err(format!(

@@ -46,9 +46,10 @@ impl ClusterMismatch {
         session.is_first_report(expected).then(|| {
             let detail = format!(
                 "This resource is in the cluster {expected}, and the provider is connected to the cluster {actual} at \
-                 {servers}. The same holds for every other resource that was made in {expected}; they are not listed one by \
-                 one. Point the provider back at its cluster. If the cluster was really replaced, remove its resources from \
-                 the state (terraform state rm, or a removed block with destroy = false) and create or import them again."
+                 {servers}. The same holds for every other resource that was created in {expected}; they are not listed \
+                 one by one. Point the provider back at its cluster. If the cluster was really replaced, remove its \
+                 resources from the state (terraform state rm, or a removed block with destroy = false) and create or \
+                 import them again."
             );
             Diagnostic::error("The provider is connected to another cluster", detail)
         })
@@ -57,7 +58,7 @@ impl ClusterMismatch {
     /// The error for a change: the first time in full, then short.
     fn change_error(&self, session: &Session, what: &str) -> Diagnostic {
         self.error_once(session).unwrap_or_else(|| {
-            let detail = "The provider is connected to another cluster; another error says more.";
+            let detail = "The provider is connected to another cluster; see the other error for details.";
             Diagnostic::error(format!("Could not {what}"), detail)
         })
     }
@@ -161,12 +162,15 @@ fn request_error(what: &str, error: &Error) -> Diagnostic {
 fn read_error(what: &str, error: &ReadError) -> Option<Diagnostic> {
     match error {
         ReadError::Object(error) if error.is_denied() => {
-            let detail = format!("{error} What else this user may not see is left as it is, and not named here.");
+            let detail = format!(
+                "{error} Other objects that this user may not describe keep their state, and are not \
+                 listed."
+            );
             Some(Diagnostic::error(format!("Could not read {what}"), detail))
         }
         ReadError::Object(error) => Some(request_error(&format!("read {what}"), error)),
         ReadError::Shared { what, error } => {
-            let detail = format!("{error} Nothing that is in it was refreshed.");
+            let detail = format!("{error} None of its objects were refreshed.");
             Some(Diagnostic::error(format!("Could not read {what}"), detail))
         }
         ReadError::AlreadyReported => None,

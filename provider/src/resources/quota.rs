@@ -334,7 +334,7 @@ fn rate_changes(prior: &QuotaModel, planned: &QuotaModel) -> BTreeMap<String, Op
 /// The error for an entity that can have no quota.
 fn entity_error(config: &QuotaModel) -> Option<Diagnostic> {
     if config.user.is_null() && config.client_id.is_null() && config.ip.is_null() {
-        let detail = "A quota needs to know for whom it is: set user, client_id, both, or ip.";
+        let detail = "A quota needs an entity: set user, client_id, both, or ip.";
         return Some(invalid_attribute("user", detail));
     }
     let ip = config.ip.as_str();
@@ -345,8 +345,8 @@ fn entity_error(config: &QuotaModel) -> Option<Diagnostic> {
         }
         if let (Some(ip), Some(name)) = (ip, field.as_str()) {
             let detail = format!(
-                "ip is {ip:?}, and {attribute} is {name:?}: an address stands alone. Remove one of them; a quota can name \
-                 user, client_id, both, or ip."
+                "ip is {ip:?}, and {attribute} is {name:?}: ip cannot be combined with user or client_id. Remove one of \
+                 them; a quota can name user, client_id, both, or ip."
             );
             return Some(invalid_attribute("ip", detail));
         }
@@ -400,9 +400,9 @@ mod tests {
     async fn rates_that_the_resource_does_not_set_stay() {
         let cluster = FakeCluster::default();
         let quotas = quota_resource(&cluster).await;
-        let foreign =
+        let unmanaged =
             BTreeMap::from([("controller_mutation_rate".to_owned(), 5.0), ("request_percentage".to_owned(), 7.0)]);
-        cluster.contents().quotas.insert(alice().entity(), foreign);
+        cluster.contents().quotas.insert(alice().entity(), unmanaged);
         let first = QuotaModel { producer_byte_rate: 1000.into(), consumer_byte_rate: 2000.into(), ..alice() };
         let created = quotas.create(first.clone(), QuotaModel::default()).await;
         assert_eq!(created.state, Some(first.clone()));

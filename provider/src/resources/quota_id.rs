@@ -24,8 +24,8 @@ pub(crate) fn text(name: &QuotaName) -> &str {
 pub(super) fn parse(id: &str) -> Result<QuotaEntity, String> {
     parse_parts(id).ok_or_else(|| {
         format!(
-            "{id:?} is not the id of a quota. Write it as user=NAME, client-id=ID, user=NAME,client-id=ID or ip=ADDRESS, with \
-             {DEFAULT} for the default of a kind, and with , as %2C and % as %25 inside a name."
+            "{id:?} is not a valid quota id. Write it as user=NAME, client-id=ID, user=NAME,client-id=ID or ip=ADDRESS, \
+             with {DEFAULT} for the default of a kind, and with , as %2C and % as %25 inside a name."
         )
     })
 }

@@ -257,5 +257,5 @@ fn protection_error(prior: &SchemaModel) -> Option<Diagnostic> {
 
 fn two_resources_error(model: &SchemaModel) -> Diagnostic {
     let detail = "One resource deletes it, and another one needs it. To rename a resource, use a moved block.";
-    Diagnostic::error(format!("Two resources have the {}", object_name(model)), detail)
+    Diagnostic::error(format!("Two resources manage the {}", object_name(model)), detail)
 }

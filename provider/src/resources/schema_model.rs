@@ -35,9 +35,11 @@ pub(super) fn schema() -> Schema {
             Attribute::required(
                 "schema",
                 Type::String,
-                "The schema's text, for example from `file()` or `jsonencode()`. Other whitespace, comments or order of keys are no change.",
+                "The schema's text, for example from `file()` or `jsonencode()`. Differences in whitespace, comments or \
+                 key order are ignored.",
             ),
-            Attribute::optional_list("references", reference_attributes(Attribute::required), "Schemas that this one uses."),
+            Attribute::optional_list("references", reference_attributes(Attribute::required), "Schemas that this one \
+                 references."),
             Attribute::optional(
                 "compatibility",
                 Type::String,
@@ -50,7 +52,7 @@ pub(super) fn schema() -> Schema {
                  soft: consumers still get the schemas by their ids. Default `true`.",
             )
             .default(true),
-            Attribute::computed("schema_id", Type::Number, "The id that records with this schema have."),
+            Attribute::computed("schema_id", Type::Number, "The schema id, as written in records."),
             Attribute::computed("version", Type::Number, "The version with this schema. Others may have registered later ones."),
         ],
     )

@@ -89,7 +89,7 @@ fn schema() -> Schema {
             Attribute::computed(
                 "topic_id",
                 Type::String,
-                "The id that the cluster gave the topic, a UUID in Kafka's text form. Null where the brokers have none.",
+                "The topic id, a UUID in Kafka's text form. Null where the brokers have none.",
             )
             .keeps_prior(),
         ],
@@ -202,7 +202,7 @@ impl Resource for TopicResource {
         match visible {
             Ok(Some(info)) => created_state(planned, &info, private),
             invisible => {
-                let cause = invisible.err().map_or(String::new(), |error| format!(" The last answer: {error}"));
+                let cause = invisible.err().map_or(String::new(), |error| format!(" Last error: {error}"));
                 let detail = format!("It was created, but the brokers do not show it yet.{cause}");
                 let warning = Diagnostic::warning(format!("Topic {name:?} is not visible yet"), detail);
                 // The topic exists, so it has to be in the state. The next refresh sets what is unknown.
@@ -272,7 +272,7 @@ impl Resource for TopicResource {
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(&name)).await;
         if !ownership.release(&ObjectNames::from([object_name(&name)]), &ObjectNames::new()).is_empty() {
-            let detail = "Another resource of the configuration has the topic as well, so it stays.";
+            let detail = "Another resource of the configuration also manages the topic, so it is kept.";
             let warning = Diagnostic::warning(format!("Topic {name:?} was not deleted"), detail);
             return ResourceOutcome::deleted().with(warning);
         }
@@ -354,7 +354,7 @@ async fn adopt_topic(connection: &ClusterConnection, planned: &TopicModel) -> Re
     let admin = &connection.admin;
     let existing = admin.describe_topic(name).await.map_err(|error| request_error(&what, &error))?;
     let existing = existing.ok_or_else(|| {
-        Diagnostic::error(format!("Could not {what}"), "It existed a moment ago and is gone. Apply again.")
+        Diagnostic::error(format!("Could not {what}"), "It was deleted during the apply. Apply again.")
     })?;
     if let Some(partitions) = planned.partitions.as_i64() {
         if partitions < existing.partitions {
@@ -454,7 +454,7 @@ mod tests {
     async fn a_new_topic_is_read_as_planned() {
         let cluster = FakeCluster::default();
         let topics = topic_resource(&cluster).await;
-        // The cluster reports one replica whatever the factor, which is no change.
+        // The cluster reports one replica whatever the factor, which is not a change.
         let config = TopicModel {
             partitions: 3.into(),
             replication_factor: 3.into(),
@@ -477,14 +477,14 @@ mod tests {
         let first = config(&[("retention.ms", "1"), ("segment.ms", "5")]);
         let (state, private) =
             create_topic(&topics, &TopicModel { partitions: 1.into(), config: first, ..orders() }).await;
-        cluster.contents().topics.get_mut("orders").expect("created").config.insert("foreign".into(), "x".into());
+        cluster.contents().topics.get_mut("orders").expect("created").config.insert("external".into(), "x".into());
         let second = TopicModel { partitions: 4.into(), config: config(&[("retention.ms", "2")]), ..orders() };
         let (plan, diagnostics) = plan_topic(&topics, Some(&state), &second).await;
         assert!(diagnostics.is_empty() && plan.requires_replace.is_empty());
         let updated = topics.update(state, plan.state, second, private).await;
         assert!(updated.diagnostics.is_empty());
         let topic = cluster.stored_topic("orders").expect("there");
-        let expected = [("foreign", "x"), ("retention.ms", "2")].map(|(k, v)| (k.to_owned(), v.to_owned()));
+        let expected = [("external", "x"), ("retention.ms", "2")].map(|(k, v)| (k.to_owned(), v.to_owned()));
         assert_eq!((topic.partitions, topic.config), (4, expected.into()));
     }
 
@@ -572,7 +572,7 @@ mod tests {
     async fn an_existing_topic_is_adopted_only_with_adopt_existing() {
         let cluster = FakeCluster::default();
         let topics = topic_resource(&cluster).await;
-        let existing = TopicModel { partitions: 2.into(), config: config(&[("foreign", "x")]), ..orders() };
+        let existing = TopicModel { partitions: 2.into(), config: config(&[("external", "x")]), ..orders() };
         create_topic(&topics, &existing).await;
         let again = TopicModel { partitions: 3.into(), config: config(&[("retention.ms", "1")]), ..orders() };
         let (plan, _) = plan_topic(&topics, None, &again).await;

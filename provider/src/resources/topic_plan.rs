@@ -12,7 +12,7 @@ const MAX_NAME_LENGTH: usize = 249;
 pub(super) fn update_errors(plan: &ResourcePlan<TopicModel>) -> Diagnostics {
     let Some(prior) = &plan.prior else { return Diagnostics::new() };
     if !plan.requires_replace.is_empty() {
-        let error = deletion_protection_error(prior, "replace it, as another name would");
+        let error = deletion_protection_error(prior, "replace it, which a new name requires");
         return error.map(|error| error.at(AttributePath::root("name"))).into();
     }
     let mut diagnostics = Diagnostics::new();
@@ -37,10 +37,11 @@ pub(super) fn update_errors(plan: &ResourcePlan<TopicModel>) -> Diagnostics {
 
 pub(super) fn fewer_partitions_error(name: &str, present: i64, planned: i64) -> Diagnostic {
     let detail = format!(
-        "Topic {name:?} has {present} partitions, and {planned} are fewer. Kafka cannot take partitions away, because their records \
-         would be lost. Keep at least {present}, or make a new topic with {planned} partitions and copy the records."
+        "Topic {name:?} has {present} partitions, which cannot be reduced to {planned}. Kafka cannot remove partitions, \
+         because their records would be lost. Keep at least {present}, or create a new topic with {planned} partitions \
+         and copy the records."
     );
-    Diagnostic::error("A topic cannot have fewer partitions than before", detail).at(AttributePath::root("partitions"))
+    Diagnostic::error("The number of partitions cannot be reduced", detail).at(AttributePath::root("partitions"))
 }
 
 /// The error for an action that deletes a protected topic. A state without the attribute is protected, too.
@@ -49,10 +50,10 @@ pub(super) fn deletion_protection_error(prior: &TopicModel, action: &str) -> Opt
         return None;
     }
     let detail = format!(
-        "Topic {:?} has deletion_protection on, so nothing may {action}: its records would be lost. If only its address in the \
-         configuration has changed, say so with a moved block. To keep the topic and only stop managing it, use a removed \
-         block with lifecycle {{ destroy = false }}. If you want to lose the records, set deletion_protection = false, apply, \
-         and then remove it.",
+        "Topic {:?} has deletion_protection on, so nothing may {action}: its records would be lost. If only its address \
+         in the configuration has changed, add a moved block. To keep the topic and only stop managing it, use a removed \
+         block with lifecycle {{ destroy = false }}. If you want to lose the records, set deletion_protection = false, \
+         apply, and then remove it.",
         prior.name.text()
     );
     Some(Diagnostic::error("The topic is protected from deletion", detail))
@@ -62,30 +63,31 @@ pub(super) fn deletion_protection_error(prior: &TopicModel, action: &str) -> Opt
 /// the records could be lost.
 pub(super) fn two_resources_error(name: &str) -> Diagnostic {
     let detail = format!(
-        "One resource of the configuration would delete the topic {name:?} with its records, and another one has the same topic. \
-         If it is the same topic at another address, say so, and it keeps its records: \
-         moved {{ from = lockgate_topic.OLD, to = lockgate_topic.NEW }}, or terraform state mv. With for_each instead of count, \
-         addresses do not depend on the order of a list. To only stop managing it at the old address, use a removed block with \
-         lifecycle {{ destroy = false }}. To lose the records, remove the old resource, apply, and then add the new one."
+        "One resource of the configuration would delete the topic {name:?} with its records, and another one has the \
+         same topic. If it is the same topic at another address, move it to keep its records: moved {{ from = \
+         lockgate_topic.OLD, to = lockgate_topic.NEW }}, or terraform state mv. With for_each instead of count, \
+         addresses do not depend on the order of a list. To only stop managing it at the old address, use a removed \
+         block with lifecycle {{ destroy = false }}. To lose the records, remove the old resource, apply, and then add \
+         the new one."
     );
     Diagnostic::error("The topic belongs to two resources", detail).at(AttributePath::root("name"))
 }
 
 pub(super) fn existing_topic_error(name: &str) -> Diagnostic {
     let detail = format!(
-        "A topic {name:?} exists already. To manage it here, import it (terraform import ADDRESS {name}), or set \
+        "Topic {name:?} already exists. To manage it here, import it (terraform import ADDRESS {name}), or set \
          adopt_existing = true. Otherwise choose another name."
     );
-    Diagnostic::error("The topic exists already", detail).at(AttributePath::root("name"))
+    Diagnostic::error("The topic already exists", detail).at(AttributePath::root("name"))
 }
 
-/// Why a text is no topic name, by Kafka's rules.
+/// Why a topic name is invalid, by Kafka's rules.
 pub(super) fn name_problem(name: &str) -> Option<String> {
     let invalid = name.chars().find(|c| !(c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-')));
     if name.is_empty() {
         Some("A topic name must not be empty.".to_owned())
     } else if name == "." || name == ".." {
-        Some(format!("A topic cannot be called {name:?}."))
+        Some(format!("{name:?} is not a valid topic name."))
     } else if name.len() > MAX_NAME_LENGTH {
         Some(format!("A topic name has at most {MAX_NAME_LENGTH} characters, and this one has {}.", name.len()))
     } else {

@@ -56,10 +56,10 @@ pub(super) fn recreation_warning(state: &TopicModel, info: &TopicInfo) -> Option
     let (known, present) = (state.topic_id.as_str()?, info.id.as_deref()?);
     (known != present).then(|| {
         let detail = format!(
-            "Its id was {known} and is {present}: somebody deleted it and made it again, so its earlier records are gone. The \
-             state follows the new topic."
+            "Its id changed from {known} to {present}: it was deleted and created again, so its earlier records are \
+             gone. The state now tracks the new topic."
         );
-        Diagnostic::warning(format!("Topic {:?} was made anew outside of Terraform", state.name.text()), detail)
+        Diagnostic::warning(format!("Topic {:?} was recreated outside Terraform", state.name.text()), detail)
     })
 }
 
@@ -107,7 +107,7 @@ fn refreshed_config(config: ConfigField, entries: &[ConfigEntry]) -> ConfigField
 fn refreshed_value(value: Field<String>, entry: Option<&ConfigEntry>) -> Option<Field<String>> {
     let Some(entry) = entry else { return value.is_null().then_some(value) };
     match &entry.value {
-        // An equal value is no change, even when it is inherited.
+        // An equal value is not a change, even when it is inherited.
         Some(_) if value.as_str().is_some_and(|value| entry.has_value(value)) => Some(value),
         // Brokers do not return sensitive values, so a change of one cannot be seen.
         None if entry.sensitive => Some(value),
@@ -167,7 +167,7 @@ mod tests {
             entry("reset", Some("9"), ConfigSource::Default),
             entry("inherited", Some("5"), ConfigSource::Default),
             entry("secret", None, ConfigSource::Topic),
-            entry("foreign", Some("7"), ConfigSource::Topic),
+            entry("external", Some("7"), ConfigSource::Topic),
         ];
         let expected =
             config(&[("kept", "1"), ("spaced", " a, b"), ("changed", "2"), ("inherited", "5"), ("secret", "s")]);

@@ -130,11 +130,11 @@ impl Resource for UserResource {
             diagnostics.push(invalid_attribute("iterations", detail));
         }
         if !config.password.is_null() && !config.password_wo.is_null() {
-            let detail = "password and password_wo exclude each other. Keep password_wo.";
+            let detail = "password and password_wo are mutually exclusive. Keep password_wo.";
             diagnostics.push(invalid_attribute("password", detail));
         }
         if !config.password_wo_version.is_null() && config.password_wo.is_null() {
-            let detail = "password_wo_version says when password_wo has changed, and there is no password_wo.";
+            let detail = "password_wo_version requires password_wo.";
             diagnostics.push(invalid_attribute("password_wo_version", detail));
         }
         let Some(mechanisms) = config.mechanisms.known() else { return diagnostics };
@@ -371,7 +371,7 @@ impl UserResource {
             None if !FIRST_USERS.contains(&username) => return None,
             None => match self.session.plan_connection().await {
                 PlanConnection::Ready(connection) if connection.admin.is_lockgate() => {
-                    " The cluster itself made this user, and an administrator may need it to log in."
+                    " The cluster itself created this user, and an administrator may need it to log in."
                 }
                 _ => return None,
             },
@@ -396,10 +396,10 @@ impl UserResource {
             return None;
         }
         let detail = format!(
-            "One resource of the configuration gives up the user {username:?}, and another one makes it. Terraform may do both in \
-             any order, so both need the same password, and a login with the new one failed. If it is the same user at another \
-             address, say so with a moved block, or with terraform state mv; with for_each instead of count, addresses do not \
-             depend on the order of a list."
+            "One resource of the configuration deletes the user {username:?}, and another one creates it. Terraform may \
+             do both in any order, so both need the same password, and a login with the new one failed. If it is the \
+             same user at another address, use a moved block or terraform state mv; with for_each instead of count, \
+             addresses do not depend on the order of a list."
         );
         Some(Diagnostic::error("The user belongs to two resources", detail).at(AttributePath::root("username")))
     }
@@ -453,7 +453,7 @@ fn new_credentials(
         return Ok(Vec::new());
     }
     let password = planned.password(config).ok_or_else(|| {
-        let detail = "password_wo turned out to be null, and a password is needed to make this change.";
+        let detail = "password_wo is null at apply time, but a password is needed to make this change.";
         Diagnostic::error("A password is needed", detail).at(AttributePath::root("password_wo"))
     })?;
     let iterations = planned.iterations.as_i64().and_then(|n| i32::try_from(n).ok()).unwrap_or(DEFAULT_ITERATIONS);
@@ -648,8 +648,8 @@ mod tests {
         let cluster = FakeCluster::default();
         let users = user_resource(&cluster).await;
         let (state, private) = create_user(&users, &with_password("one", 1)).await;
-        let foreign = (ScramMechanism::Sha256, (4096, "theirs".to_owned()));
-        cluster.contents().users.get_mut("alice").expect("created").insert(foreign.0, foreign.1);
+        let unmanaged = (ScramMechanism::Sha256, (4096, "theirs".to_owned()));
+        cluster.contents().users.get_mut("alice").expect("created").insert(unmanaged.0, unmanaged.1);
         users.session.ownership().reset();
         let deleted = users.delete(state.clone(), private.clone()).await;
         assert!(deleted.state.is_none() && deleted.diagnostics.is_empty());

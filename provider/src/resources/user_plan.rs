@@ -30,11 +30,9 @@ pub(super) fn missing_password_error(plan: &ResourcePlan<UserModel>) -> Option<D
         // An import without a connection knows nothing of the user. Another error says why.
         Some(prior) if prior.mechanisms.is_null() => return None,
         Some(prior) if !plan.state.parsed_mechanisms().is_subset(&prior.parsed_mechanisms()) => {
-            "A credential for another mechanism can only be made from the password."
+            "Adding a mechanism needs the password."
         }
-        Some(prior) if plan.state.iterations != prior.iterations => {
-            "The number of iterations can only be changed with the password at hand."
-        }
+        Some(prior) if plan.state.iterations != prior.iterations => "Changing iterations needs the password.",
         Some(_) => return None,
     };
     let detail = format!("{reason} Set password_wo (and password_wo_version).");
@@ -43,16 +41,17 @@ pub(super) fn missing_password_error(plan: &ResourcePlan<UserModel>) -> Option<D
 
 pub(super) fn existing_user_error(username: &str) -> Diagnostic {
     let detail = format!(
-        "A user {username:?} exists already, and making it would replace its password: a login with the configured one failed. \
-         To manage it here, import it: terraform import ADDRESS {username}"
+        "User {username:?} already exists, and creating it would replace its password: a login with the configured one \
+         failed. To manage it here, import it: terraform import ADDRESS {username}"
     );
-    Diagnostic::error("The user exists already", detail).at(AttributePath::root("username"))
+    Diagnostic::error("The user already exists", detail).at(AttributePath::root("username"))
 }
 
 pub(super) fn removed_elsewhere_error(username: &str) -> Diagnostic {
     let detail = format!(
-        "Another resource of the configuration has the user {username:?} as well, and is to be destroyed with it. Take that one \
-         out of the state instead: with a removed block and lifecycle {{ destroy = false }}, or with terraform state rm."
+        "Another resource of the configuration also manages the user {username:?}, and its destruction would delete the \
+         user. Remove that resource from the state instead: with a removed block and lifecycle {{ destroy = false }}, or \
+         with terraform state rm."
     );
     Diagnostic::error("The user belongs to two resources", detail).at(AttributePath::root("username"))
 }

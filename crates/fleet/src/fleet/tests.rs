@@ -10,7 +10,7 @@ fn new_with_unreadable_files_names_setting_and_path() {
     let error = fleet("environment_file = \"/nowhere/a\"\nhosts.a = {}", FleetSecrets::default()).err();
     assert!(error.is_some_and(|error| error.starts_with("environment_file: /nowhere/a cannot be read")));
     let secrets = FleetSecrets { metrics_token: Some(" \n".into()), ..FleetSecrets::default() };
-    assert!(fleet("hosts.a = {}", secrets).err().is_some_and(|error| error.contains("the token is empty")));
+    assert!(fleet("hosts.a = {}", secrets).err().is_some_and(|error| error.contains("the token must not be empty")));
 }
 
 #[test]
@@ -33,7 +33,7 @@ async fn plan_without_usable_program_says_so() {
 async fn remove_of_unknown_host_lists_known_ones() {
     let fleet = fleet("hosts.a = {}\nhosts.b = {}", FleetSecrets::default()).expect("a fleet");
     let error = fleet.remove("c", &()).await.expect_err("there is no c").to_string();
-    assert_eq!(error, "there is no host \"c\"; the fleet has a, b");
+    assert_eq!(error, "host \"c\" not found; the fleet has a, b");
 }
 
 /// Callers run operations in tasks of their own.

@@ -119,9 +119,9 @@ fn plan_host_reports_all_problems_at_once() {
         "does not run systemd",
         "61 s behind",
         "program is for x86_64",
-        "needs glibc 2.34, and the machine has 2.31",
+        "needs glibc 2.34, but the machine has 2.31",
         "17 MiB are needed",
-        "port 9644 (http.bind) is used by another program",
+        "port 9644 (http.bind) is already in use",
         "port 9093 (listeners.0.bind)",
     ];
     assert_eq!(problems.len(), expected.len(), "{problems:#?}");
@@ -153,5 +153,5 @@ fn version_change_depends_on_how_the_program_came() {
     rebuilt.sha256 = "0123456789".to_owned();
     assert_eq!(to(&rebuilt, &uploaded), "1.0.0 (build 01234567)");
     assert!(to(&Payload::simulated("1.1.0"), &packaged).contains("set `package`"));
-    assert!(to(&Payload::simulated("0.9.0"), &uploaded).contains("cannot go back"));
+    assert!(to(&Payload::simulated("0.9.0"), &uploaded).contains("downgrades are not supported"));
 }

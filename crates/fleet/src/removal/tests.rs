@@ -34,7 +34,7 @@ async fn remove_works_while_another_host_is_unreachable() {
 }
 
 #[tokio::test]
-async fn stop_stops_all_brokers_and_status_tells_it() {
+async fn stop_stops_all_brokers_and_status_reports_it() {
     let (world, definition) = installed("[hosts]\na = {}\nb = {}").await;
     let members = world.members(&definition);
     let run = run(&members, &definition);

@@ -41,7 +41,7 @@ async fn apply_on_new_hosts_installs_and_second_run_changes_nothing() {
 }
 
 #[tokio::test]
-async fn apply_with_three_unfit_hosts_of_fifty_reports_all_and_changes_nothing() {
+async fn apply_with_three_unsuitable_hosts_of_fifty_reports_all_and_changes_nothing() {
     let (world, definition) = (World::default(), cluster(50));
     drop(world.members(&definition));
     let faults = [
@@ -128,7 +128,7 @@ async fn apply_with_older_version_is_refused() {
     let Some(Err(FleetError::Refused(problems))) = apply(&world, &definition, "1.0.0").await else {
         panic!("it must refuse")
     };
-    assert!(problems[0].message.contains("cannot go back"), "{problems:?}");
+    assert!(problems[0].message.contains("downgrades are not supported"), "{problems:?}");
 }
 
 #[tokio::test]

@@ -47,4 +47,4 @@ if [ "$status" = 2 ]; then
     problems=$(check)
     status=$?
 fi
-[ "$status" = 0 ] || printf '%s\n' "${problems:-check-config ends with status $status}"
+[ "$status" = 0 ] || printf '%s\n' "${problems:-check-config exited with status $status}"

@@ -13,7 +13,7 @@ attempts=1000
 while [ "$(invocation)" = "$before" ]; do
     attempts=$((attempts - 1))
     if [ "$attempts" = 0 ]; then
-        echo "the broker has not stopped within 200 s; look at: systemctl status lockgate" >&2
+        echo "the broker did not stop within 200 s; see: systemctl status lockgate" >&2
         exit 1
     fi
     sleep 0.2

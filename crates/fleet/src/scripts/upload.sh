@@ -5,7 +5,7 @@ trap 'rm -f "$root$target"' EXIT
 if [ "$packed" = yes ]; then gzip -dc; else cat; fi >"$root$target"
 sum=$(sha256sum <"$root$target")
 if [ "${sum%% *}" != "$sha256" ]; then
-    echo "$target has arrived incomplete; run the command again" >&2
+    echo "the upload of $target is incomplete; run the command again" >&2
     exit 1
 fi
 chmod "$mode" "$root$target"

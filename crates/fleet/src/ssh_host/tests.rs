@@ -13,7 +13,7 @@ use crate::run::Member;
 use crate::simulation::run;
 
 #[test]
-fn clock_ahead_allows_for_the_time_of_the_question() {
+fn clock_ahead_allows_for_the_round_trip() {
     assert_eq!([99, 100, 105, 110, 112].map(|host| clock_ahead(host, 100, 110)), [-1, 0, 0, 0, 2]);
 }
 
@@ -24,11 +24,8 @@ fn parse_readiness_returns_reason_of_broker_or_service() {
         ("active:ready\n0\n7", Readiness::Ready),
         ("active:the bucket does not answer\n0\n0", Readiness::Waiting("the bucket does not answer".to_owned())),
         ("activating:\n0\n0", Readiness::Waiting("the broker is starting".to_owned())),
-        (
-            "activating:\n1\n2",
-            Readiness::Waiting("the broker has ended with exit status 1, and starts again".to_owned()),
-        ),
-        ("activating:\n1\n5", Readiness::Failed("the broker ends again and again, last with exit status 1".to_owned())),
+        ("activating:\n1\n2", Readiness::Waiting("the broker exited with status 1 and is restarting".to_owned())),
+        ("activating:\n1\n5", Readiness::Failed("the broker keeps exiting, last with status 1".to_owned())),
         ("failed:\n64\n0", Readiness::Failed("the broker refuses its configuration".to_owned())),
     ];
     for (text, expected) in cases {
@@ -200,6 +197,6 @@ async fn upload_that_arrives_damaged_is_refused() {
     let mut payload = program("1.0.0");
     payload.sha256 = "0".repeat(64);
     let error = system.host().upload(&payload, &|_, _| ()).await.expect_err("a wrong checksum").to_string();
-    assert!(error.contains("has arrived incomplete"), "{error}");
+    assert!(error.contains("is incomplete"), "{error}");
     assert_eq!(system.files(), Vec::<String>::new());
 }

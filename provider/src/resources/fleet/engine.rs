@@ -60,8 +60,8 @@ impl FleetEngine for SshEngine {
     async fn find_program(&self, version: Option<&str>) -> Result<Program, String> {
         match version {
             Some(version) if version != program::VERSION => Err(format!(
-                "The fleet is to run version {version}, and the provider can upload only version {}. Set package to a .deb or .rpm \
-                 of version {version}, or use the provider of that version.",
+                "The fleet must run version {version}, but the provider can upload only version {}. Set package to a \
+                 .deb or .rpm of version {version}, or use the provider of that version.",
                 program::VERSION
             )),
             _ => program::find().await,
@@ -127,7 +127,7 @@ impl Progress for LoggedProgress {
         let host = event.host.unwrap_or_default();
         match event.step {
             Step::Uploading { bytes, total } => tracing::debug!(host, bytes, total, "program uploading"),
-            step => tracing::info!(host, ?step, "fleet operation continues"),
+            step => tracing::info!(host, ?step, "fleet step reached"),
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn parse_id(id: &str) -> Result<FleetModel, String> {
         address.parse::<SshAddress>().map_err(|problem| format!("{problem}. {FORM}"))?;
         let host = HostModel { address: address.into(), ..HostModel::default() };
         if hosts.insert(name.clone(), Field::Known(host)).is_some() {
-            return Err(format!("{name:?} is there twice. {FORM}"));
+            return Err(format!("{name:?} is listed twice. {FORM}"));
         }
     }
     if hosts.is_empty() {

@@ -21,7 +21,7 @@ pub(super) fn fleet_errors(what: &str, error: &FleetError) -> Diagnostics {
             diagnostics.push(Diagnostic::error(summary, format!("{error}\nNothing was changed.")));
         }
         FleetError::Failed(_) => {
-            let advice = "What was done so far stays. Apply again, and the provider continues there.";
+            let advice = "Completed steps are kept. Apply again to resume.";
             diagnostics.push(Diagnostic::error(summary, format!("{error}\n{advice}")));
         }
     }
@@ -30,7 +30,7 @@ pub(super) fn fleet_errors(what: &str, error: &FleetError) -> Diagnostics {
 
 /// The error of an operation that the user has interrupted.
 pub(super) fn interruption_error(what: &str) -> Diagnostic {
-    let detail = "Terraform was interrupted. Apply again, and the provider continues where it stopped.";
+    let detail = "Terraform was interrupted. Apply again to resume.";
     Diagnostic::error(format!("Could not {what}"), detail)
 }
 
@@ -40,8 +40,8 @@ pub(super) fn unreachable_warning(problems: &[HostProblem], total: usize, conseq
         return None;
     }
     let summary = match (problems, total) {
-        ([only], _) => format!("The host {} cannot be reached", only.host),
-        _ => format!("{} of {total} hosts cannot be reached", problems.len()),
+        ([only], _) => format!("Host {} is unreachable", only.host),
+        _ => format!("{} of {total} hosts are unreachable", problems.len()),
     };
     let lines = problems.iter().map(|problem| format!("{}: {}\n", problem.host, problem.message));
     Some(Diagnostic::warning(summary, lines.collect::<String>() + consequence))
@@ -53,10 +53,10 @@ pub(super) fn deletion_protection_error(prior: &FleetModel, action: &str) -> Opt
         return None;
     }
     let detail = format!(
-        "The fleet has deletion_protection on, so nothing may {action}: that stops its brokers. If only its address in the \
-         configuration has changed, say so with a moved block. To keep the brokers and only stop managing them, use a removed \
-         block with lifecycle {{ destroy = false }}. If you want to stop them, set deletion_protection = false, apply, and try \
-         again."
+        "The fleet has deletion_protection on, so nothing may {action}: that stops its brokers. If only its address in \
+         the configuration has changed, add a moved block. To keep the brokers and only stop managing them, use a \
+         removed block with lifecycle {{ destroy = false }}. If you want to stop them, set deletion_protection = false, \
+         apply, and try again."
     );
     Some(Diagnostic::error("The fleet is protected from deletion", detail))
 }
@@ -75,7 +75,7 @@ pub(super) fn single_broker_error(hosts: &[&str]) -> Diagnostic {
 pub(super) fn changes_warning(plan: &FleetPlan, removed: &[&str]) -> Option<Diagnostic> {
     let changed = plan.hosts.iter().map(|(name, host)| (name.as_str(), host_changes(host)));
     let changed = changed.filter(|(_, changes)| !changes.is_empty());
-    let removed = removed.iter().map(|name| (*name, "hand over its shards, and stop for good".to_owned()));
+    let removed = removed.iter().map(|name| (*name, "hand over its shards, and stop permanently".to_owned()));
     let lines: Vec<_> = changed.chain(removed).map(|(name, changes)| format!("{name}: {changes}")).collect();
     let summary = match lines.len() {
         0 => return None,
@@ -100,7 +100,7 @@ pub(super) fn unlisted_warning(plan: &FleetPlan) -> Option<Diagnostic> {
             "{}. They are left as they are. Add them to hosts, or stop them if they are no longer needed.",
             plan.unlisted_brokers.join(", ")
         );
-        Diagnostic::warning("The cluster has brokers on hosts that the fleet does not name", detail)
+        Diagnostic::warning("The cluster has brokers on hosts that are not in the fleet", detail)
     })
 }
 
@@ -173,8 +173,8 @@ mod tests {
         assert_eq!(unreachable_warning(&[], 3, ""), None);
         let one = unreachable_warning(&[problem("b1")], 3, "").expect("one").summary;
         let two = unreachable_warning(&[problem("b1"), problem("b2")], 3, "They stay.").expect("two");
-        assert_eq!(one, "The host b1 cannot be reached");
-        assert_eq!(two.summary, "2 of 3 hosts cannot be reached");
+        assert_eq!(one, "Host b1 is unreachable");
+        assert_eq!(two.summary, "2 of 3 hosts are unreachable");
         assert_eq!(two.detail, "b1: timed out\nb2: timed out\nThey stay.");
     }
 }

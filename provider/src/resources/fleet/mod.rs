@@ -192,7 +192,7 @@ impl FleetResource {
             let lines = problems.iter().map(|problem| format!("{}: {}\n", problem.host, problem.message));
             let advice = "If the machines no longer exist, remove the fleet from the state with terraform state rm.";
             let detail = lines.collect::<String>() + advice;
-            return Err(Diagnostic::error(format!("Could not {what}: no host can be reached"), detail).into());
+            return Err(Diagnostic::error(format!("Could not {what}: all hosts are unreachable"), detail).into());
         }
         let mut definition =
             known_definition(state, &entries(&state.host_keys)).expect("a state has known values only");

@@ -130,8 +130,7 @@ fn ssh_attributes() -> Vec<Attribute> {
         Attribute::optional(
             "jump_hosts",
             Type::string_list(),
-            "Hosts through which the connection passes, the nearest first, each as `user@host:port`. Their keys have to be in \
-             `known_hosts`.",
+            "Jump hosts, the nearest first, each as `user@host:port`. Their keys must be in `known_hosts`.",
         ),
         text("known_hosts_file", "Path of the file with the keys of known hosts, instead of `~/.ssh/known_hosts`."),
         text(
@@ -146,8 +145,8 @@ fn program_attributes() -> Vec<Attribute> {
     vec![
         text(
             "version",
-            "Version of Lockgate that the hosts have to run, such as `1.2.3`. An apply with another program or package fails before it \
-             changes a host.",
+            "Version of Lockgate that the hosts must run, such as `1.2.3`. An apply with another program or package \
+             fails before it changes a host.",
         ),
         text(
             "package",
@@ -166,7 +165,7 @@ fn broker_attributes() -> Vec<Attribute> {
         text("data", "Data folder of single brokers. By default `/var/lib/lockgate`."),
         number(
             "ready_seconds",
-            "Time in which a started broker has to become ready, in seconds. By default 300. How long an apply waits for a new \
+            "Timeout for a started broker to become ready, in seconds. By default 300. How long an apply waits for a new \
              machine is `timeouts.ready` in the provider block.",
         ),
         Attribute::optional(

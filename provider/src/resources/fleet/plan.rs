@@ -46,13 +46,13 @@ fn attribute_errors(config: &FleetModel) -> Diagnostics {
             diagnostics.push(invalid_attribute(name, format!("{name} must be a whole number from 1 to {limit}.")));
         }
     }
-    let lone_versions = [
+    let version_attributes = [
         ("environment_version", &config.environment_version, "environment", config.environment.is_null()),
         ("metrics_token_version", &config.metrics_token_version, "metrics_token", config.metrics_token.is_null()),
     ];
-    for (name, version, value, is_missing) in lone_versions {
+    for (name, version, value, is_missing) in version_attributes {
         if !version.is_null() && is_missing {
-            let detail = format!("{name} says when {value} has changed, and there is no {value}.");
+            let detail = format!("{name} requires {value}.");
             diagnostics.push(invalid_attribute(name, detail));
         }
     }
@@ -62,7 +62,7 @@ fn attribute_errors(config: &FleetModel) -> Diagnostics {
         diagnostics.push(enum_error("ssh.new_hosts", found, &NEW_HOSTS.map(|(name, _)| name)).at(path));
     }
     if !ssh.private_key.is_null() && !ssh.private_key_file.is_null() {
-        let detail = "private_key and private_key_file exclude each other.";
+        let detail = "private_key and private_key_file are mutually exclusive.";
         let path = AttributePath::root("ssh").attribute("private_key");
         diagnostics.push(Diagnostic::error("Invalid ssh.private_key", detail).at(path));
     }
@@ -174,7 +174,7 @@ fn installs_program(preview: &FleetPlan, prior: &FleetModel, planned: &FleetMode
 impl FleetResource {
     pub(super) async fn plan_hosts(&self, plan: &mut ResourcePlan<FleetModel>, private: &PrivateState) -> Diagnostics {
         let Some(prior) = &plan.prior else {
-            // The apply looks at all hosts before it changes one, and the machines may not exist yet.
+            // The apply inspects all hosts before it changes one, and the machines may not exist yet.
             plan.state.host_keys = planned_keys(None, &plan.state);
             return self.check_program(&plan.state).await.into();
         };
@@ -203,7 +203,7 @@ impl FleetResource {
                 return Diagnostics::new();
             }
             Err(error) => {
-                let detail = format!("{error}\nThe apply changes nothing as long as this is so.");
+                let detail = format!("{error}\nThe apply changes nothing until this is fixed.");
                 return Diagnostic::warning("The hosts of the fleet cannot be changed now", detail).into();
             }
         };

@@ -47,11 +47,11 @@ async fn find_in(folders: &[PathBuf]) -> Result<Program, String> {
                 return Ok(Program { path: program, is_development });
             }
             Some((version, _)) => others.push(format!("{} has version {version}", program.display())),
-            None => others.push(format!("{} does not say its version", program.display())),
+            None => others.push(format!("{} does not report its version", program.display())),
         }
     }
     let found = if others.is_empty() {
-        "There is no program lockgate beside the provider or in PATH".to_owned()
+        "The program lockgate was not found in the provider's folder or in PATH".to_owned()
     } else {
         others.dedup();
         others.join(", ")
@@ -96,7 +96,7 @@ mod tests {
         let problem = find_in(&folders(&[&empty, &old])).await.expect_err("only another version");
         assert!(problem.contains("has version 0.0.1") && problem.contains("set package"), "{problem}");
         let problem = find_in(&folders(&[&empty])).await.expect_err("there is none");
-        assert!(problem.starts_with("There is no program lockgate"), "{problem}");
+        assert!(problem.starts_with("The program lockgate was not found"), "{problem}");
     }
 
     #[tokio::test]

@@ -188,7 +188,7 @@ async fn a_removed_host_is_stopped_if_it_still_answers() {
         machines.contents().machines.get_mut("10.0.0.2").expect("a machine").is_off = is_gone;
         let (stored, diagnostics) = update(&resource, stored, &one).await;
         assert_eq!(machines.take_log().contains(&"remove 10.0.0.2".to_owned()), !is_gone);
-        assert_eq!(text(&diagnostics).contains("The host b2 cannot be reached"), is_gone, "{diagnostics:?}");
+        assert_eq!(text(&diagnostics).contains("Host b2 is unreachable"), is_gone, "{diagnostics:?}");
         assert_eq!(entries(&stored.0.host_keys).into_keys().collect::<Vec<_>>(), ["b1"]);
     }
 }
@@ -203,7 +203,7 @@ async fn a_machine_with_another_name_or_address_is_not_stopped() {
     machines.take_log();
     let with_user = fleet(&[("b1", host("admin@10.0.0.1")), ("kafka-2", host("root@10.0.0.2"))]);
     let (stored, _) = update(&resource, stored, &with_user).await;
-    assert_eq!(machines.take_log(), ["apply b1 kafka-2"], "another user is no other machine");
+    assert_eq!(machines.take_log(), ["apply b1 kafka-2"], "a different user does not mean a different machine");
     // The same machine at its other address: it has the same key.
     let second = machines.contents().machines["10.0.0.2"].clone();
     machines.contents().machines.insert("192.168.0.2".to_owned(), second);
@@ -257,7 +257,7 @@ async fn hosts_that_do_not_answer_are_a_warning_and_stay_in_the_state() {
     machines.contents().machines.get_mut("10.0.0.2").expect("a machine").is_off = true;
     let (refreshed, warnings) = refresh(&resource, stored.clone()).await;
     assert_eq!(refreshed.0, stored.0);
-    assert!(text(&warnings).contains("The host b2 cannot be reached\nb2: does not answer"), "{warnings:?}");
+    assert!(text(&warnings).contains("Host b2 is unreachable\nb2: does not answer"), "{warnings:?}");
     let (plan, warnings) = plan(&resource, Some(&refreshed), &two_hosts()).await;
     assert!(!plan.has_changes() && warnings.is_empty(), "{warnings:?}");
 }
@@ -304,7 +304,7 @@ async fn a_deletion_stops_the_brokers_that_can_be_reached() {
     machines.contents().machines.get_mut("10.0.0.1").expect("a machine").is_off = false;
     let deleted = resource.delete(state, private).await;
     assert!(deleted.state.is_none() && !deleted.diagnostics.has_errors(), "{:?}", deleted.diagnostics);
-    assert!(text(&deleted.diagnostics).contains("The host b2 cannot be reached"));
+    assert!(text(&deleted.diagnostics).contains("Host b2 is unreachable"));
     assert_eq!(machines.take_log(), ["stop 10.0.0.1"]);
 }
 

@@ -82,7 +82,7 @@ fn pages_match_schemas_and_examples() {
         }
         for (path, text) in &pages {
             let path = docs.join(path);
-            std::fs::create_dir_all(path.parent().expect("a page lies in a folder")).expect("docs can be written");
+            std::fs::create_dir_all(path.parent().expect("a page has a parent folder")).expect("docs can be written");
             std::fs::write(path, text).expect("docs can be written");
         }
         return;
@@ -115,7 +115,7 @@ fn every_attribute_has_a_description_with_its_default() {
         for attribute in attributes {
             let (place, text) = (format!("{place}.{}", attribute.name()), attribute.description());
             if text.len() < 10 || !text.ends_with('.') {
-                problems.push(format!("{place}: {text:?} is no sentence"));
+                problems.push(format!("{place}: {text:?} is not a sentence"));
             }
             if attribute.default_value().is_some() && !text.contains("Default `") {
                 problems.push(format!("{place}: its default is not named"));
