@@ -284,9 +284,13 @@ impl<'a> Run<'a> {
         let is_listed =
             |broker: &BrokerStatus| broker.address.as_ref().is_some_and(|address| addresses.contains(address));
         let unlisted = status.brokers.iter().filter(|broker| !broker.draining && !is_listed(broker)).count();
-        let is_restarted = |id| restarts.iter().any(|restart| restart.broker.as_ref().is_some_and(|broker| broker.id == id));
-        let drained =
-            status.brokers.iter().filter(|broker| broker.draining && is_listed(broker) && !is_restarted(broker.id)).count();
+        let is_restarted =
+            |id| restarts.iter().any(|restart| restart.broker.as_ref().is_some_and(|broker| broker.id == id));
+        let drained = status
+            .brokers
+            .iter()
+            .filter(|broker| broker.draining && is_listed(broker) && !is_restarted(broker.id))
+            .count();
         let away = restarts.iter().filter(|restart| restart.is_away()).count();
         (running + unlisted).saturating_sub(drained + away)
     }

@@ -320,10 +320,7 @@ impl Host for SshHost {
         let arguments = format!("--json cluster status --wait-balanced --brokers {brokers} --timeout {seconds}");
         match self.lockgate(&arguments, at_most).await {
             Ok(_) => Ok(None),
-            // The command says first how long it has waited.
-            Err(HostError::Failed(reason)) => {
-                Ok(Some(reason.split_once("in vain: ").map_or(&*reason, |(_, why)| why).to_owned()))
-            }
+            Err(HostError::Failed(reason)) => Ok(Some(timeout_cause(&reason).to_owned())),
             Err(error) => Err(error),
         }
     }
@@ -371,6 +368,12 @@ impl Drop for SshLock {
     fn drop(&mut self) {
         self.is_locked.store(false, Ordering::Relaxed);
     }
+}
+
+/// The error of `cluster status --wait-balanced` without its prefix. Hosts may still run 0.1.0, which has another one.
+fn timeout_cause(error: &str) -> &str {
+    let timed_out = error.split_once("Timed out after ").and_then(|(_, rest)| rest.split_once(" s: "));
+    timed_out.or_else(|| error.split_once("in vain: ")).map_or(error, |(_, cause)| cause)
 }
 
 /// Reads what `readiness.sh` prints: state and status text, exit status, number of restarts.

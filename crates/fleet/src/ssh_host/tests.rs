@@ -18,6 +18,13 @@ fn clock_ahead_allows_for_the_round_trip() {
 }
 
 #[test]
+fn timeout_cause_removes_the_prefix_of_every_release() {
+    for error in ["Timed out after 5 s: 2 shards move", "Waited 5 s in vain: 2 shards move", "2 shards move"] {
+        assert_eq!(super::timeout_cause(error), "2 shards move");
+    }
+}
+
+#[test]
 fn parse_readiness_returns_reason_of_broker_or_service() {
     let cases = [
         ("active:\n0\n0", Readiness::Ready),
