@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use lockgate_client::{Error, Result};
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 
 /// One call's part of a request.
 pub(crate) trait BatchItem: Send + 'static {
@@ -73,7 +74,7 @@ impl<I: BatchItem, A: Send + 'static> RequestBatcher<I, A> {
             std::mem::replace(&mut queue.is_sending, true)
         };
         if !was_sending {
-            tokio::spawn(Arc::clone(&self.0).send_queued_calls());
+            spawn(Box::pin(Arc::clone(&self.0).send_queued_calls()));
         }
         result.await.unwrap_or_else(|_| Err(interrupted_error()))
     }
@@ -81,7 +82,7 @@ impl<I: BatchItem, A: Send + 'static> RequestBatcher<I, A> {
 
 impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
     fn lock_queue(&self) -> MutexGuard<'_, CallQueue<I, A>> {
-        self.queue.lock().expect("nothing panics while it holds the lock")
+        self.queue.lock().expect("the lock is not poisoned")
     }
 
     /// Makes requests until the queue is empty.
@@ -90,9 +91,9 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
         tokio::task::yield_now().await;
         while let Some(batch) = self.take_batch() {
             let (items, callers) = batch.into_iter().map(|call| (call.item, call.result)).unzip();
-            // In a task of its own: a panic fails one request, and the queue goes on.
-            let results = tokio::spawn((self.send)(items)).await;
-            deliver_results(results.unwrap_or_else(|_| Err(interrupted_error())), callers);
+            let request = (self.send)(items);
+            // In its own task: a panic drops the senders of one request, which fails its calls, and the queue continues.
+            let _ = spawn(Box::pin(async move { deliver_results(request.await, callers) })).await;
         }
     }
 
@@ -121,6 +122,11 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
     }
 }
 
+/// Not generic, so that tokio's task code is compiled once instead of twice for each kind of request.
+fn spawn(task: Pin<Box<dyn Future<Output = ()> + Send>>) -> JoinHandle<()> {
+    tokio::spawn(task)
+}
+
 /// Gives each caller the result of its item, or all of them the error of the whole request.
 fn deliver_results<A>(results: BatchResults<A>, callers: Vec<oneshot::Sender<Result<A>>>) {
     let results = results.unwrap_or_else(|error| callers.iter().map(|_| Err(error.clone())).collect());
@@ -133,8 +139,8 @@ fn deliver_results<A>(results: BatchResults<A>, callers: Vec<oneshot::Sender<Res
 /// Only a request that panicked, or a runtime that ends, leaves a call without a result.
 fn interrupted_error() -> Error {
     Error::Failed {
-        what: "asking the cluster".to_owned(),
-        reason: "the request was interrupted, and nobody knows whether it was carried out".to_owned(),
+        what: "sending a request to the cluster".to_owned(),
+        reason: "interrupted, outcome unknown".to_owned(),
     }
 }
 
@@ -260,7 +266,7 @@ mod tests {
         cancelled.abort();
         cluster.permits.add_permits(2);
         assert_eq!(waiting.await.expect("no panic").expect("made"), "made c");
-        assert_eq!(cluster.requests(), [vec!["a"], vec!["b", "c"]], "cancelled calls are carried out all the same");
+        assert_eq!(cluster.requests(), [vec!["a"], vec!["b", "c"]], "cancelled calls are still sent");
     }
 
     #[tokio::test]

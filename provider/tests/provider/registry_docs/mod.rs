@@ -1,6 +1,5 @@
 //! Generates the registry's documentation in `docs/` from the provider's schemas and from `examples/`, both in the layout of
-//! terraform-plugin-docs, and checks that it is up to date. `LOCKGATE_WRITE_DOCS=1 cargo test --workspace --test registry_docs`
-//! updates it.
+//! terraform-plugin-docs, and checks that it is up to date. `make docs` updates it.
 
 mod examples;
 mod function;
@@ -15,7 +14,7 @@ use terraform_provider_lockgate::provider::LockgateProvider;
 
 use examples::Folder;
 
-const WRITE: &str = "LOCKGATE_WRITE_DOCS=1 cargo test --workspace --test registry_docs";
+const WRITE: &str = "make docs";
 
 /// Folders below `docs/` with generated pages only. `docs/guides` is written by hand.
 const GENERATED_FOLDERS: [&str; 3] = ["resources", "data-sources", "functions"];
@@ -83,7 +82,7 @@ fn pages_match_schemas_and_examples() {
         }
         for (path, text) in &pages {
             let path = docs.join(path);
-            std::fs::create_dir_all(path.parent().expect("a page lies in a folder")).expect("docs can be written");
+            std::fs::create_dir_all(path.parent().expect("a page has a parent folder")).expect("docs can be written");
             std::fs::write(path, text).expect("docs can be written");
         }
         return;
@@ -116,7 +115,7 @@ fn every_attribute_has_a_description_with_its_default() {
         for attribute in attributes {
             let (place, text) = (format!("{place}.{}", attribute.name()), attribute.description());
             if text.len() < 10 || !text.ends_with('.') {
-                problems.push(format!("{place}: {text:?} is no sentence"));
+                problems.push(format!("{place}: {text:?} is not a sentence"));
             }
             if attribute.default_value().is_some() && !text.contains("Default `") {
                 problems.push(format!("{place}: its default is not named"));
