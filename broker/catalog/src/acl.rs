@@ -77,9 +77,6 @@ impl AclBinding {
     }
 }
 
-/// The catalog version of a cluster from which on ACLs may have [`ResourceType::Subject`].
-pub const SUBJECT_ACLS_VERSION: u32 = 2;
-
 /// The name of the only resource of type [`ResourceType::Cluster`].
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 

@@ -163,6 +163,12 @@ impl Assignment {
             }
             phase => phase,
         };
+        if let AssignmentPhase::Held { epoch, .. }
+        | AssignmentPhase::Releasing { epoch, .. }
+        | AssignmentPhase::Ordered { expected: epoch, .. } = self.phase
+        {
+            debug_assert!(self.epoch >= Some(epoch), "a shard's known epoch is at least that of its assignment");
+        }
     }
 
     /// The highest epoch wins: opening the shard has fenced all others.
@@ -234,6 +240,15 @@ impl Assignment {
 
     /// Records that an owner is being confirmed. `until`: when the lease has expired in any case.
     pub(super) fn grant(&mut self, by: Incarnation, epoch: Epoch, until: ActiveTime) {
+        debug_assert!(
+            self.phase == AssignmentPhase::Held { by, epoch } && self.epoch == Some(epoch),
+            "only the owner of the newest known epoch gets a lease"
+        );
+        debug_assert!(self.leased.is_none_or(|(_, leased)| leased <= epoch), "leases never return to an older epoch");
+        debug_assert!(
+            self.leased != Some((by, epoch)) || until >= self.free_at,
+            "renewing a lease never shortens the wait for its end"
+        );
         self.leased = Some((by, epoch));
         self.free_at = until;
     }

@@ -116,7 +116,7 @@ mod tests {
                 }
             });
             moves += 1;
-            assert!(moves < 20, "it never ends");
+            assert!(moves < 20, "balancing does not converge");
         }
         let loads: Vec<_> = cluster.iter().map(|broker| broker.shards.len()).collect();
         assert!(loads.iter().all(|load| (1..=2).contains(load)), "{loads:?}");

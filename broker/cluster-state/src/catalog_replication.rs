@@ -63,6 +63,7 @@ impl CatalogReplication {
             self.committed.pop_front();
             newest = Some(version);
         }
+        debug_assert!(newest.is_none() || newest > self.replicated, "the replicated catalog version only increases");
         self.replicated = newest.or(self.replicated);
         newest
     }
@@ -102,7 +103,7 @@ mod tests {
         assert_eq!(replication.offset_ms(&at(600), 1, &received), 0);
         assert_eq!(replication.offset_ms(&at(600), 0, &received), -500);
         assert_eq!(replication.advance(&at(5_100), [0].into_iter()), Some(1));
-        assert_eq!(replication.offset_ms(&at(5_600), 0, &received), NEVER_MS, "it was answered");
+        assert_eq!(replication.offset_ms(&at(5_600), 0, &received), NEVER_MS, "version 1 was acknowledged");
         assert_eq!(replication.offset_ms(&at(5_600), 1, &received), 5_000);
     }
 

@@ -11,17 +11,17 @@ use lockgate_common::clock::ClockTooFarAhead;
 use super::lease::SET_BACK_MS;
 use super::time::ClockReading;
 
-/// Compares this machine's wall clock with its steady clock, with the bucket and with other brokers.
+/// Compares this machine's wall clock with its monotonic clock, with the bucket and with other brokers.
 #[derive(Clone, Debug)]
 pub(super) struct ClockMonitor {
     max_skew_ms: u64,
     /// Both clocks of this machine when the wall clock was last trusted.
     trusted: ClockReading,
-    /// The latest time from another broker, with the steady clock at that moment.
+    /// The latest time from another broker, with the monotonic clock at that moment.
     remote: Option<ClockReading>,
     /// The last returned time; the cluster's time never goes back (ms since 1970).
     last_ms: i64,
-    /// Difference between the wall clock and the steady clock since `trusted` (ms).
+    /// Difference between the wall clock and the monotonic clock since `trusted` (ms).
     jump_ms: i64,
     /// How far the wall clock was ahead of the bucket's clock at the last comparison (ms).
     ahead_of_store_ms: i64,
@@ -97,7 +97,7 @@ impl ClockMonitor {
     }
 }
 
-/// The time of an earlier reading, continued with the steady clock.
+/// The time of an earlier reading, continued with the monotonic clock.
 fn extrapolate(reading: ClockReading, now: ClockReading) -> i64 {
     let since = i64::try_from(now.monotonic.since(reading.monotonic)).unwrap_or(i64::MAX);
     reading.wall_ms.saturating_add(since)
@@ -111,8 +111,8 @@ mod tests {
     const WALL: i64 = 1_700_000_000_000;
     const YEAR: i64 = 365 * 86_400_000;
 
-    fn at(steady: u64, jump_ms: i64) -> ClockReading {
-        ClockReading { monotonic: MonotonicTime::from_millis(steady), wall_ms: WALL + steady as i64 + jump_ms }
+    fn at(monotonic: u64, jump_ms: i64) -> ClockReading {
+        ClockReading { monotonic: MonotonicTime::from_millis(monotonic), wall_ms: WALL + monotonic as i64 + jump_ms }
     }
 
     fn clock() -> ClockMonitor {
@@ -133,7 +133,7 @@ mod tests {
         let mut clock = clock();
         assert_eq!(clock.observe(at(0, 0), WALL + YEAR), Err(ClockTooFarAhead { ahead_ms: YEAR }));
         assert!(clock.observe(at(0, 0), i64::MAX).is_err());
-        assert!(clock.observe(at(0, YEAR), WALL + YEAR).is_err(), "the own clock has jumped: it vouches for nothing");
+        assert!(clock.observe(at(0, YEAR), WALL + YEAR).is_err(), "a clock that has jumped cannot confirm a time");
         assert_eq!(clock.now_ms(at(0, 0)), WALL);
     }
 
@@ -144,9 +144,9 @@ mod tests {
             assert_eq!(clock.now_ms(at(10, jump)), WALL + 10);
             assert!(!clock.is_trusted());
             clock.compare_with_store(at(20, jump), WALL + 20);
-            assert!(!clock.is_trusted(), "the bucket says another time");
+            assert!(!clock.is_trusted(), "the bucket's clock differs");
             clock.compare_with_store(at(30, jump), WALL + 30 + jump);
-            assert!(clock.is_trusted(), "the machine slept");
+            assert!(clock.is_trusted(), "the machine was suspended");
             let told = clock.now_ms(at(40, jump));
             assert!(told >= WALL + 40 + jump, "{told}");
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::assignment::{Assignment, AssignmentPhase, Assignments};
 use super::catalog_replication::CatalogReplication;
 use super::event::Effect;
+use super::features::FeatureSet;
 use super::message::{
     Action, Answer, BrokerId, BrokerView, CATALOG_SHARD, ControllerRef, Epoch, Heartbeat, Incarnation, Order, OrderId,
     ShardId, ShardView, View,
@@ -14,7 +15,6 @@ use super::message::{
 use super::registry::{BrokerRegistration, BrokerRegistry, HeartbeatOutcome};
 use super::time::{ActiveTime, ClockReading, Moment};
 use super::timing::ClusterTiming;
-use super::versions::Versions;
 
 /// The read of an epoch is repeated after this time (ms).
 const EPOCH_READ_TIMEOUT_MS: u64 = 3_000;
@@ -29,8 +29,10 @@ pub(super) struct ControllerState {
     pub(super) all_registered_at: ActiveTime,
     /// From then on, shards are assigned: other brokers have had time to register.
     place_shards_at: ActiveTime,
-    /// From then on, the cluster's versions can be raised.
-    raise_versions_at: ActiveTime,
+    /// From then on, features can be activated: all running brokers have had time to register.
+    activate_features_at: ActiveTime,
+    /// The active features, which the next view shows.
+    features: FeatureSet,
     /// The first controller of a cluster does not have to wait for brokers.
     is_first: bool,
     pub(super) registry: BrokerRegistry,
@@ -64,7 +66,7 @@ impl ControllerState {
         let is_first = controller.epoch == 1;
         let all_registered_at = if is_first { at.active_time } else { at.active_time + timing.failover_ms };
         let place_shards_at = at.active_time + timing.heartbeat_ms;
-        let raise_versions_at = at.active_time + timing.failover_ms;
+        let activate_features_at = at.active_time + timing.failover_ms;
         let named = predecessor.filter(|predecessor| predecessor.epoch == view.controller);
         let mut state = Self {
             replication: CatalogReplication::new(at, timing.catalog_bound_ms, !is_first),
@@ -72,7 +74,8 @@ impl ControllerState {
             controller,
             all_registered_at,
             place_shards_at,
-            raise_versions_at,
+            activate_features_at,
+            features: view.features,
             is_first,
             registry: BrokerRegistry::default(),
             assignments: Assignments::new(),
@@ -103,7 +106,8 @@ impl ControllerState {
     pub(super) fn heartbeat(&mut self, at: &Moment, heartbeat: Heartbeat, skewed: bool, effects: &mut Vec<Effect>) {
         let incarnation = heartbeat.broker.incarnation;
         let may_assign_ids = at.active_time >= self.all_registered_at;
-        let arrival = self.registry.heartbeat(at, heartbeat, skewed, may_assign_ids, self.view.versions);
+        self.features = self.features.union(heartbeat.active_flags);
+        let arrival = self.registry.heartbeat(at, heartbeat, skewed, may_assign_ids, self.features);
         if matches!(arrival, HeartbeatOutcome::Outdated) {
             return;
         }
@@ -188,7 +192,7 @@ impl ControllerState {
     }
 
     /// Whether the newest proof is young enough to renew leases.
-    pub(super) fn is_certificate_current(&self, at: &Moment) -> bool {
+    pub(super) fn is_proof_current(&self, at: &Moment) -> bool {
         let limit = i64::try_from(self.timing.granted_lease_ms).unwrap_or(i64::MAX);
         self.proof.is_some_and(|proof| at.now.longest_since(proof) < limit)
     }
@@ -201,39 +205,43 @@ impl ControllerState {
     fn renew_view(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let mut brokers: BTreeMap<_, _> =
             self.registry.registered().map(|(id, registration)| (id, broker_view(registration))).collect();
-        let supported: Vec<Versions> =
-            self.registry.registered().map(|(_, registration)| registration.heartbeat.broker.versions).collect();
-        let versions = match at.active_time >= self.raise_versions_at {
-            true => self.view.versions.raised(&supported),
-            false => self.view.versions,
-        };
+        if at.active_time >= self.activate_features_at {
+            let registered = self.registry.registered().map(|(_, registration)| registration.heartbeat.broker.features);
+            self.features = self.features.union(FeatureSet::wanted_by_all(registered));
+        }
+        let features = self.features;
+        debug_assert!(features.includes(self.view.features), "a controller never deactivates a feature");
         let shards = self
             .assignments
             .iter()
             .filter_map(|(shard, assignment)| Some((*shard, self.shard_view(*shard, assignment)?)));
         let mut shards: BTreeMap<_, _> = shards.collect();
         if at.active_time < self.all_registered_at {
-            self.add_unheard(&mut brokers, &mut shards);
+            self.add_unregistered(&mut brokers, &mut shards);
         }
         let own = self.registry.get(self.controller.incarnation).and_then(BrokerRegistration::id);
         let same = self.view.controller == self.controller.epoch
             && self.view.brokers == brokers
             && self.view.shards == shards
-            && self.view.versions == versions
+            && self.view.features == features
             && self.view.controller_id == own;
         if same {
             return;
         }
         let version = if self.view.controller == self.controller.epoch { self.view.version + 1 } else { 1 };
         let controller = self.controller.epoch;
-        self.view = Arc::new(View { controller, version, controller_id: own, brokers, shards, versions });
+        self.view = Arc::new(View { controller, version, controller_id: own, brokers, shards, features });
         effects.push(Effect::ViewChanged);
         self.answers_due.extend(self.registry.iter().map(|(incarnation, _)| incarnation));
     }
 
     /// Keeps brokers from the previous view that have not registered yet: most of them still run, and clients should
     /// keep using them.
-    fn add_unheard(&self, brokers: &mut BTreeMap<BrokerId, BrokerView>, shards: &mut BTreeMap<ShardId, ShardView>) {
+    fn add_unregistered(
+        &self,
+        brokers: &mut BTreeMap<BrokerId, BrokerView>,
+        shards: &mut BTreeMap<ShardId, ShardView>,
+    ) {
         let gone = |broker: &BrokerView| {
             let known = |registration: &BrokerRegistration| registration.heartbeat.broker.address == broker.address;
             Some(broker.incarnation) == self.predecessor
@@ -306,7 +314,7 @@ impl ControllerState {
             sequence: registration.heartbeat.sequence,
             proof_offset_ms: self.proof.map_or(i64::MIN / 4, |proof| proof.minus(received.now)),
             catalog_offset_ms: self.replication.offset_ms(at, registration.heartbeat.catalog_version, &received),
-            standing: registration.standing.clone(),
+            registration: registration.state.clone(),
             granted,
             orders,
             view: self.view.clone(),

@@ -18,7 +18,7 @@ impl Lease {
         Self { proven, length_ms }
     }
 
-    /// Whether the lease is valid on both clocks. The steady clock of some machines stops while they are suspended.
+    /// Whether the lease is valid on both clocks. The monotonic clock of some machines stops while they are suspended.
     pub fn holds(&self, now: ClockReading) -> bool {
         self.remaining_ms(now) > 0
     }
@@ -31,8 +31,8 @@ impl Lease {
             return 0;
         }
         let length = i64::try_from(self.length_ms).unwrap_or(i64::MAX);
-        let steady = self.length_ms.saturating_sub(now.monotonic.since(self.proven.monotonic));
-        steady.min(u64::try_from(length.saturating_sub(wall)).unwrap_or(0))
+        let monotonic = self.length_ms.saturating_sub(now.monotonic.since(self.proven.monotonic));
+        monotonic.min(u64::try_from(length.saturating_sub(wall)).unwrap_or(0))
     }
 
     /// Whether the lease is based on a proof after `moment`.
@@ -54,8 +54,8 @@ mod tests {
     use super::super::time::MonotonicTime;
     use super::*;
 
-    fn at(steady: u64, wall_ms: i64) -> ClockReading {
-        ClockReading { monotonic: MonotonicTime::from_millis(steady), wall_ms }
+    fn at(monotonic: u64, wall_ms: i64) -> ClockReading {
+        ClockReading { monotonic: MonotonicTime::from_millis(monotonic), wall_ms }
     }
 
     #[test]
@@ -63,8 +63,8 @@ mod tests {
         let lease = Lease::new(at(100, 1_000), 50);
         assert!(lease.holds(at(149, 1_049)));
         assert!(!lease.holds(at(150, 1_000)), "the wall clock was set back a little");
-        assert!(!lease.holds(at(101, -1)), "and by more than it may be");
-        assert!(!lease.holds(at(100, 61_000)), "the machine slept, and its steady clock with it");
+        assert!(!lease.holds(at(101, -1)), "the wall clock was set back too far");
+        assert!(!lease.holds(at(100, 61_000)), "the machine was suspended, and its monotonic clock with it");
         assert_eq!(lease.remaining_ms(at(120, i64::MAX)), 0);
         assert_eq!(lease.remaining_ms(at(120, i64::MIN)), 0);
         assert_eq!(lease.remaining_ms(at(120, 990)), 30);

@@ -3,7 +3,7 @@
 //!
 //! These are pure state machines: no I/O, no clocks. A [`ClusterNode`] takes [`Event`]s with the time at which they
 //! happened and returns [`Effect`]s, which the driver in `lockgate_cluster` carries out. The tests run the same code
-//! in a simulation.
+//! in a simulation. `docs/failover.md` follows one failover through these modules, from start to end.
 //!
 //! Invariants, even if machines, networks and clocks fail:
 //!
@@ -21,6 +21,7 @@ mod clock_monitor;
 mod controller;
 mod election;
 mod event;
+mod features;
 pub mod journal;
 mod lease;
 mod message;
@@ -33,20 +34,19 @@ mod status;
 mod tick;
 mod time;
 mod timing;
-mod versions;
 pub mod view;
 
 #[cfg(test)]
 mod simulation;
 
 pub use event::{Effect, Event};
+pub use features::{BrokerFeatures, Feature, FeatureSet};
 pub use lease::Lease;
 pub use message::{
     Action, Address, Answer, BrokerId, BrokerView, CATALOG_SHARD, Claim, ControllerRef, Epoch, Heartbeat, Identity,
-    Incarnation, ListenerAddress, Message, Order, OrderId, ShardId, ShardView, Standing, View,
+    Incarnation, ListenerAddress, Message, Order, OrderId, RegistrationState, ShardId, ShardView, View,
 };
 pub use node::ClusterNode;
 pub use status::ClusterDescription;
 pub use time::{ActiveTime, ClockReading, MonotonicTime};
 pub use timing::{ClusterTiming, UnsafeTiming};
-pub use versions::{ActiveVersions, VersionRange, Versions};

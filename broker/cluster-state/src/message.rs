@@ -1,4 +1,4 @@
-//! Messages between brokers. `broker/proto/cluster.proto` uses the same names.
+//! Messages between brokers. `broker/cluster/proto/cluster.proto` uses the same names.
 //!
 //! Messages may be lost, delayed, duplicated or reordered. So each one describes a state, and none a change.
 
@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::features::{BrokerFeatures, Feature, FeatureSet};
 use super::time::ClockReading;
-use super::versions::{ActiveVersions, Versions};
 
 /// A broker's number, which the controller assigns.
 pub type BrokerId = i32;
@@ -61,7 +61,7 @@ pub struct Identity {
     pub zone: Arc<str>,
     /// The id in the broker's configuration.
     pub configured_id: Option<BrokerId>,
-    pub versions: Versions,
+    pub features: BrokerFeatures,
     /// Version of the installed release.
     pub release: Arc<str>,
     /// `host:port` for reading the broker's metrics, if other machines can reach it.
@@ -110,6 +110,8 @@ pub struct Heartbeat {
     pub leaving: bool,
     /// The newest catalog version that the broker has applied.
     pub catalog_version: u64,
+    /// The active features in the broker's view that are sent as flags. A new controller adopts them.
+    pub active_flags: FeatureSet,
     /// All shards that the broker has open. It does not serve any others.
     pub shards: Vec<Claim>,
     /// The last order to open each shard that failed.
@@ -162,7 +164,7 @@ pub struct Answer {
     pub proof_offset_ms: i64,
     /// When the broker's catalog was last up to date, in ms after the heartbeat arrived.
     pub catalog_offset_ms: i64,
-    pub standing: Standing,
+    pub registration: RegistrationState,
     /// Shards that the broker may serve, under a lease that counts from these two moments.
     pub granted: Vec<(ShardId, Epoch)>,
     pub orders: Vec<Order>,
@@ -173,7 +175,7 @@ pub struct Answer {
 
 /// State of a broker's registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum RegistrationState {
     Registered(BrokerId),
     /// A new controller assigns no ids until it knows which ones are in use.
     Waiting,
@@ -191,7 +193,8 @@ pub struct View {
     pub brokers: BTreeMap<BrokerId, BrokerView>,
     /// Owners of data shards. Missing shards have no leader now.
     pub shards: BTreeMap<ShardId, ShardView>,
-    pub versions: ActiveVersions,
+    /// The features that the controller has activated.
+    pub features: FeatureSet,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -214,6 +217,10 @@ pub struct ShardView {
 }
 
 impl View {
+    pub fn is_active(&self, feature: Feature) -> bool {
+        self.features.contains(feature)
+    }
+
     pub(super) fn is_newer_than(&self, other: &Self) -> bool {
         (self.controller, self.version) > (other.controller, other.version)
     }

@@ -86,6 +86,7 @@ impl ClusterNode {
     pub fn handle(&mut self, now: ClockReading, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         let at = self.moment(now);
+        let known_epoch = self.controller().map(|controller| controller.epoch);
         self.clock.now_ms(now);
         let set_back = self.clock.was_set_back();
         self.ownership.end_leases(now, set_back);
@@ -96,7 +97,19 @@ impl ClusterNode {
         } else if let Event::ShardOpened { shard, epoch } = event {
             effects.push(Effect::CloseShard { shard, epoch });
         }
+        self.assert_invariants(known_epoch);
         effects
+    }
+
+    /// `known_epoch`: the epoch of the newest known controller before the event.
+    fn assert_invariants(&self, known_epoch: Option<Epoch>) {
+        let newest = self.controller().map(|controller| controller.epoch);
+        debug_assert!(newest >= known_epoch, "the epoch of the known controller never decreases");
+        debug_assert!(
+            self.controller_epoch().is_none_or(|epoch| self.ownership.epoch(CATALOG_SHARD) == Some(epoch)),
+            "a controller has shard 0 open in its own epoch"
+        );
+        debug_assert!(!self.stopped || self.ownership.serves_nothing(), "a stopped broker serves no shard");
     }
 
     pub(super) fn moment(&mut self, now: ClockReading) -> Moment {

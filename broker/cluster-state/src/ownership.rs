@@ -231,6 +231,7 @@ impl ShardOwnership {
         from: ClockReading,
         lease_ms: u64,
     ) {
+        debug_assert!(from.monotonic <= proof.monotonic, "a shard lease never starts after its proof");
         for (shard, epoch) in granted {
             if let Some(open) = self.open_mut(*shard, *epoch) {
                 open.granted = Lease::longer(open.granted, Lease::new(from, lease_ms), at.now);
@@ -326,6 +327,7 @@ impl ShardOwnership {
     pub(super) fn lease(&self, shard: ShardId, now: ClockReading) -> Option<Lease> {
         match self.handles.get(&shard) {
             Some(ShardHandle::Open(open)) if open.active => {
+                debug_assert!(open.confirmed, "only a confirmed owner reads under a lease");
                 let leases = [open.granted, open.proven].into_iter().flatten();
                 leases.filter(|lease| lease.holds(now)).max_by_key(|lease| lease.remaining_ms(now))
             }
@@ -339,6 +341,10 @@ impl ShardOwnership {
             Some(ShardHandle::Open(open)) => Some(open.epoch),
             _ => None,
         }
+    }
+
+    pub(super) fn serves_nothing(&self) -> bool {
+        self.shards().all(|shard| self.active(shard).is_none())
     }
 
     /// Whether no shard is open or being opened.

@@ -2,7 +2,7 @@
 
 use super::event::Effect;
 use super::lease::Lease;
-use super::message::{Address, Answer, Heartbeat, Message, Standing};
+use super::message::{Address, Answer, Heartbeat, Message, RegistrationState};
 use super::node::ClusterNode;
 use super::time::Moment;
 
@@ -20,7 +20,7 @@ impl ClusterNode {
             }
             Message::Ask { round, controller } => {
                 let heard = match &self.controller_state {
-                    Some(state) => state.is_certificate_current(at),
+                    Some(state) => state.is_proof_current(at),
                     None => self.election.hears_controller(at, controller),
                 };
                 let message = Message::Heard { round, heard, newest: self.election.controller.clone() };
@@ -66,6 +66,10 @@ impl ClusterNode {
         if own && self.controller_state.as_ref().is_none_or(|state| state.controller.epoch != answer.controller.epoch) {
             return;
         }
+        // A controller of release 0.1.0 drops flags. It counts as silent, so that another broker replaces it.
+        if !answer.view.features.includes(self.view.features.flagged()) {
+            return;
+        }
         self.election.learn_controller(at, &answer.controller);
         let first = self.view.controller < answer.controller.epoch;
         if answer.view.is_newer_than(&self.view) {
@@ -75,7 +79,7 @@ impl ClusterNode {
         // A time that is too far ahead is ignored. The metric for the clock of the other broker shows it.
         let _ = self.clock.observe(at.now, answer.cluster_ms);
         self.renew_leases(at, &answer, own);
-        self.apply_standing(at, &answer.standing, effects);
+        self.apply_registration(at, &answer.registration, effects);
         let accepts_shards = self.accepts_shards();
         self.ownership.follow(at, &answer.orders, accepts_shards, effects);
         if first {
@@ -99,8 +103,9 @@ impl ClusterNode {
         // The next controller reassigns this one's shards immediately, so these depend on short leases only.
         let lease_ms = if own { self.timing.proven_lease_ms } else { self.timing.granted_lease_ms };
         self.ownership.granted(at, &answer.granted, proof, answer.lease_from(sent), lease_ms);
-        if let Standing::Registered(_) = answer.standing {
+        if let RegistrationState::Registered(_) = answer.registration {
             let from = sent.offset(answer.proof_offset_ms.min(answer.catalog_offset_ms).min(0));
+            debug_assert!(from.monotonic <= proof.monotonic, "a catalog lease never starts after its proof");
             self.broker_lease = Lease::longer(self.broker_lease, Lease::new(from, lease_ms), at.now);
             if !own {
                 self.election.registered();
@@ -108,26 +113,26 @@ impl ClusterNode {
         }
     }
 
-    fn apply_standing(&mut self, at: &Moment, standing: &Standing, effects: &mut Vec<Effect>) {
-        match standing {
-            Standing::Registered(id) => {
+    fn apply_registration(&mut self, at: &Moment, registration: &RegistrationState, effects: &mut Vec<Effect>) {
+        match registration {
+            RegistrationState::Registered(id) => {
                 self.refusal = None;
                 if self.id != Some(*id) {
                     self.id = Some(*id);
                     effects.push(Effect::Registered { id: *id });
                 }
             }
-            Standing::Waiting => {}
-            Standing::Refused(reason) => {
-                let (since, said_lasting) = match &self.refusal {
-                    Some((_, since, said)) => (*since, *said),
+            RegistrationState::Waiting => {}
+            RegistrationState::Refused(reason) => {
+                let (since, reported_lasting) = match &self.refusal {
+                    Some((_, since, reported)) => (*since, *reported),
                     None => (at.active_time, false),
                 };
                 let lasting = at.active_time.since(since) > 2 * self.timing.failover_ms;
-                if self.refusal.is_none() || (lasting && !said_lasting) {
+                if self.refusal.is_none() || (lasting && !reported_lasting) {
                     effects.push(Effect::Refused { reason: reason.clone(), lasting });
                 }
-                self.refusal = Some((reason.clone(), since, lasting || said_lasting));
+                self.refusal = Some((reason.clone(), since, lasting || reported_lasting));
             }
         }
     }

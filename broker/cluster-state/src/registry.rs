@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use lockgate_common::limits::PEER_BROKERS;
 
-use super::message::{BrokerId, Claim, Heartbeat, Identity, Incarnation, Standing};
+use super::features::FeatureSet;
+use super::message::{BrokerId, Claim, Heartbeat, Identity, Incarnation, RegistrationState};
 use super::time::{ActiveTime, Moment};
 use super::timing::ClusterTiming;
-use super::versions::ActiveVersions;
 
 #[derive(Debug)]
 pub(super) struct BrokerRegistration {
     pub(super) heartbeat: Heartbeat,
-    pub(super) standing: Standing,
+    pub(super) state: RegistrationState,
     /// Arrival of the newest heartbeat.
     pub(super) received: Moment,
     joined: ActiveTime,
@@ -32,9 +32,9 @@ pub(super) struct BrokerRegistration {
 
 impl BrokerRegistration {
     pub(super) fn id(&self) -> Option<BrokerId> {
-        match self.standing {
-            Standing::Registered(id) => Some(id),
-            Standing::Waiting | Standing::Refused(_) => None,
+        match self.state {
+            RegistrationState::Registered(id) => Some(id),
+            RegistrationState::Waiting | RegistrationState::Refused(_) => None,
         }
     }
 
@@ -71,7 +71,7 @@ pub(super) struct BrokerRegistry {
 /// Effect of a heartbeat on the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeartbeatOutcome {
-    /// A newer heartbeat has arrived before, or there are too many brokers.
+    /// A newer heartbeat has arrived before, or broker limit reached.
     Outdated,
     Known,
     Registered,
@@ -103,7 +103,7 @@ impl BrokerRegistry {
         heartbeat: Heartbeat,
         skewed: bool,
         may_assign_ids: bool,
-        active: ActiveVersions,
+        active: FeatureSet,
     ) -> HeartbeatOutcome {
         let incarnation = heartbeat.broker.incarnation;
         let known = self.by_incarnation.get(&incarnation);
@@ -121,12 +121,12 @@ impl BrokerRegistry {
         self.supersede(&heartbeat.broker);
         let last_heard = self.get(incarnation).map_or(0, |registration| registration.heartbeat.heard);
         let hears = heartbeat.heard > last_heard || heartbeat.heard + 1 >= heartbeat.sequence;
-        let standing = match self.get(incarnation) {
-            Some(registration) if registration.is_unreachable && !hears => Standing::Waiting,
-            _ => self.standing(&heartbeat, may_assign_ids, active),
+        let state = match self.get(incarnation) {
+            Some(registration) if registration.is_unreachable && !hears => RegistrationState::Waiting,
+            _ => self.next_state(&heartbeat, may_assign_ids, active),
         };
         let registration = self.by_incarnation.entry(incarnation).or_insert_with(|| BrokerRegistration {
-            standing: Standing::Waiting,
+            state: RegistrationState::Waiting,
             received: *at,
             joined: at.active_time,
             first_sequence: heartbeat.sequence,
@@ -143,8 +143,8 @@ impl BrokerRegistry {
         if hears {
             (registration.last_reachable, registration.is_unreachable) = (at.active_time, false);
         }
-        (registration.heartbeat, registration.standing, registration.received, registration.skewed) =
-            (heartbeat, standing, *at, skewed);
+        (registration.heartbeat, registration.state, registration.received, registration.skewed) =
+            (heartbeat, state, *at, skewed);
         if new { HeartbeatOutcome::Registered } else { HeartbeatOutcome::Known }
     }
 
@@ -153,36 +153,40 @@ impl BrokerRegistry {
     fn supersede(&mut self, broker: &Identity) {
         for (incarnation, registration) in &mut self.by_incarnation {
             if *incarnation != broker.incarnation && registration.heartbeat.broker.address == broker.address {
-                registration.standing = Standing::Waiting;
+                registration.state = RegistrationState::Waiting;
             }
         }
     }
 
-    fn standing(&self, heartbeat: &Heartbeat, may_assign_ids: bool, active: ActiveVersions) -> Standing {
+    fn next_state(&self, heartbeat: &Heartbeat, may_assign_ids: bool, active: FeatureSet) -> RegistrationState {
         let broker = &heartbeat.broker;
-        if let Some(reason) = active.refusal(&broker.versions) {
-            return Standing::Refused(Arc::from(reason));
+        if let Some(reason) = broker.features.refusal(active) {
+            return RegistrationState::Refused(Arc::from(reason));
         }
         if let Some(id) = self.get(broker.incarnation).and_then(BrokerRegistration::id) {
-            return Standing::Registered(id);
+            return RegistrationState::Registered(id);
         }
         let taken: BTreeMap<BrokerId, &BrokerRegistration> = self.registered().collect();
         if let Some(id) = heartbeat.id.filter(|id| *id >= 0 && !taken.contains_key(id)) {
-            return Standing::Registered(id);
+            return RegistrationState::Registered(id);
         }
         match broker.configured_id {
-            _ if !may_assign_ids => Standing::Waiting,
+            _ if !may_assign_ids => RegistrationState::Waiting,
             Some(id) => match taken.get(&id) {
-                None if id >= 0 => Standing::Registered(id),
-                None => Standing::Refused(Arc::from(format!("broker id {id} is negative; configure one from 0 on"))),
-                Some(holder) => Standing::Refused(Arc::from(format!(
+                None if id >= 0 => RegistrationState::Registered(id),
+                None => RegistrationState::Refused(Arc::from(format!(
+                    "broker id {id} is negative; it must be 0 or greater"
+                ))),
+                Some(holder) => RegistrationState::Refused(Arc::from(format!(
                     "broker id {id} is in use by the broker at {}; configure another id, or none",
                     holder.heartbeat.broker.address
                 ))),
             },
             None => {
                 let taken: BTreeSet<BrokerId> = taken.keys().copied().collect();
-                (0..=BrokerId::MAX).find(|id| !taken.contains(id)).map_or(Standing::Waiting, Standing::Registered)
+                (0..=BrokerId::MAX)
+                    .find(|id| !taken.contains(id))
+                    .map_or(RegistrationState::Waiting, RegistrationState::Registered)
             }
         }
     }
@@ -194,7 +198,7 @@ impl BrokerRegistry {
             .retain(|_, registration| at.active_time.since(registration.received.active_time) < timing.failover_ms);
         for registration in self.by_incarnation.values_mut() {
             if at.active_time.since(registration.last_reachable) >= timing.failover_ms {
-                (registration.is_unreachable, registration.standing) = (true, Standing::Waiting);
+                (registration.is_unreachable, registration.state) = (true, RegistrationState::Waiting);
             }
         }
     }

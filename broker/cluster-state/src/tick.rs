@@ -61,7 +61,8 @@ impl ClusterNode {
     }
 
     fn run_election(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let may_lead = self.accepts_shards() && self.ownership.epoch(CATALOG_SHARD).is_none();
+        let has_features = self.identity.features.supported.includes(self.view.features);
+        let may_lead = has_features && self.accepts_shards() && self.ownership.epoch(CATALOG_SHARD).is_none();
         let address = &self.identity.address;
         let open = self.election.tick(at, may_lead, &self.view, address, &mut self.requests, effects);
         if let Some(expected) = open {
@@ -92,6 +93,7 @@ impl ClusterNode {
             draining: self.draining,
             leaving: self.stopped,
             catalog_version: self.catalog_version,
+            active_flags: self.view.features.flagged(),
             shards: self.ownership.claims(at),
             failed_orders: self.ownership.failed_orders(),
         };
@@ -134,7 +136,7 @@ impl ClusterNode {
 
     /// Whether no other broker can take shards: all are draining, or there was no controller for so long that no
     /// other broker can become one.
-    fn has_no_takers(&self, at: &Moment) -> bool {
+    fn has_no_handover_target(&self, at: &Moment) -> bool {
         let own = self.identity.incarnation;
         let all_leave = self.view.brokers.values().all(|broker| broker.draining || broker.incarnation == own);
         // A broker that was asked to become controller has to do so, because the others wait for its answers.
@@ -159,7 +161,7 @@ impl ClusterNode {
         let drained = self.draining
             && match self.controller_state {
                 Some(_) => self.controller_may_leave(at),
-                None => self.handover_acknowledged(at) || self.has_no_takers(at),
+                None => self.handover_acknowledged(at) || self.has_no_handover_target(at),
             };
         if self.draining && !drained && self.ownership.active(CATALOG_SHARD).is_some() {
             let can_release_catalog = self.ownership.claims(at).is_empty()

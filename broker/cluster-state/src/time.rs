@@ -2,13 +2,13 @@
 
 use std::ops::Add;
 
-/// A machine's steady clock (ms). It should continue while the machine is suspended, as `CLOCK_BOOTTIME` does on
+/// A machine's monotonic clock (ms). It should continue while the machine is suspended, as `CLOCK_BOOTTIME` does on
 /// Linux. Otherwise the wall clock shows the suspension.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MonotonicTime(u64);
 
 /// Time during which this process was running (ms since its start). It hardly advances during a pause of the process
-/// or a jump of the steady clock, so that a paused broker does not consider all others silent.
+/// or a jump of the monotonic clock, so that a paused broker does not consider all others silent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ActiveTime(u64);
 
@@ -51,7 +51,7 @@ impl Add<u64> for ActiveTime {
     }
 }
 
-/// A machine's steady clock and wall clock, read at the same moment.
+/// A machine's monotonic clock and wall clock, read at the same moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockReading {
     pub monotonic: MonotonicTime,
@@ -62,14 +62,14 @@ pub struct ClockReading {
 impl ClockReading {
     /// Milliseconds since `other` on the clock that shows less; negative if that is in the future.
     pub(super) fn minus(self, other: Self) -> i64 {
-        let steady = signed(self.monotonic.0).saturating_sub(signed(other.monotonic.0));
-        steady.min(self.wall_ms.saturating_sub(other.wall_ms))
+        let monotonic = signed(self.monotonic.0).saturating_sub(signed(other.monotonic.0));
+        monotonic.min(self.wall_ms.saturating_sub(other.wall_ms))
     }
 
     /// Milliseconds since `earlier` on the clock that shows more.
     pub(super) fn longest_since(self, earlier: Self) -> i64 {
-        let steady = signed(self.monotonic.since(earlier.monotonic));
-        steady.max(self.wall_ms.saturating_sub(earlier.wall_ms))
+        let monotonic = signed(self.monotonic.since(earlier.monotonic));
+        monotonic.max(self.wall_ms.saturating_sub(earlier.wall_ms))
     }
 
     /// Both clocks `ms` milliseconds later, or earlier if negative.

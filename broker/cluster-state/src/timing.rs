@@ -64,11 +64,11 @@ impl Default for ClusterTiming {
 /// Durations with which a broker could serve shards that it no longer owns.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum UnsafeTiming {
-    #[error("a granted lease must be over before the failover time and before a catalog change is answered unseen")]
+    #[error("granted_lease_ms must be below failover_ms and catalog_bound_ms")]
     GrantedLease,
-    #[error("a proven lease must be over before a new owner has settled")]
+    #[error("proven_lease_ms must be below settle_ms")]
     ProvenLease,
-    #[error("gaps that count in full must be shorter than the failover time by far (a quarter)")]
+    #[error("longest_gap_ms must be below a quarter of failover_ms")]
     Gap,
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use arc_swap::ArcSwap;
 use kafka_protocol::protocol::StrBytes;
 
-use crate::{Address, BrokerId, BrokerView, CATALOG_SHARD, ShardId, View};
+use crate::{Address, BrokerId, BrokerView, CATALOG_SHARD, Feature, ShardId, View};
 
 /// A broker's address on one listener, as in Kafka's `Node`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,6 +84,11 @@ impl Membership {
 
     pub fn is_single_broker(&self) -> bool {
         self.cluster.is_none()
+    }
+
+    /// Whether the cluster has activated a feature. A single broker has all of them.
+    pub fn is_active(&self, feature: Feature) -> bool {
+        self.cluster.as_ref().is_none_or(|cluster| cluster.view.load().is_active(feature))
     }
 
     /// Whether this broker hands its shards over, or has done so.

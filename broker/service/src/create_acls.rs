@@ -9,20 +9,19 @@ use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use lockgate_auth::acl::WILDCARD;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
-use lockgate_catalog::acl::{
-    AclBinding, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, SUBJECT_ACLS_VERSION,
-};
+use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError};
+use lockgate_cluster_state::Feature;
 
 use super::{RequestContext, RequestHandler, Services};
 
-/// Maximum length of resource and principal names (octets).
+/// Maximum length of resource and principal names (bytes).
 const MAX_NAME: usize = 1024;
 /// Maximum number of bindings in the cluster: all are in memory, with an index.
 const MAX_BINDINGS: usize = 200_000;
 /// Twice the time of a failover.
-const VERSION_TIMEOUT: Duration = Duration::from_secs(12);
-const VERSION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const FEATURE_TIMEOUT: Duration = Duration::from_secs(12);
+const FEATURE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 type AclError = (ResponseError, String);
 
@@ -61,17 +60,17 @@ impl RequestHandler for CreateAclsRequest {
 
 /// Brokers of earlier releases cannot read ACLs of subjects.
 fn supports_subject_acls(services: &Services) -> bool {
-    services.cluster.membership.view().is_none_or(|view| view.versions.catalog >= SUBJECT_ACLS_VERSION)
+    services.cluster.membership.is_active(Feature::SubjectAcls)
 }
 
-/// A new controller raises versions only when all brokers have had the time to register.
+/// A new controller activates features only when all brokers have had the time to register.
 async fn wait_for_subject_acls(services: &Services) {
-    let raised = async {
+    let activated = async {
         while services.config.schema_registry.enabled && !supports_subject_acls(services) {
-            tokio::time::sleep(VERSION_CHECK_INTERVAL).await;
+            tokio::time::sleep(FEATURE_CHECK_INTERVAL).await;
         }
     };
-    let _ = tokio::time::timeout(VERSION_TIMEOUT, raised).await;
+    let _ = tokio::time::timeout(FEATURE_TIMEOUT, activated).await;
 }
 
 fn storable(services: &Services, binding: AclBinding) -> Result<AclBinding, AclError> {
@@ -88,7 +87,8 @@ fn new_acl_records(image: &CatalogImage, bindings: &[AclBinding]) -> Result<(Vec
     let new: Vec<_> =
         bindings.iter().filter(|binding| !image.acls.contains(*binding)).cloned().map(CatalogRecord::Acl).collect();
     if image.acls.len() + new.len() > MAX_BINDINGS {
-        let message = format!("The cluster holds {} ACLs already; {MAX_BINDINGS} is the limit.", image.acls.len());
+        let message =
+            format!("ACL limit reached: the cluster has {} ACLs, and the limit is {MAX_BINDINGS}.", image.acls.len());
         return Err((ResponseError::PolicyViolation, message));
     }
     Ok((new, ()))
@@ -132,7 +132,7 @@ fn check_resource(binding: &AclBinding) -> Result<(), String> {
         return Err("Resource name should not be empty.".to_owned());
     }
     if name.len() > MAX_NAME {
-        return Err(format!("The resource name is longer than {MAX_NAME} octets."));
+        return Err(format!("The resource name is longer than {MAX_NAME} bytes."));
     }
     let is_wildcard = binding.pattern_type == PatternType::Literal && name == WILDCARD;
     if binding.resource_type == ResourceType::Cluster && name != CLUSTER_NAME && !is_wildcard {
@@ -152,8 +152,8 @@ fn check_principal(principal: &str) -> Result<(), String> {
              principal name)."
         )),
         Some(("User", name)) if !name.is_empty() && principal.len() <= MAX_NAME => Ok(()),
-        Some(("User", _)) => Err(format!("A principal's name has 1 to {MAX_NAME} octets.")),
-        Some((kind, _)) => Err(format!("The principal type `{kind}` does not exist here; it is `User`.")),
+        Some(("User", _)) => Err(format!("The principal name must be 1 to {MAX_NAME} bytes long.")),
+        Some((kind, _)) => Err(format!("The principal type `{kind}` is not supported; it must be `User`.")),
     }
 }
 

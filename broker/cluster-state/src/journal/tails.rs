@@ -80,6 +80,7 @@ impl<W: JournalWrite> JournalTails<W> {
     /// Starts to keep the writes of an owner after its row `joined`, instead of any earlier ones of the shard.
     pub fn join(&mut self, shard: ShardId, epoch: Epoch, joined: Sequence) -> Result<(), JournalRefusal> {
         let tail = self.known(shard, epoch)?;
+        debug_assert!(tail.epoch <= epoch, "a journal member never returns to an older owner");
         if tail.epoch == epoch && tail.joined >= joined {
             return if tail.joined == joined { Ok(()) } else { Err(JournalRefusal::NotJoined) };
         }

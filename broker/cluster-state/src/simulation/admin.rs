@@ -20,11 +20,11 @@ fn wait_until_balanced(
     has_shards: bool,
 ) -> ClusterDescription {
     let has = |described: &ClusterDescription| described.shards.iter().any(|shard| shard.owner == broker) == has_shards;
-    let well = |cluster: &mut SimulatedCluster| {
+    let healthy = |cluster: &mut SimulatedCluster| {
         cluster_description(cluster).is_some_and(|found| found.balanced && has(&found))
     };
     let end = cluster.time + 120_000;
-    let reached = cluster.run(end, well);
+    let reached = cluster.run(end, healthy);
     let found = cluster_description(cluster).expect("a controller");
     assert!(reached, "{:?}, {found:?}", cluster.failure);
     found

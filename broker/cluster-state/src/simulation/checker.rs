@@ -79,7 +79,7 @@ impl InvariantChecker {
     ) -> Check {
         if stored.is_some_and(|bucket| bucket.shard(shard).log().get(offset) != Some(&record)) {
             return Err(format!(
-                "record {record} was acknowledged at offset {offset} of shard {shard}, and is not there"
+                "record {record} was acknowledged at offset {offset} of shard {shard}, but is not stored"
             ));
         }
         if let Some(other) = self.acknowledged.entry(shard).or_default().insert(offset, record) {
@@ -134,7 +134,7 @@ impl InvariantChecker {
         match applied >= self.settled {
             true => Ok(()),
             false => Err(format!(
-                "host {host} relies on catalog version {applied}, and version {} was answered",
+                "host {host} relies on catalog version {applied}, and version {} was acknowledged",
                 self.settled
             )),
         }

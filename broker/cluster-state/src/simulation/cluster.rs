@@ -79,7 +79,7 @@ pub(super) enum ScenarioAction {
     Kill(usize),
     Start(usize),
     Pause(usize),
-    /// Suspends the machine, which also stops its steady clock.
+    /// Suspends the machine, which also stops its monotonic clock.
     Suspend(usize),
     Resume(usize),
     Disconnect {
@@ -92,7 +92,7 @@ pub(super) enum ScenarioAction {
     },
     ShiftWallClock(usize, i64),
     CorrectWallClock(usize),
-    ShiftSteadyClock(usize, u64),
+    ShiftMonotonicClock(usize, u64),
     /// Interrupts the stream of catalog changes, or continues it.
     StallCatalog(usize, bool),
     SlowBucket(u64),
@@ -234,7 +234,7 @@ impl SimulatedCluster {
                 return false;
             }
             let Some((_, scheduled)) = self.queue.pop_first() else { return false };
-            let looked = self.time / 100 != time / 100;
+            let is_check_due = self.time / 100 != time / 100;
             self.time = time;
             self.steps += 1;
             match scheduled {
@@ -251,7 +251,7 @@ impl SimulatedCluster {
                 }
                 ScheduledEvent::ScenarioAction(action) => self.perform(action),
             }
-            if looked && done(self) {
+            if is_check_due && done(self) {
                 return true;
             }
         }
@@ -285,7 +285,10 @@ impl SimulatedCluster {
                 self.maintain_journals(index);
             }
             HostInput::Journal(input) => self.journal_input(index, input),
-            HostInput::Message { from, message } => self.event(index, Event::Received { from, message }),
+            HostInput::Message { from, message } => {
+                let message = self.hosts[index].decode(message);
+                self.event(index, Event::Received { from, message });
+            }
             HostInput::RequestOutcome { process_number, done }
                 if process_number == self.hosts[index].process_number =>
             {
@@ -307,7 +310,7 @@ impl SimulatedCluster {
     pub(super) fn now(&self, index: usize) -> ClockReading {
         let now = self.hosts[index].now(self.time);
         match self.mutation {
-            // Derives the wall clock from the steady clock, so that it cannot show a suspension.
+            // Derives the wall clock from the monotonic clock, so that it cannot show a suspension.
             Some(Mutation::WallClockIgnored) => {
                 ClockReading { wall_ms: START_MS - 1_000_000 + now.monotonic.as_millis() as i64, ..now }
             }
@@ -421,7 +424,7 @@ fn describe(effect: &Effect) -> String {
             answer.sequence,
             answer.controller.epoch,
             answer.proof_offset_ms,
-            answer.standing,
+            answer.registration,
             answer.granted,
             answer.orders
         ),

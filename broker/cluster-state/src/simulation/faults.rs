@@ -38,7 +38,7 @@ impl SimulatedCluster {
             }
             ScenarioAction::ShiftWallClock(host, ms) => self.hosts[host].wall_offset_ms += ms,
             ScenarioAction::CorrectWallClock(host) => self.hosts[host].wall_offset_ms = 0,
-            ScenarioAction::ShiftSteadyClock(host, ms) => self.hosts[host].steady_offset_ms += ms as i64,
+            ScenarioAction::ShiftMonotonicClock(host, ms) => self.hosts[host].monotonic_offset_ms += ms as i64,
             ScenarioAction::SlowBucket(factor) => {
                 self.conditions.bucket_ms = NetworkConditions::default().bucket_ms * factor
             }
@@ -120,7 +120,7 @@ impl SimulatedCluster {
                 let ms = [30_000, -30_000, YEAR_MS, -YEAR_MS, 2_000][self.random.random_range(0..5)];
                 (vec![ScenarioAction::ShiftWallClock(host, ms)], vec![ScenarioAction::CorrectWallClock(host)])
             }
-            12 => (vec![ScenarioAction::ShiftSteadyClock(host, 30_000)], vec![]),
+            12 => (vec![ScenarioAction::ShiftMonotonicClock(host, 30_000)], vec![]),
             13 => {
                 (vec![ScenarioAction::SlowBucket(self.random.random_range(5..40))], vec![ScenarioAction::SlowBucket(1)])
             }

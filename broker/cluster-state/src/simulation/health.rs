@@ -14,7 +14,7 @@ impl SimulatedCluster {
             return Some(format!("controllers: {controller_epoch:?}"));
         };
         if Some(epoch) != newest {
-            return Some(format!("host {controller} reigns in {epoch}, the newest object is {newest:?}"));
+            return Some(format!("host {controller} is controller in epoch {epoch}, the newest object is {newest:?}"));
         }
         self.registration_problem(controller).or_else(|| self.ownership_problem(controller))
     }
@@ -32,10 +32,10 @@ impl SimulatedCluster {
                 return Some(format!("id {id} of host {} is not its own: {view:?}", host.index));
             }
             if node.view() != &view {
-                return Some(format!("host {} sees another cluster", host.index));
+                return Some(format!("host {} has a different view", host.index));
             }
         }
-        (ids.len() != view.brokers.len()).then(|| "brokers are registered that are not there".to_owned())
+        (ids.len() != view.brokers.len()).then(|| "stopped brokers are still registered".to_owned())
     }
 
     fn ownership_problem(&mut self, controller: usize) -> Option<String> {

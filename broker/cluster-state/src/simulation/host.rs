@@ -7,8 +7,8 @@ use uuid::Uuid;
 
 use super::super::journal::{JournalOwner, JournalRow, JournalTails, Sequence};
 use super::super::{
-    Address, BrokerId, ClockReading, ClusterNode, ClusterTiming, Epoch, Identity, Incarnation, Message, MonotonicTime,
-    ShardId, VersionRange, Versions,
+    Address, BrokerFeatures, BrokerId, ClockReading, ClusterNode, ClusterTiming, Epoch, Feature, FeatureSet, Identity,
+    Incarnation, Message, MonotonicTime, ShardId,
 };
 use super::bucket::{RecordNumber, WriteOp};
 use super::cluster::RequestOutcome;
@@ -105,7 +105,9 @@ pub(super) struct Host {
     pub(super) address: Address,
     pub(super) zone: Arc<str>,
     pub(super) configured_id: Option<BrokerId>,
-    pub(super) versions: Versions,
+    pub(super) features: BrokerFeatures,
+    /// The process is of release 0.1.0, which does not know the flags of features.
+    pub(super) drops_flags: bool,
     pub(super) node: Option<ClusterNode>,
     /// Number of processes that were started on this machine.
     pub(super) process_number: u64,
@@ -114,9 +116,9 @@ pub(super) struct Host {
     pub(super) handles: BTreeMap<ShardId, OpenShard>,
     pub(super) applied: u64,
     pub(super) wall_offset_ms: i64,
-    /// Difference between the steady clock and the simulated time.
-    pub(super) steady_offset_ms: i64,
-    /// Since when the steady clock stands still.
+    /// Difference between the monotonic clock and the simulated time.
+    pub(super) monotonic_offset_ms: i64,
+    /// Since when the monotonic clock stands still.
     pub(super) suspended_at: Option<u64>,
     pub(super) draining: bool,
     pub(super) drained: bool,
@@ -134,13 +136,14 @@ pub(super) struct Host {
 
 impl Host {
     pub(super) fn new(index: usize, zones: usize) -> Self {
-        let range = VersionRange { min: 1, max: 1 };
+        let journal = FeatureSet::from_iter([Feature::Journal]);
         Self {
             index,
             address: Arc::from(format!("b{index}:9")),
             zone: Arc::from(format!("z{}", index % zones)),
             configured_id: None,
-            versions: Versions { protocol: range, catalog: range, wanted_protocol: 1, wanted_catalog: 1 },
+            features: BrokerFeatures { supported: journal, wanted: journal },
+            drops_flags: false,
             node: None,
             process_number: 0,
             paused: false,
@@ -148,7 +151,7 @@ impl Host {
             handles: BTreeMap::new(),
             applied: 0,
             wall_offset_ms: 0,
-            steady_offset_ms: 1_000_000,
+            monotonic_offset_ms: 1_000_000,
             suspended_at: None,
             draining: false,
             drained: false,
@@ -162,9 +165,9 @@ impl Host {
     }
 
     pub(super) fn now(&self, time: u64) -> ClockReading {
-        let steady = self.suspended_at.unwrap_or(time).saturating_add_signed(self.steady_offset_ms);
+        let monotonic = self.suspended_at.unwrap_or(time).saturating_add_signed(self.monotonic_offset_ms);
         ClockReading {
-            monotonic: MonotonicTime::from_millis(steady),
+            monotonic: MonotonicTime::from_millis(monotonic),
             wall_ms: START_MS + time as i64 + self.wall_offset_ms,
         }
     }
@@ -178,12 +181,27 @@ impl Host {
             listeners: Arc::default(),
             zone: self.zone.clone(),
             configured_id: self.configured_id,
-            versions: self.versions,
+            features: self.features,
             release: "1.0.0".into(),
             metrics: None,
             started_ms: START_MS + time as i64,
         };
         self.node = Some(ClusterNode::new(identity, timing, data_shards, self.now(time), seed));
+    }
+
+    /// A message as this broker's release reads it.
+    pub(super) fn decode(&self, mut message: Message) -> Message {
+        let drop_flags = |features: &mut FeatureSet| *features = FeatureSet::from_parts(features.versions(), 0);
+        match &mut message {
+            Message::Heartbeat(heartbeat) if self.drops_flags => {
+                drop_flags(&mut heartbeat.active_flags);
+                drop_flags(&mut heartbeat.broker.features.supported);
+                drop_flags(&mut heartbeat.broker.features.wanted);
+            }
+            Message::Answer(answer) if self.drops_flags => drop_flags(&mut Arc::make_mut(&mut answer.view).features),
+            _ => {}
+        }
+        message
     }
 
     pub(super) fn incarnation(&self) -> Incarnation {
@@ -209,7 +227,7 @@ impl Host {
 
     pub(super) fn resume_clock(&mut self, time: u64) {
         if let Some(suspended_at) = self.suspended_at.take() {
-            self.steady_offset_ms -= time.saturating_sub(suspended_at) as i64;
+            self.monotonic_offset_ms -= time.saturating_sub(suspended_at) as i64;
         }
     }
 

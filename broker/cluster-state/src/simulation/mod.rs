@@ -12,6 +12,7 @@ mod journal;
 mod mutation;
 mod network;
 mod scenarios;
+mod upgrade;
 mod workload;
 
 use rand::rngs::StdRng;
@@ -54,12 +55,12 @@ fn run(seed: u64, mutation: Option<Mutation>, traced: bool) -> Outcome {
     cluster.clear_schedule();
     cluster.schedule(0, ScenarioAction::Heal);
     let healed = cluster.time;
-    let well = cluster
+    let healthy = cluster
         .run(healed + RECOVERY_MS, |cluster| cluster.time > healed + 1_000 && cluster.health_problem().is_none());
     let recovered_ms = cluster.time - healed;
-    if !well && cluster.failure.is_none() {
+    if !healthy && cluster.failure.is_none() {
         let what = cluster.health_problem();
-        cluster.check(Err(format!("not well {RECOVERY_MS} ms after the last fault: {what:?}")));
+        cluster.check(Err(format!("not healthy {RECOVERY_MS} ms after the last fault: {what:?}")));
     }
     // The newest acknowledged records may be in the memory of journal members only.
     cluster.conditions.produces = false;
@@ -100,9 +101,9 @@ fn random_faults_lose_no_acknowledged_record() {
         steps += outcome.steps;
     }
     println!(
-        "{count} seeds, {steps} steps, {acknowledged} records, {controller_changes} controllers, {losses} journals lost, well again within {slowest} ms"
+        "{count} seeds, {steps} steps, {acknowledged} records, {controller_changes} controllers, {losses} journals lost, healthy again within {slowest} ms"
     );
-    assert!(acknowledged as u64 > count * 100, "the clusters hardly worked");
+    assert!(acknowledged as u64 > count * 100, "too few records were acknowledged");
 }
 
 #[test]
@@ -120,7 +121,7 @@ fn checker_detects_every_mutation() {
         let caught = (first..first + 2_000).find_map(|seed| Some((seed, failure(seed)?)));
         match caught {
             Some((seed, what)) => println!("{mutation:?}: seed {seed}: {what}"),
-            None => panic!("{mutation:?} is not noticed"),
+            None => panic!("{mutation:?} is not detected"),
         }
     }
 }

@@ -16,7 +16,7 @@ pub(super) enum Mutation {
     ProofUndated,
     /// A paused process counts the pause as silence of the others.
     PausesCount,
-    /// Leases depend on the steady clock only.
+    /// Leases depend on the monotonic clock only.
     WallClockIgnored,
     /// Failed writes are acknowledged.
     FailureAcknowledged,

@@ -1,8 +1,6 @@
 //! Scenarios with single faults, and limits for their duration.
 
-use std::sync::Arc;
-
-use super::super::{ActiveVersions, Epoch, Event, ShardId, VersionRange, Versions};
+use super::super::{Epoch, Event, ShardId};
 use super::cluster::{ScenarioAction, SimulatedCluster};
 use super::mutation::Mutation;
 
@@ -19,7 +17,7 @@ fn start_healthy(seed: u64, nodes: usize, shards: u32) -> SimulatedCluster {
 /// Runs until no shard has moved for longer than the minimum pause between moves.
 fn wait_until_stable(cluster: &mut SimulatedCluster, seed: u64) {
     let (mut since, mut before) = (cluster.time, epochs(cluster));
-    let well = cluster.run(cluster.time + 250_000, |cluster| {
+    let healthy = cluster.run(cluster.time + 250_000, |cluster| {
         let now = epochs(cluster);
         if cluster.health_problem().is_some() || !is_even(cluster) || now != before {
             (since, before) = (cluster.time, now);
@@ -27,7 +25,7 @@ fn wait_until_stable(cluster: &mut SimulatedCluster, seed: u64) {
         cluster.time > since + 35_000
     });
     assert_invariants(cluster, seed);
-    assert!(well, "seed {seed}: {:?}", cluster.health_problem());
+    assert!(healthy, "seed {seed}: {:?}", cluster.health_problem());
 }
 
 fn is_even(cluster: &SimulatedCluster) -> bool {
@@ -36,13 +34,13 @@ fn is_even(cluster: &SimulatedCluster) -> bool {
     loads.iter().max().zip(loads.iter().min()).is_none_or(|(most, least)| most - least <= 1)
 }
 
-fn assert_invariants(cluster: &mut SimulatedCluster, seed: u64) {
+pub(super) fn assert_invariants(cluster: &mut SimulatedCluster, seed: u64) {
     let logs = cluster.checker.logs(&cluster.bucket);
     cluster.check(logs);
     assert_eq!(cluster.failure, None, "seed {seed}");
 }
 
-fn controller(cluster: &SimulatedCluster) -> usize {
+pub(super) fn controller(cluster: &SimulatedCluster) -> usize {
     let controller_epoch =
         |host: &&super::host::Host| host.node.as_ref().is_some_and(|node| node.controller_epoch().is_some());
     cluster.hosts.iter().find(controller_epoch).map(|host| host.index).expect("there is a controller")
@@ -129,7 +127,7 @@ fn drain_interrupts_shards_for_less_than_2_seconds() {
         let all: Vec<ShardId> = (1..=6).collect();
         cluster.schedule(1_500, ScenarioAction::Drain(host));
         longest = longest.max(longest_pause(&mut cluster, &all, 15_000));
-        assert!(cluster.hosts[host].drained, "seed {seed}: host {host} still has something");
+        assert!(cluster.hosts[host].drained, "seed {seed}: host {host} still has shards");
         cluster.schedule(0, ScenarioAction::Stop(host));
         cluster.run_for(1_500);
         assert_eq!(cluster.health_problem(), None, "seed {seed}");
@@ -151,7 +149,7 @@ fn drained_broker_may_exit_immediately() {
         let all: Vec<ShardId> = (1..=6).collect();
         cluster.schedule(1_500, ScenarioAction::Drain(host));
         longest = longest.max(longest_pause(&mut cluster, &all, 15_000));
-        assert!(cluster.hosts[host].node.is_none(), "seed {seed}: host {host} still has something");
+        assert!(cluster.hosts[host].node.is_none(), "seed {seed}: host {host} still has shards");
         assert_invariants(&mut cluster, seed);
     }
     println!("a drain that ends the process: {longest} ms");
@@ -300,8 +298,8 @@ fn two_separated_brokers_rarely_replace_the_controller() {
     cluster.schedule(0, ScenarioAction::Disconnect { from: 1, to: 0 });
     cluster.run_for(600_000);
     assert_invariants(&mut cluster, 1);
-    let fights = cluster.checker.controller_changes - controller_changes;
-    assert!(fights < 30, "{fights} controllers in ten minutes");
+    let elections = cluster.checker.controller_changes - controller_changes;
+    assert!(elections < 30, "{elections} controllers in ten minutes");
 }
 
 #[test]
@@ -323,7 +321,7 @@ fn duplicate_broker_id_is_refused_with_reason() {
     assert_eq!(registered(&cluster, 0), Some(1));
     let (winner, loser) = if registered(&cluster, 1).is_some() { (1, 2) } else { (2, 1) };
     assert_eq!((registered(&cluster, winner), registered(&cluster, loser)), (Some(2), None));
-    let reason = cluster.hosts[loser].refused.clone().expect("it is told why");
+    let reason = cluster.hosts[loser].refused.clone().expect("a reason for the refusal");
     assert!(reason.contains("broker id 2 is in use"), "{reason}");
     // The id of the first broker becomes free when it ends.
     cluster.schedule(0, ScenarioAction::Kill(winner));
@@ -384,29 +382,6 @@ fn clock_jump_releases_only_shards_of_that_broker() {
         wait_until_stable(&mut cluster, seed);
         assert!(!shards_of(&cluster, host).is_empty(), "seed {seed}");
     }
-}
-
-#[test]
-fn version_is_activated_when_all_brokers_support_it() {
-    let versions = |min, max| {
-        let range = VersionRange { min, max };
-        Versions { protocol: range, catalog: range, wanted_protocol: max, wanted_catalog: max }
-    };
-    let mut cluster = SimulatedCluster::new(11, 3, 1, None);
-    (0..3).for_each(|host| cluster.hosts[host].versions = versions(1, 2));
-    cluster.hosts[2].versions = versions(1, 1);
-    cluster.run_for(10_000);
-    wait_until_stable(&mut cluster, 11);
-    let active = |cluster: &SimulatedCluster| cluster.hosts[0].node.as_ref().map(|node| node.view().versions);
-    let before = active(&cluster);
-    assert!(before.is_some_and(|active| active.protocol >= 1));
-    cluster.schedule(0, ScenarioAction::Stop(2));
-    cluster.run_for(20_000);
-    assert_eq!(active(&cluster), Some(ActiveVersions { protocol: 2, catalog: 2 }));
-    cluster.schedule(0, ScenarioAction::Start(2));
-    cluster.run_for(20_000);
-    let refused: Option<Arc<str>> = cluster.hosts[2].refused.clone();
-    assert!(refused.is_some_and(|reason| reason.contains("supports 1 to 1")));
 }
 
 #[test]

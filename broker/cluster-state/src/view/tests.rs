@@ -44,9 +44,9 @@ fn leader_of_prefers_the_highest_epoch() {
         (1, None, None, "this broker's, still being opened"),
         (2, None, leader(2, 7), "another broker's"),
         (2, Some(6), leader(2, 7), "another broker's, with an old handle here"),
-        (2, Some(8), leader(1, 8), "taken over from another broker, and the view has not heard"),
-        (3, None, None, "nobody's"),
-        (3, Some(2), leader(1, 2), "opened here, and the view has not heard"),
+        (2, Some(8), leader(1, 8), "taken over from another broker, and the view is outdated"),
+        (3, None, None, "no owner"),
+        (3, Some(2), leader(1, 2), "opened here, and the view is outdated"),
         (9, None, None, "unknown"),
     ] {
         assert_eq!(membership.leader_of(Some(shard), open), expected, "{why}");

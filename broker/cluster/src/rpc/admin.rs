@@ -18,14 +18,14 @@ use super::wire::{self, JOURNAL_PROTOCOL, PROTOCOL, WireFormat, proto};
 impl PeerMesh {
     /// The cluster's status (JSON); `None` if the broker is not the controller.
     pub async fn describe_status(&self, to: &Address) -> Result<Option<Bytes>, PeerError> {
-        let request = proto::DescribeStatusRequest { version: PROTOCOL.min };
+        let request = proto::DescribeStatusRequest { version: PROTOCOL };
         let ask = |mut client: ClusterClient<PeerConnection>| async move { client.describe_status(request).await };
         Ok(self.ask(to, ask).await?.status)
     }
 
     /// Drains another broker, or lets it accept shards again. The inner error is the reason for a refusal.
     pub async fn drain(&self, to: &Address, drain: bool) -> Result<Result<(), String>, PeerError> {
-        let request = proto::DrainRequest { version: PROTOCOL.min, drain };
+        let request = proto::DrainRequest { version: PROTOCOL, drain };
         let ask = |mut client: ClusterClient<PeerConnection>| async move { client.drain(request).await };
         let refusal = self.ask(to, ask).await?.refusal;
         Ok(if refusal.is_empty() { Ok(()) } else { Err(refusal) })

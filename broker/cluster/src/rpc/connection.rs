@@ -46,7 +46,7 @@ impl PeerConnector {
         let unreachable = |reason: String| PeerError::Unreachable { address: address.clone(), reason };
         match timeout(self.timeout, self.dial(address)).await {
             Ok(connected) => connected.map_err(|error| unreachable(error.to_string())),
-            Err(_) => Err(unreachable(format!("nothing came within {} ms", self.timeout.as_millis()))),
+            Err(_) => Err(unreachable(format!("timed out after {} ms", self.timeout.as_millis()))),
         }
     }
 

@@ -105,7 +105,7 @@ impl JournalKeeper {
         mut requests: Streaming<proto::KeepWritesRequest>,
     ) -> Result<BoxStream<'static, Result<proto::KeepWritesResponse, Status>>, Status> {
         let first = requests.message().await?.and_then(|request| request.membership);
-        let first = first.ok_or_else(|| Status::invalid_argument("the first request names no membership"))?;
+        let first = first.ok_or_else(|| Status::invalid_argument("the first request has no membership"))?;
         wire::check_version(first.version)?;
         let membership = JournalMembership::decode(first).map_err(wire::refusal)?;
         self.join(&membership)?;
@@ -150,8 +150,7 @@ impl PeerMesh {
         parts: impl Stream<Item = JournalPart> + Send + 'static,
     ) -> Result<BoxStream<'static, Result<Sequence, PeerError>>, PeerError> {
         let address = to.address.clone();
-        let too_many =
-            || PeerError::Broken { address: address.clone(), reason: "there are too many brokers".to_owned() };
+        let too_many = || PeerError::Broken { address: address.clone(), reason: "broker limit reached".to_owned() };
         let peer = self.peer(&address).ok_or_else(too_many)?;
         let connection = peer.journals.connection().await?;
         let first = proto::KeepWritesRequest { membership: Some(membership.encode()), ..Default::default() };

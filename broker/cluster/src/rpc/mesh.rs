@@ -125,12 +125,12 @@ impl PeerMesh {
     pub async fn propose(&self, to: &Address, proposal: CatalogProposal) -> Result<u64, ProposeError> {
         let deadline = Instant::now() + self.shared.timeouts.propose;
         let Some(peer) = self.shared.with_peer(to, Arc::clone) else {
-            return Err(ProposeError::NoController("there are too many brokers".to_owned()));
+            return Err(ProposeError::NoController("broker limit reached".to_owned()));
         };
         let request = proto::ProposeRequest::from(proposal);
         let (bytes, most) = (request.encoded_len(), limits::PEER_REQUEST_BYTES);
         if bytes > most {
-            let reason = format!("the change takes {bytes} bytes, and one may take {most}; divide it");
+            let reason = format!("the change is too large: {bytes} bytes, the limit is {most}; split it");
             return Err(ProposeError::NoController(reason));
         }
         let mut again = true;
@@ -168,7 +168,7 @@ impl PeerMesh {
         let stop = connector.stop.clone().cancelled_owned();
         let opened = async move {
             let connection = connector.connect(&address).await?;
-            let request = proto::WatchCatalogRequest { version: PROTOCOL.min, catalog_version: from };
+            let request = proto::WatchCatalogRequest { version: PROTOCOL, catalog_version: from };
             let mut client = connection.client();
             let parts = match timeout(connector.timeout, client.watch_catalog(request)).await {
                 Ok(answered) => answered.map_err(|status| failed(&address, &status))?.into_inner(),
@@ -184,7 +184,7 @@ impl PeerMesh {
         self.shared.connector.connect(address).await
     }
 
-    /// `None` if there are too many brokers.
+    /// `None` if broker limit reached.
     pub(super) fn peer(&self, address: &Address) -> Option<Arc<RemoteBroker>> {
         self.shared.with_peer(address, Arc::clone)
     }
@@ -380,7 +380,7 @@ fn joined(
                     }
                 }
                 None if assembler.is_incomplete() => {
-                    let reason = "it ended in the middle of an update".to_owned();
+                    let reason = "the stream ended in the middle of an update".to_owned();
                     return Err(PeerError::Broken { address: address.clone(), reason });
                 }
                 None => return Ok(None),

@@ -28,7 +28,7 @@ pub use journal::{JournalKeeper, JournalPart, TailError, TailRequest};
 pub use mesh::PeerMesh;
 pub use server::{PeerRequestHandler, serve};
 pub use tls::{PeerTls, PeerTlsError};
-pub use wire::{JOURNAL_PROTOCOL, JournalMembership, PROTOCOL};
+pub use wire::JournalMembership;
 
 /// A broker that does not answer a ping within [`PING_TIMEOUT`] counts as disconnected. Well below the failover time
 /// of 6 s, and above the usual pauses of a busy machine.
@@ -44,7 +44,7 @@ const MARKER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Why a request to another broker failed.
 #[derive(Clone, Debug, Error)]
 pub enum PeerError {
-    #[error("broker {address} cannot be reached: {reason}")]
+    #[error("broker {address} is unreachable: {reason}")]
     Unreachable { address: Address, reason: String },
     #[error("broker {address} refuses the request: {reason}")]
     Refused { address: Address, reason: String },

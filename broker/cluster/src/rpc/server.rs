@@ -208,7 +208,7 @@ impl Cluster for PeerService {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let Ok(permit) = self.proposals.clone().try_acquire_owned() else {
-            return Err(Status::resource_exhausted("too many changes are being decided on; try again"));
+            return Err(Status::resource_exhausted("too many catalog changes in progress; try again"));
         };
         let (handler, stop) = (self.handler.clone(), self.stop.clone());
         let decided = self.tasks.spawn(async move {
@@ -217,11 +217,11 @@ impl Cluster for PeerService {
             drop(permit);
             match decided {
                 Some(Ok(decided)) => decided,
-                Some(Err(_)) => Err(unknown("it took too long")),
+                Some(Err(_)) => Err(unknown("the request timed out")),
                 None => Err(unknown("the broker is stopping")),
             }
         });
-        let decided = decided.await.unwrap_or_else(|_| Err(unknown("deciding on it was interrupted")));
+        let decided = decided.await.unwrap_or_else(|_| Err(unknown("the request was interrupted")));
         Ok(Response::new(decided.into()))
     }
 
@@ -370,7 +370,7 @@ impl PeerService {
     async fn within<T>(&self, time_limit: Duration, answer: impl Future<Output = T>) -> Result<T, Status> {
         match self.stop.run_until_cancelled(timeout(time_limit, answer)).await {
             Some(Ok(answer)) => Ok(answer),
-            Some(Err(_)) => Err(Status::deadline_exceeded("it took too long")),
+            Some(Err(_)) => Err(Status::deadline_exceeded("the request timed out")),
             None => Err(Status::unavailable("the broker is stopping")),
         }
     }

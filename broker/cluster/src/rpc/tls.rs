@@ -32,7 +32,7 @@ const HTTP2: &[u8] = b"h2";
 pub enum PeerTlsError {
     #[error(transparent)]
     ClusterTrust(#[from] TrustError),
-    #[error("the bundle of authorities cannot be used: {0}")]
+    #[error("invalid CA bundle: {0}")]
     Authorities(#[from] VerifierBuilderError),
     #[error("TLS between brokers cannot be set up: {0}")]
     Rustls(#[from] rustls::Error),
@@ -100,7 +100,7 @@ impl PeerTls {
     pub async fn reload_if_stale(&self) -> Result<bool, PeerTlsError> {
         // The current authority can still sign certificates.
         if let Err(error) = self.trust.refresh_authority().await {
-            tracing::warn!(%error, "certificate authority refresh_authority failed");
+            tracing::warn!(%error, "certificate authority refresh failed");
         }
         let authorities = self.trust.trusted_authorities().await?;
         let current = self.current.load();

@@ -19,7 +19,7 @@ use super::wire::{self, WireFormat};
 impl PeerMesh {
     /// The transactions of these producers that another broker coordinates. Without its answer, nothing was searched.
     pub async fn find_transactions(&self, to: &Address, producer_ids: Vec<i64>) -> FoundTransactions {
-        let request = wire::proto::FindTransactionsRequest { version: wire::PROTOCOL.min, producer_ids };
+        let request = wire::proto::FindTransactionsRequest { version: wire::PROTOCOL, producer_ids };
         let ask = |mut client: ClusterClient<PeerConnection>| {
             let request = request.clone();
             async move { client.find_transactions(request).await }
@@ -79,7 +79,7 @@ impl PeerMesh {
     ) -> Result<T, PeerError> {
         let broken = |reason: String| PeerError::Broken { address: to.clone(), reason };
         let deadline = Instant::now() + time_limit;
-        let peer = self.peer(to).ok_or_else(|| broken("there are too many brokers".to_owned()))?;
+        let peer = self.peer(to).ok_or_else(|| broken("broker limit reached".to_owned()))?;
         let link = &peer.requests;
         let mut again = true;
         loop {

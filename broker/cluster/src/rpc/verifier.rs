@@ -59,7 +59,7 @@ impl BrokerVerifier {
 
 /// The certificate is from the cluster's authority, but not for a broker.
 #[derive(thiserror::Error)]
-#[error("it is not that of a broker of this cluster")]
+#[error("the certificate does not belong to a broker of this cluster")]
 struct NotABroker;
 
 impl fmt::Debug for NotABroker {

@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::Catalog;
 use lockgate_cluster_state::{Address, BrokerId, Event};
-use lockgate_common::extensions::{ActiveVersions, ClusterStatus, Rotation};
+use lockgate_common::extensions::{ClusterStatus, Rotation};
 use lockgate_service::{ClusterControl, ControlError, encode_status, rotate_secret};
 use lockgate_trust::ClusterTrust;
 
@@ -44,7 +44,7 @@ impl ClusterAdmin {
             controller: view.controller_id,
             balanced: described.balanced,
             catalog_version: image.version,
-            active_versions: Some(ActiveVersions { protocol: view.versions.protocol, catalog: view.versions.catalog }),
+            active_versions: Some(view.features.versions()),
             brokers: described.brokers,
             shards: described.shards,
         };
@@ -56,7 +56,7 @@ impl ClusterAdmin {
         let Some(controller) = controller else { return Err(no_controller("none is known".to_owned())) };
         match self.mesh.describe_status(&controller.address).await {
             Ok(Some(status)) => Ok(status),
-            Ok(None) => Err(no_controller(format!("the broker at {} is it no more", controller.address))),
+            Ok(None) => Err(no_controller(format!("the broker at {} is no longer the controller", controller.address))),
             Err(error) => Err(no_controller(error.to_string())),
         }
     }
@@ -69,7 +69,7 @@ impl ClusterAdmin {
         }
         let mut status = self.handle.status();
         if drain && !has_other_taker(&status.borrow()) {
-            return Err("no other broker accepts shards, so this one has to keep them".to_owned());
+            return Err("cannot drain: no other broker accepts shards".to_owned());
         }
         tracing::info!(drain, "drain state changed by an administrator");
         self.handle.send_event(if drain { Event::Drain } else { Event::Resume });
@@ -77,7 +77,7 @@ impl ClusterAdmin {
             let itself = status.id.and_then(|id| status.view.brokers.get(&id));
             itself.is_some_and(|broker| broker.draining == drain)
         };
-        // Without a controller the change takes effect later, so a timeout is no error.
+        // Without a controller the change takes effect later, so a timeout is not an error.
         let _ = tokio::time::timeout(DRAIN_VISIBLE_TIMEOUT, status.wait_for(heard)).await;
         Ok(())
     }
@@ -94,7 +94,7 @@ impl ClusterAdmin {
             if Some(*id) == own {
                 self.journal_reader.forget_broker(address.clone());
             } else if let Err(error) = self.mesh.forget_broker(&broker.address, &address).await {
-                let reason = format!("not all brokers know it yet, repeat the command: {error}");
+                let reason = format!("not all brokers were notified, repeat the command: {error}");
                 return Err(ControlError { code: ResponseError::RequestTimedOut, reason });
             }
         }
@@ -128,7 +128,8 @@ fn has_other_taker(status: &DriverStatus) -> bool {
 }
 
 fn no_controller(reason: String) -> ControlError {
-    let reason = format!("the controller cannot be asked ({reason}); another takes over within seconds, try again");
+    let reason =
+        format!("the controller is unavailable ({reason}); another broker takes over within seconds, try again");
     ControlError { code: ResponseError::LeaderNotAvailable, reason }
 }
 

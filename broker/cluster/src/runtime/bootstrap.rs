@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use lockgate_bucket::Bucket;
-use lockgate_catalog::acl::SUBJECT_ACLS_VERSION;
 use lockgate_catalog::{CATALOG_PARTITION, Catalog};
 use lockgate_cluster_state::view::Membership;
 use lockgate_cluster_state::{
-    Address, CATALOG_SHARD, ClusterTiming, Identity, Incarnation, ListenerAddress, VersionRange, Versions,
+    Address, BrokerFeatures, CATALOG_SHARD, ClusterTiming, Feature, Identity, Incarnation, ListenerAddress,
 };
 use lockgate_common::clock::Clock;
 use lockgate_config::{Acknowledgement, Config};
@@ -33,15 +32,8 @@ use super::driver::{self, DriverConfig, DriverHandle};
 use super::joined::JoinedCluster;
 use super::journal_reader::PeerJournalReader;
 use super::peers::PeerClient;
-use crate::rpc::{JOURNAL_PROTOCOL, JournalKeeper, PROTOCOL, PeerMesh, PeerTls};
+use crate::rpc::{JournalKeeper, PeerMesh, PeerTls};
 
-/// Versions that this release supports, of the messages between brokers and of the catalog's records.
-const VERSIONS: Versions = Versions {
-    protocol: PROTOCOL,
-    catalog: VersionRange { min: 1, max: SUBJECT_ACLS_VERSION },
-    wanted_protocol: PROTOCOL.min,
-    wanted_catalog: 1,
-};
 /// Below the time after which the controller orders another broker to open the shard.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -164,7 +156,7 @@ impl ClusterBootstrap {
             listeners: advertised.listeners.clone(),
             zone: config.cluster.zone.as_str().into(),
             configured_id: config.cluster.node_id,
-            versions: versions(config),
+            features: features(config),
             release: env!("CARGO_PKG_VERSION").into(),
             metrics: advertised.metrics.clone(),
             started_ms: self.clock.now_ms(),
@@ -177,13 +169,13 @@ fn advertised_address(configured: Option<&str>, bound: SocketAddr) -> Address {
     configured.map_or_else(|| bound.to_string().into(), Into::into)
 }
 
-fn versions(config: &Config) -> Versions {
-    let wanted_protocol = match config.cluster.acknowledge {
-        Acknowledgement::Bucket => VERSIONS.wanted_protocol,
-        Acknowledgement::Journal => JOURNAL_PROTOCOL,
+fn features(config: &Config) -> BrokerFeatures {
+    let is_wanted = |feature: &Feature| match feature {
+        Feature::Journal => config.cluster.acknowledge == Acknowledgement::Journal,
+        Feature::SubjectAcls => config.schema_registry.enabled,
     };
-    let wanted_catalog = if config.schema_registry.enabled { SUBJECT_ACLS_VERSION } else { VERSIONS.wanted_catalog };
-    Versions { wanted_protocol, wanted_catalog, ..VERSIONS }
+    let all = Feature::ALL.iter().copied();
+    BrokerFeatures { supported: all.clone().collect(), wanted: all.filter(is_wanted).collect() }
 }
 
 fn bucket_environment(

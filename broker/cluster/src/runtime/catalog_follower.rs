@@ -110,7 +110,7 @@ impl ControllerClient for ControllerProposals {
         async move {
             match controller {
                 Some(address) => self.mesh.propose(&address, proposal).await,
-                None => Err(ProposeError::NoController("no broker is known to lead the catalog".to_owned())),
+                None => Err(ProposeError::NoController("no controller is known".to_owned())),
             }
         }
         .boxed()

@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lockgate_catalog::Topic;
+use lockgate_cluster_state::Feature;
 use lockgate_coordinator::txn::{OpenTransactionAction, TRANSACTION_STATE_TOPIC, Transaction};
 use lockgate_service::Services;
 use lockgate_storage::log::{ActiveProducer, EndMarker};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::rpc::{JOURNAL_PROTOCOL, PeerMesh};
+use crate::rpc::PeerMesh;
 
 /// Coordinators are asked about transactions that have not changed for this time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -46,7 +47,7 @@ impl HangingTransactionCheck {
         let mut earlier = OpenTransactions::new();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            if self.services.cluster.membership.view().is_none_or(|view| view.versions.protocol < JOURNAL_PROTOCOL) {
+            if !self.services.cluster.membership.is_active(Feature::Journal) {
                 continue;
             }
             let current = self.open_transactions();

@@ -42,8 +42,9 @@ impl JournalReader for PeerJournalReader {
     ) -> BoxFuture<'_, Result<Vec<(u64, Bytes)>, StoreError>> {
         async move {
             let mut row = JournalRow::decode(&members).ok_or_else(|| {
-                let reason =
-                    format!("shard {shard} names its journal members in an unknown way; use the release that wrote it");
+                let reason = format!(
+                    "shard {shard} has a list of journal members in an unknown format; use the release that wrote it"
+                );
                 StoreError::Corrupt(reason.into())
             })?;
             // This broker's own memory needs no request.

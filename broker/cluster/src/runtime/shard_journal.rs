@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use lockgate_cluster_state::journal::{JournalMember, JournalOwner, JournalRow, Sequence};
-use lockgate_cluster_state::{Address, Epoch, Incarnation, ShardId};
+use lockgate_cluster_state::{Address, Epoch, Feature, Incarnation, ShardId};
 use lockgate_storage::store::bucket::{Shard, ShardJournal};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
@@ -14,14 +14,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::driver::DriverHandle;
-use crate::rpc::{JOURNAL_PROTOCOL, JournalMembership, JournalPart, PeerMesh};
+use crate::rpc::{JournalMembership, JournalPart, PeerMesh};
 
 /// If the members have not acknowledged a write after this time, the bucket gets it at once.
-const MEMBER_PATIENCE: Duration = Duration::from_millis(10);
+const MEMBER_ACK_WAIT: Duration = Duration::from_millis(10);
 /// A member that has not acknowledged a write after this time has failed.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a failed member is not named again. Naming it costs a flush, and it may fail again at once.
-const REST: Duration = Duration::from_secs(5);
+const MEMBER_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Size from which on a message to a member gets no more writes (bytes).
 const PART_BYTES: usize = 512 << 10;
 
@@ -60,7 +60,7 @@ struct JournalState {
     /// A write that is not acknowledged yet, and since when.
     unacknowledged: Option<(Sequence, Instant)>,
     /// Members that have failed a short time ago.
-    resting: Vec<(Incarnation, Instant)>,
+    backing_off: Vec<(Incarnation, Instant)>,
     closed: bool,
 }
 
@@ -91,11 +91,11 @@ impl OwnedJournal {
         let mut status = self.settings.handle.status();
         loop {
             let view = status.borrow_and_update().view.clone();
-            if view.versions.protocol >= JOURNAL_PROTOCOL {
+            if view.is_active(Feature::Journal) {
                 let mut state = self.state.lock();
-                state.resting.retain(|(_, since)| since.elapsed() < REST);
-                let resting = state.resting.iter().map(|(member, _)| *member);
-                let excluded: Vec<_> = std::iter::once(self.settings.own).chain(resting).collect();
+                state.backing_off.retain(|(_, since)| since.elapsed() < MEMBER_RETRY_DELAY);
+                let backing_off = state.backing_off.iter().map(|(member, _)| *member);
+                let excluded: Vec<_> = std::iter::once(self.settings.own).chain(backing_off).collect();
                 let next = state.owner.next_members(&view, self.number, &excluded);
                 let next = next.filter(|_| !state.closed && state.proposed.is_none());
                 if let (Some(members), Some(shard)) = (next, self.shard.upgrade()) {
@@ -110,7 +110,7 @@ impl OwnedJournal {
                 () = stop.cancelled() => break,
                 changed = status.changed() => if changed.is_err() { break },
                 () = self.changed.notified() => {}
-                () = tokio::time::sleep(REST) => {}
+                () = tokio::time::sleep(MEMBER_RETRY_DELAY) => {}
                 () = self.watch_members() => {}
             }
         }
@@ -125,7 +125,7 @@ impl OwnedJournal {
                 self.waiting.notified().await;
                 continue;
             };
-            tokio::time::sleep_until(since + MEMBER_PATIENCE).await;
+            tokio::time::sleep_until(since + MEMBER_ACK_WAIT).await;
             if self.state.lock().unacknowledged != Some((sequence, since)) {
                 continue;
             }
@@ -135,7 +135,7 @@ impl OwnedJournal {
             if since.elapsed() >= MEMBER_TIMEOUT && self.fail_lagging(sequence) {
                 return;
             }
-            tokio::time::sleep(MEMBER_PATIENCE).await;
+            tokio::time::sleep(MEMBER_ACK_WAIT).await;
         }
     }
 
@@ -226,7 +226,7 @@ impl JournalState {
             skipped: 0,
             deferred: Vec::new(),
             unacknowledged: None,
-            resting: Vec::new(),
+            backing_off: Vec::new(),
             closed: false,
         }
     }
@@ -263,7 +263,7 @@ impl JournalState {
 
     fn fail(&mut self, member: Incarnation, joined: Sequence) {
         self.owner.failed(member, joined);
-        self.resting.push((member, Instant::now()));
+        self.backing_off.push((member, Instant::now()));
         self.followers.retain(|follower| (follower.member, follower.joined) != (member, joined));
     }
 }

@@ -97,7 +97,7 @@ async fn connection_to_client_listener_is_refused() {
     let mesh = PeerMesh::new("own:1".into(), cluster.tls().await, CancellationToken::new());
     let refused = mesh.propose(&address, CatalogProposal { version: 1, records: Vec::new() }).await;
     assert!(
-        matches!(&refused, Err(ProposeError::NoController(reason)) if reason.contains("not that of a broker")),
+        matches!(&refused, Err(ProposeError::NoController(reason)) if reason.contains("does not belong to a broker")),
         "{refused:?}"
     );
     assert!(!accepted.await.expect("no panic"));

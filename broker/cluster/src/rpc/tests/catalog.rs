@@ -27,12 +27,12 @@ async fn propose_returns_version_or_known_reason() {
 
     let large = CatalogProposal { version: 1, records: vec![Bytes::from(vec![0; 9 << 20])] };
     let refused = one.mesh.propose(&two.address, large).await;
-    assert!(matches!(&refused, Err(ProposeError::NoController(reason)) if reason.contains("divide")), "{refused:?}");
+    assert!(matches!(&refused, Err(ProposeError::NoController(reason)) if reason.contains("split it")), "{refused:?}");
 
     let address = two.address.clone();
     two.stop().await;
-    let nobody = one.mesh.propose(&address, proposal()).await;
-    assert!(matches!(nobody, Err(ProposeError::NoController(_))), "{nobody:?}");
+    let unreachable = one.mesh.propose(&address, proposal()).await;
+    assert!(matches!(unreachable, Err(ProposeError::NoController(_))), "{unreachable:?}");
     let two = cluster.broker_at(&address).await;
     assert!(matches!(one.mesh.propose(&two.address, proposal()).await, Ok(42)));
 }
@@ -57,7 +57,7 @@ async fn propose_without_response_has_unknown_outcome() {
     let mesh = PeerMesh::new("own:1".into(), cluster.tls().await, CancellationToken::new());
     let address = two.address.clone();
     let (unknown, ()) = tokio::join!(mesh.propose(&address, proposal()), async {
-        timeout(LONG, deciding.recv()).await.expect("it is being decided on");
+        timeout(LONG, deciding.recv()).await.expect("the proposal is in progress");
         two.stop().await;
     });
     assert!(matches!(unknown, Err(ProposeError::Unknown(_))), "{unknown:?}");

@@ -72,7 +72,7 @@ async fn unresponsive_broker_delays_no_other_broker() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    timeout(LONG, refreshed).await.expect("the first connection is given up");
+    timeout(LONG, refreshed).await.expect("the first connection is closed");
     one.stop().await;
 }
 

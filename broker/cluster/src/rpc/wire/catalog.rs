@@ -16,7 +16,7 @@ const RECORD_OVERHEAD: usize = size_of::<Bytes>();
 
 impl From<CatalogProposal> for proto::ProposeRequest {
     fn from(proposal: CatalogProposal) -> Self {
-        Self { version: PROTOCOL.min, catalog_version: proposal.version, records: proposal.records }
+        Self { version: PROTOCOL, catalog_version: proposal.version, records: proposal.records }
     }
 }
 
@@ -61,7 +61,7 @@ pub(in crate::rpc) fn outcome(response: proto::ProposeResponse) -> Result<u64, P
         Some(Outcome::Outdated(version)) => Err(ProposeError::Outdated(version)),
         Some(Outcome::NoController(reason)) => Err(ProposeError::NoController(shortened(reason))),
         Some(Outcome::Unknown(reason)) => Err(unknown(reason)),
-        None => Err(unknown("the controller's answer does not say what became of the change".to_owned())),
+        None => Err(unknown("the controller's response has no outcome".to_owned())),
     }
 }
 
@@ -93,7 +93,7 @@ impl Iterator for UpdateParts {
         }
         self.ended = self.records.peek().is_none();
         Some(proto::CatalogPart {
-            version: PROTOCOL.min,
+            version: PROTOCOL,
             base: self.base,
             catalog_version: self.version,
             records,
@@ -128,14 +128,14 @@ impl UpdateAssembler {
         let (mut update, mut bytes) =
             self.begun.take().unwrap_or_else(|| (CatalogUpdate { base, version, records: Vec::new() }, 0));
         if (update.base, update.version) != (base, version) {
-            return Err(MalformedMessage::new("catalog_version", "is not that of the parts before"));
+            return Err(MalformedMessage::new("catalog_version", "differs from that of the earlier parts"));
         }
         if base.is_some_and(|base| base >= version) {
-            return Err(MalformedMessage::new("base", "is not older than what it is changed to"));
+            return Err(MalformedMessage::new("base", "must be lower than catalog_version"));
         }
         bytes += part.records.iter().map(cost).sum::<usize>();
         if bytes > limits::PEER_UPDATE_BYTES {
-            return Err(MalformedMessage::new("records", "are too large together"));
+            return Err(MalformedMessage::new("records", "exceed the size limit"));
         }
         if update.records.is_empty() {
             update.records = part.records;

@@ -1,9 +1,10 @@
 //! Encoding of [`Message`](lockgate_cluster_state::Message).
 
 use lockgate_cluster_state::{
-    Action, Address, Answer, Claim, ControllerRef, Heartbeat, Identity, ListenerAddress, Message, Order, OrderId,
-    Standing, VersionRange, Versions, View,
+    Action, Address, Answer, BrokerFeatures, Claim, ControllerRef, FeatureSet, Heartbeat, Identity, ListenerAddress,
+    Message, Order, OrderId, RegistrationState, View,
 };
+use lockgate_common::extensions::ActiveVersions;
 use lockgate_common::limits;
 
 use super::{
@@ -81,48 +82,47 @@ impl WireFormat for ListenerAddress {
         Ok(Self {
             name: name("listener.name", proto.name)?,
             host: name("listener.host", proto.host)?,
-            port: u16::try_from(proto.port).map_err(|_| MalformedMessage::new("listener.port", "is no port"))?,
+            port: u16::try_from(proto.port)
+                .map_err(|_| MalformedMessage::new("listener.port", "is not a valid port"))?,
         })
     }
 }
 
-impl WireFormat for VersionRange {
-    type Proto = proto::VersionRange;
-
-    fn encode(&self) -> proto::VersionRange {
-        proto::VersionRange { min: self.min, max: self.max }
-    }
-
-    fn decode(proto: proto::VersionRange) -> Result<Self, MalformedMessage> {
-        if proto.min > proto.max {
-            return Err(MalformedMessage::new("versions", "end before they begin"));
-        }
-        Ok(Self { min: proto.min, max: proto.max })
-    }
-}
-
-impl WireFormat for Versions {
+impl WireFormat for BrokerFeatures {
     type Proto = proto::Versions;
 
     fn encode(&self) -> proto::Versions {
+        let (supported, wanted) = (self.supported.versions(), self.wanted.versions());
         proto::Versions {
-            protocol: Some(self.protocol.encode()),
-            catalog: Some(self.catalog.encode()),
-            wanted_protocol: self.wanted_protocol,
-            wanted_catalog: self.wanted_catalog,
+            protocol: Some(proto::VersionRange { min: 1, max: supported.protocol }),
+            catalog: Some(proto::VersionRange { min: 1, max: supported.catalog }),
+            wanted_protocol: wanted.protocol,
+            wanted_catalog: wanted.catalog,
+            supported_flags: self.supported.flags(),
+            wanted_flags: self.wanted.flags(),
         }
     }
 
     fn decode(proto: proto::Versions) -> Result<Self, MalformedMessage> {
-        let protocol = VersionRange::decode(present("versions.protocol", proto.protocol)?)?;
-        let catalog = VersionRange::decode(present("versions.catalog", proto.catalog)?)?;
+        let protocol = highest_version("versions.protocol", proto.protocol)?;
+        let catalog = highest_version("versions.catalog", proto.catalog)?;
+        let wanted = ActiveVersions {
+            protocol: if proto.wanted_protocol == 0 { protocol } else { proto.wanted_protocol },
+            catalog: if proto.wanted_catalog == 0 { catalog } else { proto.wanted_catalog },
+        };
         Ok(Self {
-            protocol,
-            catalog,
-            wanted_catalog: if proto.wanted_catalog == 0 { catalog.max } else { proto.wanted_catalog },
-            wanted_protocol: if proto.wanted_protocol == 0 { protocol.max } else { proto.wanted_protocol },
+            supported: FeatureSet::from_parts(ActiveVersions { protocol, catalog }, proto.supported_flags),
+            wanted: FeatureSet::from_parts(wanted, proto.wanted_flags),
         })
     }
+}
+
+fn highest_version(field: &'static str, range: Option<proto::VersionRange>) -> Result<u32, MalformedMessage> {
+    let range = present(field, range)?;
+    if range.min > range.max {
+        return Err(MalformedMessage::new(field, "has a minimum above its maximum"));
+    }
+    Ok(range.max)
 }
 
 impl WireFormat for Identity {
@@ -135,7 +135,7 @@ impl WireFormat for Identity {
             listeners: self.listeners.iter().map(WireFormat::encode).collect(),
             zone: self.zone.to_string(),
             configured_id: self.configured_id.map(broker_id_bits),
-            versions: Some(self.versions.encode()),
+            versions: Some(self.features.encode()),
             release: self.release.to_string(),
             metrics: encode_metrics(&self.metrics),
             started_ms: self.started_ms,
@@ -151,7 +151,7 @@ impl WireFormat for Identity {
             listeners: listeners.into(),
             zone: name("broker.zone", proto.zone)?,
             configured_id: optional_broker_id("broker.configured_id", proto.configured_id)?,
-            versions: Versions::decode(present("broker.versions", proto.versions)?)?,
+            features: BrokerFeatures::decode(present("broker.versions", proto.versions)?)?,
             release: name("broker.release", proto.release)?,
             metrics: decode_metrics("broker.metrics", proto.metrics)?,
             started_ms: proto.started_ms,
@@ -210,6 +210,7 @@ impl WireFormat for Heartbeat {
             draining: self.draining,
             leaving: self.leaving,
             catalog_version: self.catalog_version,
+            active_flags: self.active_flags.flags(),
             shards: self.shards.iter().map(WireFormat::encode).collect(),
             failed_orders: failed
                 .map(|(shard, order)| proto::FailedOrder { shard: *shard, order: Some(order.encode()) })
@@ -229,6 +230,7 @@ impl WireFormat for Heartbeat {
             draining: proto.draining,
             leaving: proto.leaving,
             catalog_version: proto.catalog_version,
+            active_flags: FeatureSet::from_flags(proto.active_flags),
             shards: list("shards", proto.shards, limits::PEER_SHARDS, Claim::decode)?,
             failed_orders: list("failed_orders", proto.failed_orders, limits::PEER_SHARDS, |failed| {
                 Ok((failed.shard, OrderId::decode(present("failed_orders.order", failed.order)?)?))
@@ -257,25 +259,25 @@ impl WireFormat for Order {
     }
 }
 
-impl WireFormat for Standing {
-    type Proto = proto::Standing;
+impl WireFormat for RegistrationState {
+    type Proto = proto::RegistrationState;
 
-    fn encode(&self) -> proto::Standing {
-        use proto::standing::{Standing, Waiting};
-        let standing = match self {
-            Self::Registered(id) => Standing::Registered(broker_id_bits(*id)),
-            Self::Waiting => Standing::Waiting(Waiting {}),
-            Self::Refused(sentence) => Standing::Refused(sentence.to_string()),
+    fn encode(&self) -> proto::RegistrationState {
+        use proto::registration_state::{State, Waiting};
+        let state = match self {
+            Self::Registered(id) => State::Registered(broker_id_bits(*id)),
+            Self::Waiting => State::Waiting(Waiting {}),
+            Self::Refused(reason) => State::Refused(reason.to_string()),
         };
-        proto::Standing { standing: Some(standing) }
+        proto::RegistrationState { state: Some(state) }
     }
 
-    fn decode(proto: proto::Standing) -> Result<Self, MalformedMessage> {
-        use proto::standing::Standing;
-        Ok(match present("standing", proto.standing)? {
-            Standing::Registered(id) => Self::Registered(broker_id("standing.registered", id)?),
-            Standing::Waiting(_) => Self::Waiting,
-            Standing::Refused(sentence) => Self::Refused(text("standing.refused", sentence, limits::PEER_TEXT_BYTES)?),
+    fn decode(proto: proto::RegistrationState) -> Result<Self, MalformedMessage> {
+        use proto::registration_state::State;
+        Ok(match present("registration", proto.state)? {
+            State::Registered(id) => Self::Registered(broker_id("registration.registered", id)?),
+            State::Waiting(_) => Self::Waiting,
+            State::Refused(reason) => Self::Refused(text("registration.refused", reason, limits::PEER_TEXT_BYTES)?),
         })
     }
 }
@@ -291,7 +293,7 @@ impl WireFormat for Answer {
             sequence: self.sequence,
             proof_offset_ms: self.proof_offset_ms,
             catalog_offset_ms: self.catalog_offset_ms,
-            standing: Some(self.standing.encode()),
+            registration: Some(self.registration.encode()),
             granted: granted.map(|&(shard, epoch)| proto::Grant { shard, epoch }).collect(),
             orders: self.orders.iter().map(WireFormat::encode).collect(),
             view: Some(self.view.encode()),
@@ -306,7 +308,7 @@ impl WireFormat for Answer {
             sequence: proto.sequence,
             proof_offset_ms: proto.proof_offset_ms,
             catalog_offset_ms: proto.catalog_offset_ms,
-            standing: Standing::decode(present("standing", proto.standing)?)?,
+            registration: RegistrationState::decode(present("registration", proto.registration)?)?,
             granted: list("granted", proto.granted, limits::PEER_SHARDS, |grant| Ok((grant.shard, grant.epoch)))?,
             orders: list("orders", proto.orders, limits::PEER_SHARDS, Order::decode)?,
             view: View::decode(present("view", proto.view)?)?.into(),

@@ -21,7 +21,7 @@ mod transaction_tests;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lockgate_cluster_state::{Address, BrokerId, Incarnation, Message, VersionRange};
+use lockgate_cluster_state::{Address, BrokerId, Incarnation, Message};
 use lockgate_common::limits;
 use lockgate_coordinator::txn;
 use prost::Message as _;
@@ -41,13 +41,12 @@ pub(super) mod proto {
     tonic::include_proto!("lockgate.cluster.v1");
 }
 
-/// Supported versions of the protocol. Each request names the oldest version that understands it, so that brokers of
-/// two releases can work together: older ones ignore unknown fields. A later version may be used only after the
-/// cluster has activated it ([`ActiveVersions`](lockgate_cluster_state::ActiveVersions)).
-pub const PROTOCOL: VersionRange = VersionRange { min: 1, max: 2 };
+/// The protocol version that requests name. There will be no new versions: brokers ignore unknown fields, and a request
+/// that all of them have to understand waits for its [`Feature`](lockgate_cluster_state::Feature).
+pub(super) const PROTOCOL: u32 = 1;
 
-/// From this version on, shards can have journal members. Earlier releases cannot open such shards.
-pub const JOURNAL_PROTOCOL: u32 = 2;
+/// The version that the journal's requests name. Brokers without a journal refuse it.
+pub(super) const JOURNAL_PROTOCOL: u32 = 2;
 
 /// A field that is missing or invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -74,7 +73,7 @@ pub(super) trait WireFormat: Sized {
 pub(super) fn encode_tell(from: &Address, message: &Message) -> Option<proto::TellRequest> {
     let body = message.encode().encode_to_vec();
     let fits = body.len() <= limits::PEER_STATUS_BYTES;
-    fits.then(|| proto::TellRequest { version: PROTOCOL.min, from: from.to_string(), body: body.into() })
+    fits.then(|| proto::TellRequest { version: PROTOCOL, from: from.to_string(), body: body.into() })
 }
 
 pub(super) fn decode_tell(request: proto::TellRequest) -> Result<(Address, Message), Status> {
@@ -87,15 +86,14 @@ pub(super) fn decode_tell(request: proto::TellRequest) -> Result<(Address, Messa
     Ok((from, Message::decode(body).map_err(refusal)?))
 }
 
-/// Refuses requests of newer protocol versions. Older ones are accepted even if `min` was raised, because both
-/// releases run during a rolling update.
+/// Refuses requests of unknown protocol versions.
 pub(super) fn check_version(version: u32) -> Result<(), Status> {
-    if (1..=PROTOCOL.max).contains(&version) {
+    if (PROTOCOL..=JOURNAL_PROTOCOL).contains(&version) {
         return Ok(());
     }
     Err(Status::failed_precondition(format!(
-        "the request is written in version {version} of the protocol between brokers, and this broker knows {PROTOCOL}; \
-         bring all brokers to releases that go together"
+        "unsupported version {version} of the protocol between brokers: this broker supports {PROTOCOL} to \
+         {JOURNAL_PROTOCOL}; upgrade all brokers to compatible releases"
     )))
 }
 
@@ -104,7 +102,7 @@ pub(super) fn refusal(malformed: MalformedMessage) -> Status {
 }
 
 fn refuse(reason: String) -> Status {
-    Status::invalid_argument(format!("this is no message between brokers: {reason}"))
+    Status::invalid_argument(format!("invalid message between brokers: {reason}"))
 }
 
 fn present<T>(field: &'static str, value: Option<T>) -> Result<T, MalformedMessage> {
@@ -134,11 +132,11 @@ fn name(field: &'static str, value: String) -> Result<Arc<str>, MalformedMessage
 pub(super) fn address(field: &'static str, value: String) -> Result<Address, MalformedMessage> {
     let usable = value.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty()
-            && host.bytes().all(|octet| octet.is_ascii_graphic())
+            && host.bytes().all(|byte| byte.is_ascii_graphic())
             && port.parse().is_ok_and(|port: u16| port > 0)
     });
     if !usable {
-        return Err(MalformedMessage::new(field, "is no address (host:port)"));
+        return Err(MalformedMessage::new(field, "is not a valid address (host:port)"));
     }
     text(field, value, limits::PEER_ADDRESS_BYTES)
 }
@@ -156,7 +154,7 @@ fn incarnation(field: &'static str, value: &Bytes) -> Result<Incarnation, Malfor
 }
 
 fn broker_id(field: &'static str, value: u32) -> Result<BrokerId, MalformedMessage> {
-    BrokerId::try_from(value).map_err(|_| MalformedMessage::new(field, "is no number of a broker"))
+    BrokerId::try_from(value).map_err(|_| MalformedMessage::new(field, "is not a valid broker id"))
 }
 
 fn optional_broker_id(field: &'static str, value: Option<u32>) -> Result<Option<BrokerId>, MalformedMessage> {
@@ -178,7 +176,7 @@ where
     C: IntoIterator + FromIterator<C::Item>,
 {
     if values.len() > limit {
-        return Err(MalformedMessage::new(field, "are too many"));
+        return Err(MalformedMessage::new(field, "has too many entries"));
     }
     values.into_iter().map(decode).collect()
 }

@@ -8,7 +8,7 @@ use super::{MalformedMessage, PROTOCOL, incarnation, proto, uuid_bytes};
 
 pub(in crate::rpc) fn usages_request(broker: Incarnation, usages: &[QuotaUsage]) -> proto::ShareQuotasRequest {
     proto::ShareQuotasRequest {
-        version: PROTOCOL.min,
+        version: PROTOCOL,
         broker: uuid_bytes(broker.0),
         allowances: usages.iter().map(|usage| usage.quota).collect(),
         used: usages.iter().map(|usage| usage.used).collect(),
@@ -21,13 +21,13 @@ pub(in crate::rpc) fn usages(
 ) -> Result<(Incarnation, Vec<QuotaUsage>), MalformedMessage> {
     let proto::ShareQuotasRequest { broker, allowances, used, waits, .. } = request;
     if allowances.len() > limits::QUOTA_REPORTED {
-        return Err(MalformedMessage::new("allowances", "are too many"));
+        return Err(MalformedMessage::new("allowances", "has too many entries"));
     }
     if used.len() != allowances.len() || waits.len() != allowances.len() {
-        return Err(MalformedMessage::new("used", "says not as much as there are allowances"));
+        return Err(MalformedMessage::new("used", "must have as many entries as allowances"));
     }
     if used.iter().any(|used| !used.is_finite() || *used < 0.0) {
-        return Err(MalformedMessage::new("used", "is no part of a rate"));
+        return Err(MalformedMessage::new("used", "is not a valid fraction of a rate"));
     }
     let usages = allowances.into_iter().zip(used).zip(waits);
     let usages = usages.map(|((quota, used), throttled)| QuotaUsage { quota, used, throttled });

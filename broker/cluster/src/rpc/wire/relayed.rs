@@ -11,7 +11,7 @@ impl WireFormat for RelayedRequest {
 
     fn encode(&self) -> proto::AnswerClientRequest {
         proto::AnswerClientRequest {
-            version: PROTOCOL.min,
+            version: PROTOCOL,
             principal: self.session.principal.as_str().to_owned(),
             host: self.session.host.to_string(),
             listener: self.session.listener.to_string(),
@@ -22,7 +22,7 @@ impl WireFormat for RelayedRequest {
     }
 
     fn decode(request: proto::AnswerClientRequest) -> Result<Self, MalformedMessage> {
-        let host = request.host.parse().map_err(|_| MalformedMessage::new("host", "is no IP address"))?;
+        let host = request.host.parse().map_err(|_| MalformedMessage::new("host", "is not a valid IP address"))?;
         let number =
             |field, value: i32| i16::try_from(value).map_err(|_| MalformedMessage::new(field, "is out of range"));
         Ok(Self {

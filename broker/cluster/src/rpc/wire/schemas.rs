@@ -10,16 +10,12 @@ impl WireFormat for SchemaLogRequest {
 
     fn encode(&self) -> Self::Proto {
         let records = self.records.iter().cloned().map(|(key, value)| proto::SchemaRecord { key, value }).collect();
-        Self::Proto {
-            version: PROTOCOL.min,
-            topic_id: self.topic.as_bytes().to_vec().into(),
-            offset: self.offset,
-            records,
-        }
+        Self::Proto { version: PROTOCOL, topic_id: self.topic.as_bytes().to_vec().into(), offset: self.offset, records }
     }
 
     fn decode(request: Self::Proto) -> Result<Self, MalformedMessage> {
-        let topic = Uuid::from_slice(&request.topic_id).map_err(|_| MalformedMessage::new("topic_id", "is no UUID"))?;
+        let topic = Uuid::from_slice(&request.topic_id)
+            .map_err(|_| MalformedMessage::new("topic_id", "is not a valid UUID"))?;
         Ok(Self {
             topic,
             offset: request.offset,

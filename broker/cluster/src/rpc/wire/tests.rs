@@ -1,9 +1,10 @@
 use lockgate_catalog::CatalogError;
 use lockgate_catalog::replication::{CatalogUpdate, ProposeError};
 use lockgate_cluster_state::{
-    Action, ActiveVersions, Answer, BrokerView, Claim, ControllerRef, Heartbeat, Identity, ListenerAddress, Order,
-    OrderId, ShardView, Standing, Versions, View,
+    Action, Answer, BrokerFeatures, BrokerView, Claim, ControllerRef, Feature, FeatureSet, Heartbeat, Identity,
+    ListenerAddress, Order, OrderId, RegistrationState, ShardView, View,
 };
+use lockgate_common::extensions::ActiveVersions;
 use prost::Message as _;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
@@ -11,12 +12,17 @@ use tonic::Code;
 
 use super::*;
 
-fn life(number: u128) -> Incarnation {
+fn test_incarnation(number: u128) -> Incarnation {
     Incarnation(Uuid::from_u128(u128::MAX - number))
 }
 
 fn controller() -> ControllerRef {
-    ControllerRef { epoch: u64::MAX, id: Some(7), incarnation: life(1), address: "broker-7.example.com:9099".into() }
+    ControllerRef {
+        epoch: u64::MAX,
+        id: Some(7),
+        incarnation: test_incarnation(1),
+        address: "broker-7.example.com:9099".into(),
+    }
 }
 
 fn listeners() -> Arc<[ListenerAddress]> {
@@ -24,16 +30,19 @@ fn listeners() -> Arc<[ListenerAddress]> {
     [listener("clients", "fd00::7", 65_535), listener("ünïcode", "", 0)].into()
 }
 
+fn features(protocol: u32, catalog: u32, flags: u64) -> FeatureSet {
+    FeatureSet::from_parts(ActiveVersions { protocol, catalog }, flags)
+}
+
 fn heartbeat() -> Heartbeat {
-    let range = |min, max| VersionRange { min, max };
     Heartbeat {
         broker: Identity {
-            incarnation: life(2),
+            incarnation: test_incarnation(2),
             address: "[fd00::7]:9099".into(),
             listeners: listeners(),
             zone: "eu-west-1a".into(),
             configured_id: Some(0),
-            versions: Versions { protocol: range(1, 3), catalog: range(2, 2), wanted_protocol: 1, wanted_catalog: 1 },
+            features: BrokerFeatures { supported: features(2, 2, 3 << 62), wanted: features(2, 1, 1 << 62) },
             release: "1.2.3".into(),
             metrics: Some("[fd00::7]:9644".into()),
             started_ms: -1,
@@ -47,6 +56,7 @@ fn heartbeat() -> Heartbeat {
         draining: true,
         leaving: true,
         catalog_version: 5,
+        active_flags: FeatureSet::from_flags(1 << 63),
         shards: (0..limits::PEER_SHARDS as u32)
             .map(|shard| Claim {
                 shard,
@@ -61,33 +71,37 @@ fn heartbeat() -> Heartbeat {
 
 fn view() -> View {
     let broker = |id: i32| BrokerView {
-        incarnation: life(id as u128),
+        incarnation: test_incarnation(id as u128),
         address: format!("broker-{id}:9099").into(),
         listeners: listeners(),
         zone: "".into(),
         metrics: (id % 2 == 0).then(|| format!("broker-{id}:9644").into()),
         draining: id % 3 == 0,
     };
-    let shard = |shard: u32| ShardView { owner: shard as i32 % 1_000, incarnation: life(9), epoch: u64::from(shard) };
+    let shard = |shard: u32| ShardView {
+        owner: shard as i32 % 1_000,
+        incarnation: test_incarnation(9),
+        epoch: u64::from(shard),
+    };
     View {
         controller: 1,
         version: 2,
         controller_id: None,
         brokers: (0..limits::PEER_BROKERS as i32).map(|id| (id, broker(id))).collect(),
         shards: (1..=limits::PEER_SHARDS as u32).map(|number| (number, shard(number))).collect(),
-        versions: ActiveVersions { protocol: 1, catalog: 2 },
+        features: features(1, 2, 1 << 63),
     }
 }
 
-fn answer(standing: Standing, view: View) -> Answer {
+fn answer(registration: RegistrationState, view: View) -> Answer {
     let order = |number, action| Order { id: OrderId { controller: 3, number }, shard: 4, action };
     Answer {
         controller: ControllerRef { id: None, ..controller() },
-        to: life(3),
+        to: test_incarnation(3),
         sequence: 6,
         proof_offset_ms: -5_000,
         catalog_offset_ms: i64::MAX,
-        standing,
+        registration,
         granted: vec![(1, 2), (3, u64::MAX)],
         orders: vec![
             order(1, Action::Own { expected: 5, settle_ms: 1_500 }),
@@ -103,9 +117,12 @@ fn messages() -> Vec<Message> {
     vec![
         Message::Heartbeat(Box::new(heartbeat())),
         Message::Heartbeat(Box::new(plain)),
-        Message::Answer(Box::new(answer(Standing::Registered(0), view()))),
-        Message::Answer(Box::new(answer(Standing::Waiting, View::default()))),
-        Message::Answer(Box::new(answer(Standing::Refused("two brokers have the id 1".into()), View::default()))),
+        Message::Answer(Box::new(answer(RegistrationState::Registered(0), view()))),
+        Message::Answer(Box::new(answer(RegistrationState::Waiting, View::default()))),
+        Message::Answer(Box::new(answer(
+            RegistrationState::Refused("two brokers have the id 1".into()),
+            View::default(),
+        ))),
         Message::Newest(None),
         Message::Newest(Some(controller())),
         Message::Ask { round: 1, controller: u64::MAX },
@@ -115,7 +132,7 @@ fn messages() -> Vec<Message> {
     ]
 }
 
-fn through_the_wire(from: &Address, message: &Message) -> Result<(Address, Message), Status> {
+fn round_trip(from: &Address, message: &Message) -> Result<(Address, Message), Status> {
     let bytes = encode_tell(from, message).expect("it fits").encode_to_vec();
     decode_tell(proto::TellRequest::decode(&bytes[..]).expect("well-formed"))
 }
@@ -124,8 +141,7 @@ fn through_the_wire(from: &Address, message: &Message) -> Result<(Address, Messa
 fn messages_round_trip() {
     let from: Address = "10.0.0.1:9099".into();
     for message in messages() {
-        let (sender, received) =
-            through_the_wire(&from, &message).unwrap_or_else(|status| panic!("{status}: {message:?}"));
+        let (sender, received) = round_trip(&from, &message).unwrap_or_else(|status| panic!("{status}: {message:?}"));
         assert_eq!((sender, received), (from.clone(), message));
     }
 }
@@ -148,29 +164,51 @@ fn invalid_fields_are_refused_by_name() {
         (beat(|beat| beat.broker.address = format!("{}:1", "x".repeat(300)).into()), "broker.address"),
         (beat(|beat| beat.broker.zone = "z".repeat(256).into()), "broker.zone"),
         (beat(|beat| beat.broker.listeners = vec![listeners()[0].clone(); 33].into()), "broker.listeners"),
-        (beat(|beat| beat.broker.versions.protocol = VersionRange { min: 2, max: 1 }), "versions"),
         (beat(|beat| beat.id = Some(-1)), "id"),
         (Message::Heartbeat(Box::new(Heartbeat { shards: vec![claim; 4_097], ..heartbeat() })), "shards"),
-        (Message::Answer(Box::new(answer(Standing::Refused(sentence.into()), View::default()))), "standing.refused"),
-        (Message::Answer(Box::new(answer(Standing::Waiting, crowd))), "view.brokers"),
+        (
+            Message::Answer(Box::new(answer(RegistrationState::Refused(sentence.into()), View::default()))),
+            "registration.refused",
+        ),
+        (Message::Answer(Box::new(answer(RegistrationState::Waiting, crowd))), "view.brokers"),
     ];
     for (message, field) in refused {
-        let status = through_the_wire(&"a:1".into(), &message).expect_err(field);
+        let status = round_trip(&"a:1".into(), &message).expect_err(field);
         assert_eq!(status.code(), Code::InvalidArgument);
         assert!(status.message().contains(&format!(": {field} ")), "{field}: {}", status.message());
     }
-    assert_eq!(
-        through_the_wire(&"".into(), &Message::Newest(None)).expect_err("no sender").code(),
-        Code::InvalidArgument
-    );
+    assert_eq!(round_trip(&"".into(), &Message::Newest(None)).expect_err("no sender").code(), Code::InvalidArgument);
+}
+
+/// The bytes are those of release 0.1.0.
+#[test]
+fn journal_and_subject_acls_are_sent_as_versions() {
+    let (journal, acls) = (FeatureSet::from_iter([Feature::Journal]), FeatureSet::from_iter([Feature::SubjectAcls]));
+    let both = FeatureSet::from_iter([Feature::Journal, Feature::SubjectAcls]);
+    let decode = |bytes: &[u8]| BrokerFeatures::decode(proto::Versions::decode(bytes).expect("valid protobuf"));
+    let ranges = [0x0a, 4, 0x08, 1, 0x10, 2, 0x12, 4, 0x08, 1, 0x10, 2];
+    for (set, protocol, catalog) in [(FeatureSet::default(), 1, 1), (journal, 2, 1), (acls, 1, 2), (both, 2, 2)] {
+        let broker = BrokerFeatures { supported: both, wanted: set };
+        let bytes = [&ranges[..], &[0x18, protocol, 0x20, catalog]].concat();
+        assert_eq!(broker.encode().encode_to_vec(), bytes);
+        assert_eq!(decode(&bytes), Ok(broker));
+
+        let view = View { features: set, ..View::default() };
+        let bytes = [0x32, 4, 0x08, protocol, 0x10, catalog];
+        assert_eq!(view.encode().encode_to_vec(), bytes);
+        assert_eq!(View::decode(proto::View::decode(&bytes[..]).expect("valid protobuf")), Ok(view));
+    }
+    assert_eq!(decode(&ranges), Ok(BrokerFeatures { supported: both, wanted: both }), "no wanted versions");
+    let inverted = [0x0a, 4, 0x08, 2, 0x10, 1, 0x12, 4, 0x08, 1, 0x10, 2];
+    assert!(decode(&inverted).is_err_and(|error| error.field == "versions.protocol"));
 }
 
 #[test]
 fn missing_duplicate_and_newer_fields_are_refused() {
-    let told_body = |body: proto::Body| {
+    let decode_body = |body: proto::Body| {
         decode_tell(proto::TellRequest { version: 1, from: "a:1".to_owned(), body: body.encode_to_vec().into() })
     };
-    assert!(told_body(proto::Body::default()).is_err_and(|status| status.message().contains("message is missing")));
+    assert!(decode_body(proto::Body::default()).is_err_and(|status| status.message().contains("message is missing")));
     let kind = |kind| proto::Body { message: Some(kind) };
     let empty = [
         kind(proto::body::Message::Heartbeat(proto::Heartbeat::default())),
@@ -178,15 +216,15 @@ fn missing_duplicate_and_newer_fields_are_refused() {
         kind(proto::body::Message::Newest(proto::Newest { controller: Some(proto::ControllerRef::default()) })),
     ];
     for body in empty {
-        assert!(told_body(body.clone()).is_err(), "{body:?}");
+        assert!(decode_body(body.clone()).is_err(), "{body:?}");
     }
     let mut twice = view().encode();
     twice.shards.truncate(2);
     twice.shards[1].shard = twice.shards[0].shard;
-    assert!(View::decode(twice).is_err_and(|error| error.to_string() == "view.shards name one twice"));
+    assert!(View::decode(twice).is_err_and(|error| error.to_string() == "view.shards has a duplicate entry"));
 
     let mut request = encode_tell(&"a:1".into(), &Message::Newest(None)).expect("it fits");
-    request.version = PROTOCOL.max + 1;
+    request.version = JOURNAL_PROTOCOL + 1;
     assert_eq!(decode_tell(request.clone()).expect_err("newer").code(), Code::FailedPrecondition);
     request.version = 1;
     request.body = vec![0; limits::PEER_STATUS_BYTES + 1].into();
@@ -207,8 +245,8 @@ fn decoding_garbage_fails_without_panic() {
             // Long messages would only take more time.
             bytes.truncate(2_000);
             for _ in 0..random.random_range(1..8) {
-                if let Some(octet) = (!bytes.is_empty()).then(|| random.random_range(0..bytes.len())) {
-                    bytes[octet] = random.random();
+                if let Some(byte) = (!bytes.is_empty()).then(|| random.random_range(0..bytes.len())) {
+                    bytes[byte] = random.random();
                 }
             }
         }
@@ -260,7 +298,7 @@ fn updates_are_split_and_assembled() {
         for part in &cut {
             assert!(part.encoded_len() <= limits::PEER_PART_BYTES || part.records.len() == 1, "{}", part.encoded_len());
         }
-        assert_eq!(joined(cut).expect("they fit together"), [update]);
+        assert_eq!(joined(cut).expect("the parts are consistent"), [update]);
     }
     let next = |base| CatalogUpdate { base: Some(base), version: base + 1, records: vec![record(5)] };
     assert_eq!(joined(parts(next(9)).chain(parts(next(10)))).expect("two"), [next(9), next(10)]);
@@ -287,5 +325,5 @@ fn inconsistent_update_parts_are_refused() {
     let record = Bytes::from(vec![0; 60 << 20]);
     let endless = proto::CatalogPart { records: vec![record], ..part(None, 5, false) };
     let refused = (0..10).any(|_| assembler.add(endless.clone()).is_err());
-    assert!(refused, "an update without end");
+    assert!(refused, "an unbounded update is refused");
 }

@@ -91,13 +91,13 @@ fn invalid_transaction_requests_are_refused() {
     };
     assert_eq!(verification(|request| request.transactional_id.clear()), "transactional_id is empty");
     assert_eq!(verification(|request| request.transactional_id = "x".repeat(2_000)), "transactional_id is too long");
-    assert_eq!(verification(|request| request.partitions[0].partitions.push(0)), "partitions are too many");
+    assert_eq!(verification(|request| request.partitions[0].partitions.push(0)), "partitions has too many entries");
     assert_eq!(verification(|request| request.partitions[0].partitions[0] = -5), "partition is negative");
     assert_eq!(verification(|request| request.partitions[1].topic.clear()), "partitions.topic is empty");
     let crowd = |request: &mut proto::AddOrVerifyRequest| {
         request.partitions = vec![proto::TopicPartitions::default(); MAX_PARTITIONS + 1];
     };
-    assert_eq!(verification(crowd), "partitions are too many");
+    assert_eq!(verification(crowd), "partitions has too many entries");
 }
 
 #[test]
@@ -111,8 +111,8 @@ fn decoding_garbage_never_panics() {
         ] {
             let mut bytes = bytes[..random.random_range(0..bytes.len().min(2_000))].to_vec();
             for _ in 0..random.random_range(0..8) {
-                if let Some(octet) = (!bytes.is_empty()).then(|| random.random_range(0..bytes.len())) {
-                    bytes[octet] = random.random();
+                if let Some(byte) = (!bytes.is_empty()).then(|| random.random_range(0..bytes.len())) {
+                    bytes[byte] = random.random();
                 }
             }
             decode(&bytes);

@@ -17,7 +17,7 @@ impl WireFormat for MarkerRequest {
     fn encode(&self) -> proto::WriteMarkerRequest {
         let EndMarker { producer_id, producer_epoch, coordinator_epoch, commit, attempt } = self.marker;
         proto::WriteMarkerRequest {
-            version: PROTOCOL.min,
+            version: PROTOCOL,
             topic: self.topic.to_string(),
             partition: self.partition,
             producer_id,
@@ -71,7 +71,7 @@ impl WireFormat for VerifyPartitionsRequest {
     fn encode(&self) -> proto::AddOrVerifyRequest {
         let (producer_id, producer_epoch) = self.producer;
         proto::AddOrVerifyRequest {
-            version: PROTOCOL.min,
+            version: PROTOCOL,
             transactional_id: self.id.to_string(),
             producer_id,
             producer_epoch: i32::from(producer_epoch),
@@ -120,7 +120,7 @@ impl WireFormat for TransactionPartitions {
         // Topics without partitions count as well.
         let count: usize = topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
         if count > MAX_PARTITIONS {
-            return Err(MalformedMessage::new("partitions", "are too many"));
+            return Err(MalformedMessage::new("partitions", "has too many entries"));
         }
         let mut partitions = Self::new();
         for proto::TopicPartitions { topic, partitions: indexes } in topics {
@@ -160,7 +160,7 @@ pub(in crate::rpc) fn missing(
 
 fn producer(id: i64, epoch: i32) -> Result<(i64, i16), MalformedMessage> {
     let epoch = i16::try_from(epoch).ok().filter(|epoch| *epoch >= 0);
-    let epoch = epoch.ok_or(MalformedMessage::new("producer_epoch", "is no epoch of a producer"))?;
+    let epoch = epoch.ok_or(MalformedMessage::new("producer_epoch", "is not a valid producer epoch"))?;
     if id < 0 { Err(MalformedMessage::new("producer_id", "is negative")) } else { Ok((id, epoch)) }
 }
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_cluster_state::{ActiveVersions, BrokerId, BrokerView, ListenerAddress, ShardId, ShardView, View};
+use lockgate_cluster_state::{BrokerId, BrokerView, FeatureSet, ListenerAddress, ShardId, ShardView, View};
+use lockgate_common::extensions::ActiveVersions;
 use lockgate_common::limits;
 
 use super::message::{decode_metrics, encode_metrics};
@@ -15,18 +16,19 @@ impl WireFormat for View {
     type Proto = proto::View;
 
     fn encode(&self) -> proto::View {
+        let ActiveVersions { protocol, catalog } = self.features.versions();
         proto::View {
             controller: self.controller,
             version: self.version,
             controller_id: self.controller_id.map(broker_id_bits),
             brokers: self.brokers.iter().map(|(id, broker)| encode_broker(*id, broker)).collect(),
             shards: self.shards.iter().map(|(shard, view)| encode_shard(*shard, view)).collect(),
-            versions: Some(proto::ActiveVersions { protocol: self.versions.protocol, catalog: self.versions.catalog }),
+            versions: Some(proto::ActiveVersions { protocol, catalog, flags: self.features.flags() }),
         }
     }
 
     fn decode(proto: proto::View) -> Result<Self, MalformedMessage> {
-        let versions = present("view.versions", proto.versions)?;
+        let proto::ActiveVersions { protocol, catalog, flags } = present("view.versions", proto.versions)?;
         let (brokers, shards) = (proto.brokers.len(), proto.shards.len());
         let view = Self {
             controller: proto.controller,
@@ -34,13 +36,13 @@ impl WireFormat for View {
             controller_id: optional_broker_id("view.controller_id", proto.controller_id)?,
             brokers: list::<_, BTreeMap<_, _>>("view.brokers", proto.brokers, limits::PEER_BROKERS, decode_broker)?,
             shards: list::<_, BTreeMap<_, _>>("view.shards", proto.shards, limits::PEER_SHARDS, decode_shard)?,
-            versions: ActiveVersions { protocol: versions.protocol, catalog: versions.catalog },
+            features: FeatureSet::from_parts(ActiveVersions { protocol, catalog }, flags),
         };
         if view.brokers.len() < brokers {
-            return Err(MalformedMessage::new("view.brokers", "name one twice"));
+            return Err(MalformedMessage::new("view.brokers", "has a duplicate entry"));
         }
         if view.shards.len() < shards {
-            return Err(MalformedMessage::new("view.shards", "name one twice"));
+            return Err(MalformedMessage::new("view.shards", "has a duplicate entry"));
         }
         Ok(view)
     }

@@ -16,7 +16,7 @@ pub(in crate::rpc) fn watermarks_request(partitions: &[PartitionId]) -> proto::H
     let topics = topics
         .into_iter()
         .map(|(id, partitions)| proto::high_watermarks_request::Topic { id: uuid_bytes(id), partitions });
-    proto::HighWatermarksRequest { version: PROTOCOL.min, topics: topics.collect() }
+    proto::HighWatermarksRequest { version: PROTOCOL, topics: topics.collect() }
 }
 
 pub(in crate::rpc) fn watermarks_wanted(
@@ -26,7 +26,7 @@ pub(in crate::rpc) fn watermarks_wanted(
     for topic in request.topics {
         let id = uuid("topics", &topic.id)?;
         if wanted.len() + topic.partitions.len() > limits::PEER_WATERMARKS {
-            return Err(MalformedMessage::new("partitions", "are too many"));
+            return Err(MalformedMessage::new("partitions", "has too many entries"));
         }
         wanted.extend(topic.partitions.into_iter().map(|index| PartitionId { topic: id, index }));
     }

@@ -16,8 +16,8 @@ impl MachineClocks {
     }
 
     pub(super) fn now(&self) -> ClockReading {
-        let steady = clock_gettime(ClockId::Boottime);
-        let ms = (steady.tv_sec as u64).saturating_mul(1_000).saturating_add(steady.tv_nsec as u64 / 1_000_000);
+        let monotonic = clock_gettime(ClockId::Boottime);
+        let ms = (monotonic.tv_sec as u64).saturating_mul(1_000).saturating_add(monotonic.tv_nsec as u64 / 1_000_000);
         ClockReading { monotonic: MonotonicTime::from_millis(ms), wall_ms: self.wall.now_ms() }
     }
 }

@@ -70,7 +70,7 @@ async fn read(bucket: &Bucket, epoch: Epoch) -> Result<ControllerRef, Error> {
     let found = bucket.store.get(&path).await?;
     let damaged = |reason: String| Error::Generic { store: "controller", source: format!("{path}: {reason}").into() };
     if found.meta.size > MAX_OBJECT_BYTES {
-        return Err(damaged("it is larger than what brokers write".into()));
+        return Err(damaged("the object is too large".into()));
     }
     let bytes = found.bytes().await?;
     let stored: ControllerObject = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
@@ -197,7 +197,7 @@ mod tests {
         tokio::time::sleep(Duration::from_millis(20)).await;
         bucket.store.put(&path_of(&bucket, 1), PutPayload::from_static(b"{}")).await.expect("written");
         delete_old_probes(&bucket, PROBE_RETENTION).await.expect("nothing to do");
-        assert!(bucket.store.head(&left).await.is_ok(), "its broker may still be at it");
+        assert!(bucket.store.head(&left).await.is_ok(), "its broker may still be probing");
         delete_old_probes(&bucket, Duration::from_millis(1)).await.expect("deleted");
         assert!(matches!(bucket.store.head(&left).await, Err(Error::NotFound { .. })));
     }

@@ -1,7 +1,7 @@
 //! Runs a [`ClusterNode`] with the real bucket, clocks and connections: feeds it events and carries out its effects.
 //!
 //! One task owns the node. Slow operations run in their own tasks and return as events. Request handlers read leases
-//! and status from copies, which are publisher before any effect is carried out.
+//! and status from copies, which are published before any effect is carried out.
 
 mod clocks;
 mod controllers;
@@ -203,6 +203,7 @@ impl Driver {
                 None => return,
             },
             Effect::ShardLost { shard, epoch } => {
+                debug_assert!(!self.handle.may_read(shard), "a lease is withdrawn before its shard is reported lost");
                 self.shards.fail(shard, epoch);
                 DriverNotice::ShardLost { shard, epoch }
             }

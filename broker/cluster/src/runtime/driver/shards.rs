@@ -68,10 +68,14 @@ impl OpenShards {
     }
 
     pub(super) fn open(&self, shard: ShardId, expected: Epoch) {
+        debug_assert!(self.open.keys().all(|(open, _)| *open != shard), "a shard is closed before it is opened again");
         let (bucket, environment, handle) = (self.bucket.clone(), self.environment.clone(), self.handle.clone());
         tokio::spawn(async move {
             match Shard::open(&bucket, shard, Some(expected), environment).await {
-                Ok(opened) => handle.send(DriverInput::ShardOpened(opened)),
+                Ok(opened) => {
+                    debug_assert!(opened.epoch() as Epoch > expected, "opening a shard raises its epoch");
+                    handle.send(DriverInput::ShardOpened(opened));
+                }
                 Err(error) => {
                     match error {
                         StoreError::NotOwner(_) => tracing::info!(shard, %error, "shard opened by another broker"),

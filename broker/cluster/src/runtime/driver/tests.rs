@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use lockgate_bucket::ClusterUrl;
-use lockgate_cluster_state::{CATALOG_SHARD, Incarnation, VersionRange, Versions};
+use lockgate_cluster_state::{BrokerFeatures, CATALOG_SHARD, Incarnation};
 use lockgate_common::clock::SystemClock;
 use lockgate_storage::store::bucket::clock::ClusterClock;
 use lockgate_storage::store::bucket::{BucketSettings, block_cache};
@@ -86,14 +86,13 @@ impl Broker {
             journal: None,
         };
         let address: Address = name.into();
-        let range = VersionRange { min: 1, max: 1 };
         let identity = Identity {
             incarnation: Incarnation(Uuid::new_v4()),
             address: address.clone(),
             listeners: Arc::default(),
             zone: "".into(),
             configured_id: None,
-            versions: Versions { protocol: range, catalog: range, wanted_protocol: 1, wanted_catalog: 1 },
+            features: BrokerFeatures::default(),
             release: "1.0.0".into(),
             metrics: None,
             started_ms: 0,

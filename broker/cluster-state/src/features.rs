@@ -1,0 +1,189 @@
+//! Features that may be used only when all brokers of a cluster have them.
+//!
+//! Each broker registers with the features that it supports and those that it wants. The controller activates a feature
+//! when all registered brokers want it, whatever the state of the others, and never deactivates it. From then on it
+//! refuses brokers that do not support the feature.
+//!
+//! The active features are part of the [`View`](crate::View). A broker that has just started has no view, and can still
+//! become controller. So brokers repeat the active flags in their heartbeats, and a new controller adopts them, also
+//! those that it does not know. A controller of release 0.1.0 cannot do that: brokers ignore its answers and elect
+//! another one, which refuses it.
+//!
+//! Nothing of this is stored. A feature that changes stored data also has to write something that earlier releases
+//! refuse to open, because all brokers may stop at once.
+//!
+//! Two features are older than the flags. They are sent as the version numbers that release 0.1.0 knows, and a
+//! controller without a view activates them again instead of adopting them.
+
+use std::fmt;
+
+use lockgate_common::extensions::ActiveVersions;
+
+macro_rules! features {
+    ($($(#[$doc:meta])* $variant:ident = $bit:literal, $name:literal;)*) => {
+        /// A feature that needs all brokers. The number is its bit in messages between brokers, and is never reused.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Feature {
+            $($(#[$doc])* $variant = $bit,)*
+        }
+
+        impl Feature {
+            /// All features that this release supports.
+            pub const ALL: &[Self] = &[$(Self::$variant),*];
+
+            fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+features! {
+    /// Shards can have journal members. Sent as protocol version 2.
+    Journal = 0, "journal";
+    /// The catalog can have ACLs of the schema registry's subjects. Sent as catalog version 2.
+    SubjectAcls = 1, "subject-acls";
+}
+
+/// The features that are sent as versions: [`Feature::Journal`] of the protocol, [`Feature::SubjectAcls`] of the catalog.
+const VERSIONED: FeatureSet = FeatureSet(1 << Feature::Journal as u32 | 1 << Feature::SubjectAcls as u32);
+const VERSION_WITHOUT_FEATURE: u32 = 1;
+const VERSION_WITH_FEATURE: u32 = 2;
+
+/// A set of features. It keeps those of later releases, which have no [`Feature`] here.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FeatureSet(u64);
+
+impl FeatureSet {
+    /// The inverse of [`versions`](Self::versions) and [`flags`](Self::flags).
+    pub fn from_parts(versions: ActiveVersions, flags: u64) -> Self {
+        let versioned = [(Feature::Journal, versions.protocol), (Feature::SubjectAcls, versions.catalog)];
+        let reached = versioned.into_iter().filter(|(_, version)| *version >= VERSION_WITH_FEATURE);
+        reached.map(|(feature, _)| feature).collect::<Self>().union(Self::from_flags(flags))
+    }
+
+    pub fn from_flags(flags: u64) -> Self {
+        Self(flags).without(VERSIONED)
+    }
+
+    /// The versions that stand for the two oldest features, in messages and in the cluster's status.
+    pub fn versions(self) -> ActiveVersions {
+        let version = |feature| if self.contains(feature) { VERSION_WITH_FEATURE } else { VERSION_WITHOUT_FEATURE };
+        ActiveVersions { protocol: version(Feature::Journal), catalog: version(Feature::SubjectAcls) }
+    }
+
+    /// The bits of all other features.
+    pub fn flags(self) -> u64 {
+        self.flagged().0
+    }
+
+    /// The features that are sent as flags, which release 0.1.0 drops.
+    pub(super) fn flagged(self) -> Self {
+        self.without(VERSIONED)
+    }
+
+    pub fn contains(self, feature: Feature) -> bool {
+        self.includes(Self::from_iter([feature]))
+    }
+
+    pub(super) fn includes(self, other: Self) -> bool {
+        other.without(self) == Self::default()
+    }
+
+    pub(super) fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    fn without(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
+    }
+
+    /// The features that all of these brokers support and want; none without brokers.
+    pub(super) fn wanted_by_all(brokers: impl Iterator<Item = BrokerFeatures>) -> Self {
+        let wanted = brokers.map(|broker| broker.supported.0 & broker.wanted.0);
+        Self(wanted.reduce(|all, one| all & one).unwrap_or(0))
+    }
+}
+
+impl FromIterator<Feature> for FeatureSet {
+    fn from_iter<I: IntoIterator<Item = Feature>>(features: I) -> Self {
+        Self(features.into_iter().fold(0, |bits, feature| bits | 1 << feature as u32))
+    }
+}
+
+impl fmt::Display for FeatureSet {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = |bit: u32| match Feature::ALL.iter().find(|feature| **feature as u32 == bit) {
+            Some(feature) => feature.name().to_owned(),
+            None => format!("feature {bit}"),
+        };
+        let names: Vec<_> = (0..u64::BITS).filter(|bit| self.0 & (1 << bit) != 0).map(name).collect();
+        formatter.write_str(&names.join(", "))
+    }
+}
+
+/// The features that a broker registers with.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BrokerFeatures {
+    pub supported: FeatureSet,
+    /// What the broker's settings need. An active feature rules out a downgrade, so support alone activates none.
+    pub wanted: FeatureSet,
+}
+
+impl BrokerFeatures {
+    /// Why the broker cannot join a cluster with these active features, if it lacks one.
+    pub(super) fn refusal(self, active: FeatureSet) -> Option<String> {
+        (!self.supported.includes(active)).then(|| {
+            let missing = active.without(self.supported);
+            format!("the cluster uses features that this broker does not support ({missing}); install a newer release")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Feature::{Journal, SubjectAcls};
+    use super::*;
+
+    const LATER_FLAG: u64 = 1 << 63;
+
+    fn set(features: &[Feature]) -> FeatureSet {
+        features.iter().copied().collect()
+    }
+
+    #[test]
+    fn each_feature_needs_all_brokers_and_no_other_feature() {
+        let wants = |wanted| BrokerFeatures { supported: set(Feature::ALL), wanted: set(wanted) };
+        let agreed = |brokers: &[BrokerFeatures]| FeatureSet::wanted_by_all(brokers.iter().copied());
+        assert_eq!(agreed(&[wants(&[Journal, SubjectAcls]), wants(&[SubjectAcls])]), set(&[SubjectAcls]));
+        assert_eq!(agreed(&[wants(&[Journal, SubjectAcls]), wants(&[Journal])]), set(&[Journal]));
+        assert_eq!(agreed(&[wants(&[Journal]), wants(&[SubjectAcls])]), set(&[]));
+        assert_eq!(agreed(&[BrokerFeatures { supported: set(&[]), wanted: set(&[Journal]) }]), set(&[]));
+        assert_eq!(agreed(&[]), set(&[]));
+    }
+
+    #[test]
+    fn oldest_features_are_versions_and_later_ones_are_flags() {
+        for (features, protocol, catalog) in
+            [(&[][..], 1, 1), (&[Journal], 2, 1), (&[SubjectAcls], 1, 2), (&[Journal, SubjectAcls], 2, 2)]
+        {
+            for flags in [0, LATER_FLAG] {
+                let features = set(features).union(FeatureSet::from_flags(flags));
+                assert_eq!((features.versions(), features.flags()), (ActiveVersions { protocol, catalog }, flags));
+                assert_eq!(FeatureSet::from_parts(features.versions(), flags), features);
+            }
+        }
+        let undecided = ActiveVersions { protocol: 0, catalog: 0 };
+        assert_eq!(FeatureSet::from_parts(undecided, 0), set(&[]), "a new controller of release 0.1.0");
+    }
+
+    #[test]
+    fn refusal_names_the_missing_features() {
+        let broker = BrokerFeatures { supported: set(&[SubjectAcls]), wanted: set(&[]) };
+        assert_eq!(broker.refusal(set(&[SubjectAcls])), None);
+        let refusal = broker.refusal(set(&[Journal, SubjectAcls]).union(FeatureSet::from_flags(LATER_FLAG)));
+        assert!(refusal.as_ref().is_some_and(|text| text.contains("(journal, feature 63)")), "{refusal:?}");
+    }
+}
