@@ -206,8 +206,7 @@ impl ControllerState {
         let mut brokers: BTreeMap<_, _> =
             self.registry.registered().map(|(id, registration)| (id, broker_view(registration))).collect();
         if at.active_time >= self.activate_features_at {
-            let registered = self.registry.registered().map(|(_, registration)| registration.heartbeat.broker.features);
-            self.features = self.features.union(FeatureSet::wanted_by_all(registered));
+            self.features = self.features.union(self.registry.wanted_features());
         }
         let features = self.features;
         debug_assert!(features.includes(self.view.features), "a controller never deactivates a feature");

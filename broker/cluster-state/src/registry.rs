@@ -71,7 +71,7 @@ pub(super) struct BrokerRegistry {
 /// Effect of a heartbeat on the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeartbeatOutcome {
-    /// A newer heartbeat has arrived before, or broker limit reached.
+    /// A newer heartbeat has arrived before, or the broker limit is reached.
     Outdated,
     Known,
     Registered,
@@ -94,6 +94,17 @@ impl BrokerRegistry {
     /// Brokers with an id.
     pub(super) fn registered(&self) -> impl Iterator<Item = (BrokerId, &BrokerRegistration)> {
         self.by_incarnation.values().filter_map(|registration| Some((registration.id()?, registration)))
+    }
+
+    /// The features that all brokers want, once one has an id. Brokers that wait for an id count: a new controller
+    /// starts to assign ids and to activate features at the same time.
+    pub(super) fn wanted_features(&self) -> FeatureSet {
+        if self.registered().next().is_none() {
+            return FeatureSet::default();
+        }
+        let brokers =
+            self.by_incarnation.values().filter(|broker| !matches!(broker.state, RegistrationState::Refused(_)));
+        FeatureSet::wanted_by_all(brokers.map(|broker| broker.heartbeat.broker.features))
     }
 
     /// `may_assign_ids`: whether all ids in use are known, so that new ones can be assigned.

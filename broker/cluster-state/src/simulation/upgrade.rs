@@ -97,6 +97,17 @@ fn rolling_upgrade_activates_a_flag_and_prevents_a_downgrade() {
 }
 
 #[test]
+fn broker_that_waits_for_an_id_prevents_activation() {
+    let mut cluster = SimulatedCluster::new(1, 3, 2, None);
+    cluster.run_for(3_000);
+    let host = controller(&cluster);
+    restart_as_controller(&mut cluster, host, BrokerFeatures::default());
+    cluster.run_for(SETTLE_MS);
+    assert_eq!(active(&cluster), [FeatureSet::default(); 3]);
+    assert_eq!(cluster.health_problem(), None);
+}
+
+#[test]
 fn controller_without_a_view_adopts_active_flags() {
     let mut cluster = start_upgraded(1);
     let (host, all) = (controller(&cluster), journal().union(later()));

@@ -184,7 +184,7 @@ impl PeerMesh {
         self.shared.connector.connect(address).await
     }
 
-    /// `None` if broker limit reached.
+    /// `None` if the broker limit is reached.
     pub(super) fn peer(&self, address: &Address) -> Option<Arc<RemoteBroker>> {
         self.shared.with_peer(address, Arc::clone)
     }
