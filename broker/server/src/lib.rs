@@ -28,7 +28,8 @@ use lockgate_config::{Config, host_and_port};
 use lockgate_connection::MemoryBudget;
 use lockgate_console::Console;
 use lockgate_console::record_history;
-use lockgate_coordinator::runtime::{Coordinator, PartitionOwnership};
+use lockgate_coordinator::CoordinatorKind;
+use lockgate_coordinator::runtime::PartitionOwnership;
 use lockgate_metrics::Metrics;
 use lockgate_registry_service::SchemaRegistry;
 use lockgate_service::Services;
@@ -169,8 +170,9 @@ impl Server {
     fn spawn_upkeep(&self, tokens: Option<Arc<TokenVerifier>>) {
         let services = &self.services;
         let ownership = if self.cluster.is_some() { PartitionOwnership::Assigned } else { PartitionOwnership::All };
-        self.tasks.spawn(services.groups.clone().run(ownership, self.upkeep.clone()));
-        self.tasks.spawn(services.transactions.clone().run(ownership, self.upkeep.clone()));
+        for &kind in CoordinatorKind::ALL {
+            self.tasks.spawn(services.coordinator(kind).run(ownership, self.upkeep.clone()));
+        }
         if let Some(tokens) = tokens {
             self.tasks.spawn(tokens.keys.clone().run(self.upkeep.clone()));
         }

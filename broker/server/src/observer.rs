@@ -7,9 +7,9 @@ use std::time::Duration;
 use lockgate_catalog::CatalogImage;
 use lockgate_cluster::runtime::ClusterObserver;
 use lockgate_console::ConsoleSource;
+use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group::CommittedOffset;
 use lockgate_coordinator::group::limits::MAX_GROUP_SERIES;
-use lockgate_coordinator::runtime::Coordinator;
 use lockgate_coordinator::txn::TransactionStatus;
 use lockgate_metrics::{ObservedGroup, ObservedRequests, ObservedState};
 use lockgate_registry_service::Replica;
@@ -84,11 +84,18 @@ impl ServerObserver {
             ),
             (!self.services.cluster.membership.has_current_catalog(), "the cluster's controller was not heard lately"),
             (starting.is_some(), starting.unwrap_or_default()),
-            (self.services.groups.is_loading(), "consumer groups are still being read from their log"),
-            (self.services.transactions.is_loading(), "transactions are still being read from their log"),
         ];
-        let found = reasons.into_iter().find(|(holds, _)| *holds).map(|(_, reason)| reason.to_owned());
-        found.or_else(|| self.certificate_problem())
+        let found = reasons.into_iter().find(|(holds, _)| *holds).map(|(_, reason)| reason);
+        found.or_else(|| self.loading_coordinator()).map(str::to_owned).or_else(|| self.certificate_problem())
+    }
+
+    /// The reason for [`Self::not_ready`] while a coordinator loads its partitions.
+    fn loading_coordinator(&self) -> Option<&'static str> {
+        let loading = CoordinatorKind::ALL.iter().find(|&&kind| self.services.coordinator(kind).is_loading())?;
+        Some(match loading {
+            CoordinatorKind::Group => "consumer groups are still being read from their log",
+            CoordinatorKind::Transaction => "transactions are still being read from their log",
+        })
     }
 
     /// The metrics addresses of all brokers, for Prometheus.

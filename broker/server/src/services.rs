@@ -12,6 +12,7 @@ use lockgate_cluster::runtime::JoinedCluster;
 use lockgate_common::clock::Clock;
 use lockgate_config as config;
 use lockgate_config::{Config, MigrationPolicy};
+use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
 use lockgate_coordinator::runtime::StateTopicLog;
 use lockgate_coordinator::txn;
@@ -37,11 +38,12 @@ pub(super) fn build(
     console: Arc<dyn ConsoleService>,
 ) -> Arc<Services> {
     let BrokerStorage { trust, catalog, logs, membership, joined, .. } = storage;
-    let state_log = |topic, partitions| {
+    let state_log = |kind: CoordinatorKind| {
+        let (topic, partitions) = (kind.topic(), kind.default_partitions());
         Arc::new(StateTopicLog::new(topic, catalog.clone(), logs.clone(), membership.lease_check(), partitions))
     };
     let record_clock = joined.as_ref().map_or_else(|| clock.clone(), |joined| joined.record_clock.clone());
-    let offsets = state_log(group::OFFSETS_STATE_TOPIC, group::DEFAULT_PARTITIONS);
+    let offsets = state_log(CoordinatorKind::Group);
     let groups = group::GroupCoordinator::new(group_settings(config), record_clock.clone(), offsets, catalog.clone());
     let producer_ids = Arc::new(ProducerIdAllocator::new(catalog.clone()));
     let cluster = ClusterServices {
@@ -55,7 +57,7 @@ pub(super) fn build(
     let transactions = txn::TransactionCoordinator::new(
         transaction_settings(config),
         record_clock,
-        state_log(txn::TRANSACTION_STATE_TOPIC, txn::DEFAULT_PARTITIONS),
+        state_log(CoordinatorKind::Transaction),
         Arc::new(ClusterMarkerWriter::new(markers)),
         producer_ids.clone(),
     );

@@ -14,8 +14,7 @@ use lockgate_cluster_state::Address;
 use lockgate_cluster_state::view::Membership;
 use lockgate_common::clock::Clock;
 use lockgate_config::{Config, Durability};
-use lockgate_coordinator::group;
-use lockgate_coordinator::txn;
+use lockgate_coordinator::CoordinatorKind;
 use lockgate_metrics::Metrics;
 use lockgate_storage::log::{LogConfig, LogManager};
 use lockgate_storage::store::local::{self, LocalSettings, LocalStore};
@@ -164,11 +163,10 @@ fn known_partitions(image: &CatalogImage, config: &Config) -> Vec<(PartitionId, 
     let defaults = TopicDefaults { file: &config.topic_defaults, dynamic: &image.broker_configs };
     let mut known = Vec::new();
     for topic in image.topics.values() {
-        let settings = match topic.name.as_str() {
-            group::OFFSETS_TOPIC => Arc::new(group::OFFSETS_STATE_TOPIC.log_config()),
-            name if name == txn::TRANSACTION_STATE_TOPIC.name => Arc::new(txn::TRANSACTION_STATE_TOPIC.log_config()),
-            _ => Arc::new(log_config(&topic.configs, &defaults, false)),
-        };
+        let settings = Arc::new(match CoordinatorKind::from_topic(topic.name.as_str()) {
+            Some(kind) => kind.topic().log_config(),
+            None => log_config(&topic.configs, &defaults, false),
+        });
         known.extend((0..topic.partitions).map(|index| (PartitionId { topic: topic.id, index }, settings.clone())));
     }
     known

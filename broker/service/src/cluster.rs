@@ -9,9 +9,8 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::{Catalog, Topic};
 use lockgate_cluster_state::Address;
 use lockgate_cluster_state::view::{Leader, Membership, Node};
-use lockgate_coordinator::group;
+use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::runtime::partition_for;
-use lockgate_coordinator::txn;
 use lockgate_storage::log::{LogError, LogManager, Partition};
 use lockgate_storage::store::PartitionId;
 
@@ -35,12 +34,19 @@ pub(super) enum CoordinatorKey<'a> {
     TransactionalId(&'a str),
 }
 
-impl CoordinatorKey<'_> {
-    /// The internal topic with the coordinator's state, and the name that selects its partition.
-    fn state_topic(&self) -> (&'static str, &str) {
+impl<'a> CoordinatorKey<'a> {
+    pub(super) fn new(kind: CoordinatorKind, key: &'a str) -> Self {
+        match kind {
+            CoordinatorKind::Group => Self::Group(key),
+            CoordinatorKind::Transaction => Self::TransactionalId(key),
+        }
+    }
+
+    /// The coordinator, and the name that selects the partition of its topic.
+    fn parts(self) -> (CoordinatorKind, &'a str) {
         match self {
-            CoordinatorKey::Group(group) => (group::OFFSETS_TOPIC, group),
-            CoordinatorKey::TransactionalId(id) => (txn::TRANSACTION_STATE_TOPIC.name, id),
+            Self::Group(group) => (CoordinatorKind::Group, group),
+            Self::TransactionalId(id) => (CoordinatorKind::Transaction, id),
         }
     }
 }
@@ -128,20 +134,20 @@ impl ClusterServices {
     }
 
     fn state_partition(&self, key: CoordinatorKey<'_>) -> Option<(Arc<Topic>, i32)> {
-        let (topic, name) = key.state_topic();
-        let topic = self.catalog.image().topic(topic).cloned()?;
+        let (kind, name) = key.parts();
+        let topic = self.catalog.image().topic(kind.topic().name).cloned()?;
         let index = partition_for(name, topic.partitions);
         Some((topic, index))
     }
 
     /// Whether partitions of a coordinator's topic are moving between brokers: they have no leader, or this broker is still
     /// opening them. No broker lists their groups or transactions now.
-    pub(super) fn has_moving_partitions(&self, topic: &str) -> bool {
+    pub(super) fn has_moving_partitions(&self, kind: CoordinatorKind) -> bool {
         if self.membership.is_single_broker() {
             return false;
         }
         let image = self.catalog.image();
-        let Some(topic) = image.topic(topic) else { return false };
+        let Some(topic) = image.topic(kind.topic().name) else { return false };
         let leader = |index| topic.shard(index).and_then(|shard| self.membership.leader(shard));
         let is_led_by_peer = |index| leader(index).is_some_and(|leader| leader.id != self.membership.id());
         (0..topic.partitions).any(|index| !is_led_by_peer(index) && self.partition(topic, index).is_err())

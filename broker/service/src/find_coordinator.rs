@@ -6,14 +6,13 @@ use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinator
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_cluster_state::view::Node;
+use lockgate_coordinator::CoordinatorKind;
 
 use super::cluster::CoordinatorKey;
 use super::{RequestContext, RequestHandler, Services};
 
 /// First version with several keys.
 const BATCHED: i16 = 4;
-const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
 
 impl RequestHandler for FindCoordinatorRequest {
     async fn handle(
@@ -23,12 +22,10 @@ impl RequestHandler for FindCoordinatorRequest {
     ) -> FindCoordinatorResponse {
         let (request, denied, _) = request.into_parts();
         let found = |key: StrBytes| {
-            let coordinator_key = match request.key_type {
-                GROUP => CoordinatorKey::Group(&key),
-                TRANSACTION => CoordinatorKey::TransactionalId(&key),
-                _ => return coordinator_error(key, ResponseError::InvalidRequest),
+            let Some(kind) = CoordinatorKind::from_key_type(request.key_type) else {
+                return coordinator_error(key, ResponseError::InvalidRequest);
             };
-            match coordinator_node(services, context, coordinator_key) {
+            match coordinator_node(services, context, CoordinatorKey::new(kind, &key)) {
                 Some(node) => Coordinator::default()
                     .with_node_id(BrokerId(node.id))
                     .with_host(node.host)

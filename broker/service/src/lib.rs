@@ -77,7 +77,9 @@ use lockgate_catalog::CatalogImage;
 use lockgate_catalog::topic_config::TopicDefaults;
 use lockgate_common::clock::Clock;
 use lockgate_config::Config;
+use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
+use lockgate_coordinator::runtime::DynCoordinator;
 use lockgate_coordinator::txn;
 use lockgate_metrics::Metrics;
 use tokio_util::sync::CancellationToken;
@@ -135,6 +137,13 @@ impl Services {
     /// The permissions of a session, with the ACLs as they are now.
     pub fn access(&self, session: &Arc<Session>) -> Access {
         self.clients.authorizer.access(session.clone(), self.cluster.catalog.image())
+    }
+
+    pub fn coordinator(&self, kind: CoordinatorKind) -> Arc<dyn DynCoordinator> {
+        match kind {
+            CoordinatorKind::Group => self.groups.clone(),
+            CoordinatorKind::Transaction => self.transactions.clone(),
+        }
     }
 
     pub fn local_marker_writer(&self) -> LocalMarkerWriter {

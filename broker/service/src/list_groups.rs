@@ -6,7 +6,7 @@ use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
-use lockgate_coordinator::group::OFFSETS_TOPIC;
+use lockgate_coordinator::CoordinatorKind;
 
 use super::conversions::wire_str;
 use super::{RequestContext, RequestHandler, Services};
@@ -15,8 +15,10 @@ impl RequestHandler for ListGroupsRequest {
     async fn handle(services: &Services, _: &RequestContext, request: AuthorizedRequest<Self>) -> ListGroupsResponse {
         let (request, (), access) = request.into_parts();
         let sees_all = access.allows_unaudited(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME);
-        let taking_over =
-            services.cluster.has_moving_partitions(OFFSETS_TOPIC).then_some(ResponseError::CoordinatorLoadInProgress);
+        let taking_over = services
+            .cluster
+            .has_moving_partitions(CoordinatorKind::Group)
+            .then_some(ResponseError::CoordinatorLoadInProgress);
         let (mut groups, error) = services.groups.list();
         groups.retain(|group| {
             matches_filter(&request.states_filter, group.state.name())

@@ -6,7 +6,8 @@ use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::acl::{Operation, ResourceType};
-use lockgate_coordinator::txn::{TRANSACTION_STATE_TOPIC, TransactionStatus};
+use lockgate_coordinator::CoordinatorKind;
+use lockgate_coordinator::txn::TransactionStatus;
 use regex::{Regex, RegexBuilder};
 
 use super::cluster::CoordinatorKey;
@@ -35,7 +36,7 @@ impl RequestHandler for ListTransactionsRequest {
         let wanted: Vec<TransactionStatus> = request.state_filters.iter().filter_map(status_of).collect();
         let unknown = request.state_filters.iter().filter(|name| status_of(name).is_none()).cloned().collect();
         let now_ms = services.clock.now_ms();
-        let taking_over = services.cluster.has_moving_partitions(TRANSACTION_STATE_TOPIC.name);
+        let taking_over = services.cluster.has_moving_partitions(CoordinatorKind::Transaction);
         let (all, incomplete) = services.transactions.list().await;
         if incomplete || taking_over {
             return error_response(ResponseError::CoordinatorLoadInProgress);

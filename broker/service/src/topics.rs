@@ -16,6 +16,7 @@ use kafka_protocol::messages::BrokerId;
 use lockgate_catalog::topic_config::{self, log_config};
 use lockgate_catalog::{CatalogError, CatalogImage, CatalogRecord, ChangeError, InvalidTopicName, Topic, TopicName};
 use lockgate_common::limits;
+use lockgate_coordinator::CoordinatorKind;
 use lockgate_storage::log::{LogConfig, LogError};
 use lockgate_storage::store::PartitionId;
 use thiserror::Error;
@@ -110,7 +111,7 @@ pub(super) fn check_replicas(brokers: &[BrokerId], known: &[i32]) -> Result<(), 
 
 /// Topics with the state of coordinators. Clients cannot change them.
 pub(super) fn is_internal(name: &str) -> bool {
-    matches!(name, "__consumer_offsets" | "__transaction_state")
+    CoordinatorKind::from_topic(name).is_some()
 }
 
 /// Creates topics. An error of one topic does not affect the others.

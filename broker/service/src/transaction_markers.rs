@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_cluster_state::Address;
+use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
 use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, MarkerWriter};
 use lockgate_storage::log::{EndMarker, LogError};
@@ -27,8 +28,10 @@ pub struct LocalMarkerWriter {
 
 impl LocalMarkerWriter {
     pub async fn try_write(&self, topic: &str, partition: i32, marker: EndMarker) -> Result<(), LogError> {
-        if topic == group::OFFSETS_TOPIC {
-            return self.groups.end_transaction(partition, marker).await;
+        match CoordinatorKind::from_topic(topic) {
+            // The marker also commits or drops the transaction's pending offsets.
+            Some(CoordinatorKind::Group) => return self.groups.end_transaction(partition, marker).await,
+            Some(CoordinatorKind::Transaction) | None => {}
         }
         let image = self.cluster.catalog.image();
         let topic = image.topic(topic).filter(|topic| (0..topic.partitions).contains(&partition));

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
+use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
 use lockgate_coordinator::txn::{
-    FoundTransactions, TRANSACTION_STATE_TOPIC, TRANSACTION_VERSION_2, TransactionPartitions, VerifyPartitionsRequest,
+    FoundTransactions, TRANSACTION_VERSION_2, TransactionPartitions, VerifyPartitionsRequest,
 };
 
 use super::Services;
@@ -71,7 +72,7 @@ impl Services {
 
     /// The transactions of these producers that this broker coordinates.
     pub async fn find_transactions(&self, producer_ids: Vec<i64>) -> FoundTransactions {
-        let topic = self.cluster.catalog.image().topic(TRANSACTION_STATE_TOPIC.name).cloned();
+        let topic = self.cluster.catalog.image().topic(CoordinatorKind::Transaction.topic().name).cloned();
         let has_lease = |index| topic.as_ref().is_some_and(|topic| self.cluster.check_lease(topic, index).is_ok());
         self.transactions.find_by_producers(&producer_ids.into_iter().collect(), has_lease).await
     }
@@ -96,7 +97,7 @@ pub(super) fn offsets_partition(
     groups: &group::GroupCoordinator,
 ) -> Result<TransactionPartitions, ResponseError> {
     let partition = groups.partition_for(group)?;
-    Ok([(Arc::from(group::OFFSETS_TOPIC), [partition].into())].into())
+    Ok([(Arc::from(CoordinatorKind::Group.topic().name), [partition].into())].into())
 }
 
 /// Replaces PRODUCER_FENCED by its older name for clients that do not know it.

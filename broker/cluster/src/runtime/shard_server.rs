@@ -9,8 +9,9 @@ use futures_util::{StreamExt, stream};
 use lockgate_catalog::topic_config::{TopicDefaults, log_config};
 use lockgate_catalog::{Catalog, CatalogImage, Topic, TopicName};
 use lockgate_config::Config;
+use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
-use lockgate_coordinator::runtime::Coordinator;
+use lockgate_coordinator::runtime::DynCoordinator;
 use lockgate_coordinator::txn;
 use lockgate_storage::log::{LogConfig, LogManager};
 use lockgate_storage::store::bucket::{BucketStore, Shard};
@@ -100,10 +101,8 @@ impl ShardServer {
     fn release_partitions(&self, shard: &Arc<Shard>, open_partitions: OpenPartitions) {
         let ids: Vec<_> = open_partitions.started.into_iter().collect();
         for (id, (topic, _)) in &open_partitions.partitions {
-            match topic.name.as_str() {
-                group::OFFSETS_TOPIC => self.groups.unload_partition(id.index),
-                name if name == txn::TRANSACTION_STATE_TOPIC.name => self.transactions.unload_partition(id.index),
-                _ => {}
+            if let Some(coordinator) = self.coordinator_of(topic) {
+                coordinator.unload_partition(id.index);
             }
         }
         self.logs.release(&ids);
@@ -149,7 +148,9 @@ impl ShardServer {
         while let Some((id, topic, result)) = opening.next().await {
             match result {
                 Ok(()) => {
-                    self.own_partition(id, &topic);
+                    if let Some(coordinator) = self.coordinator_of(&topic) {
+                        coordinator.load_partition(id.index);
+                    }
                     open_partitions.partitions.insert(id, (topic, image.broker_configs.clone()));
                 }
                 Err(error) => {
@@ -201,20 +202,19 @@ impl ShardServer {
         }
     }
 
-    fn own_partition(&self, id: PartitionId, topic: &Topic) {
-        match topic.name.as_str() {
-            group::OFFSETS_TOPIC => self.groups.load_partition(id.index),
-            name if name == txn::TRANSACTION_STATE_TOPIC.name => self.transactions.load_partition(id.index),
-            _ => {}
-        }
+    /// The coordinator that stores its state in this topic, if any.
+    fn coordinator_of(&self, topic: &Topic) -> Option<Arc<dyn DynCoordinator>> {
+        Some(match CoordinatorKind::from_topic(topic.name.as_str())? {
+            CoordinatorKind::Group => self.groups.clone(),
+            CoordinatorKind::Transaction => self.transactions.clone(),
+        })
     }
 
     fn log_config(&self, image: &CatalogImage, topic: &Topic) -> Arc<LogConfig> {
         let defaults = TopicDefaults { file: &self.config.topic_defaults, dynamic: &image.broker_configs };
-        Arc::new(match topic.name.as_str() {
-            group::OFFSETS_TOPIC => group::OFFSETS_STATE_TOPIC.log_config(),
-            name if name == txn::TRANSACTION_STATE_TOPIC.name => txn::TRANSACTION_STATE_TOPIC.log_config(),
-            _ => log_config(&topic.configs, &defaults, false),
+        Arc::new(match CoordinatorKind::from_topic(topic.name.as_str()) {
+            Some(kind) => kind.topic().log_config(),
+            None => log_config(&topic.configs, &defaults, false),
         })
     }
 }

@@ -45,16 +45,8 @@ pub use series::{CommittedOffset, GroupSeries};
 pub use state::GroupState;
 pub use transactional::TransactionalOffsetCommit;
 
-use crate::runtime::StateTopic;
-
-/// The topic of groups and offsets, named as in Kafka.
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
-pub const OFFSETS_STATE_TOPIC: StateTopic =
-    StateTopic { name: OFFSETS_TOPIC, max_batch_bytes: limits::MAX_BATCH_BYTES };
 /// The protocol type of consumers. The coordinator can decode their subscriptions.
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
-/// Kafka's default of `offsets.topic.num.partitions`.
-pub const DEFAULT_PARTITIONS: i32 = 50;
 
 /// Settings with the names and defaults of Kafka's configs.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,5 +1,5 @@
-//! What both coordinators have in common: they own partitions of their topic, load them, load them again after a failed
-//! append, and refuse the requests that wait when a partition is lost.
+//! What all coordinators have in common: they own partitions of their topic, load them, reload them after a failed
+//! append, and refuse pending requests when a partition is lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,6 +133,32 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
             self.refuse_waiting(entries);
             runtime.add_failed(FailedPartition { index: entry.partition, load_epoch: None });
         }
+    }
+}
+
+/// The methods of [`Coordinator`] that do not depend on its state, for code that treats all coordinators alike.
+pub trait DynCoordinator: Send + Sync {
+    fn run(self: Arc<Self>, ownership: PartitionOwnership, stop: CancellationToken) -> BoxFuture<'static, ()>;
+    fn is_loading(&self) -> bool;
+    fn load_partition(self: Arc<Self>, index: i32);
+    fn unload_partition(&self, index: i32);
+}
+
+impl<C: Coordinator> DynCoordinator for C {
+    fn run(self: Arc<Self>, ownership: PartitionOwnership, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Coordinator::run(self, ownership, stop)
+    }
+
+    fn is_loading(&self) -> bool {
+        Coordinator::is_loading(self)
+    }
+
+    fn load_partition(self: Arc<Self>, index: i32) {
+        Coordinator::load_partition(&self, index);
+    }
+
+    fn unload_partition(&self, index: i32) {
+        Coordinator::unload_partition(self, index);
     }
 }
 

@@ -10,7 +10,7 @@ pub mod records;
 mod state_log;
 mod topic;
 
-pub use self::coordinator::{Coordinator, CoordinatorRuntime, LoadedState, append_error_code};
+pub use self::coordinator::{Coordinator, CoordinatorRuntime, DynCoordinator, LoadedState, append_error_code};
 pub use self::partition::{CoordinatorEntry, CoordinatorPartition};
 pub use self::partitions::{CoordinatorPartitions, PartitionOwnership, partition_for};
 pub(crate) use self::state_log::log_skipped_record;

@@ -30,13 +30,10 @@ pub use records::fuzz as fuzz_records;
 pub use records::{decode_value as decode_transaction, encode_value as encode_transaction};
 pub use state::{ProducerIdAndEpoch, TRANSACTION_VERSION_2, Transaction, TransactionPartitions, TransactionStatus};
 
+use crate::CoordinatorKind;
 use crate::runtime::StateTopic;
 
-/// The topic of transaction states, named as in Kafka.
-pub const TRANSACTION_STATE_TOPIC: StateTopic =
-    StateTopic { name: "__transaction_state", max_batch_bytes: limits::MAX_BATCH_BYTES };
-/// Kafka's default of `transaction.state.log.num.partitions`.
-pub const DEFAULT_PARTITIONS: i32 = 50;
+pub const TRANSACTION_STATE_TOPIC: StateTopic = CoordinatorKind::Transaction.topic();
 
 /// Settings with the names and defaults of Kafka's configs.
 #[derive(Clone, Debug, PartialEq)]

@@ -19,6 +19,7 @@ use lockgate_cluster_state::view::Membership;
 use lockgate_cluster_state::view::testing::view;
 use lockgate_common::clock::{Clock, ManualClock};
 use lockgate_config::Config;
+use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::runtime::StateTopicLog;
 use lockgate_coordinator::txn::{
     MarkerOutcome, MarkerRequest, MarkerWriter, ProducerIdGenerator, TransactionPartitions, VerifyPartitionsRequest,
@@ -128,15 +129,16 @@ impl TestBroker {
         let leases = leased_shards.clone();
         let membership = Membership::in_cluster(Arc::new(move |shard| leases.lock().contains(&shard)));
         membership.update(Some(1), view());
-        let state_log =
-            |topic| Arc::new(StateTopicLog::new(topic, catalog.clone(), logs.clone(), membership.lease_check(), 12));
+        let state_log = |kind: CoordinatorKind| {
+            Arc::new(StateTopicLog::new(kind.topic(), catalog.clone(), logs.clone(), membership.lease_check(), 12))
+        };
         let groups = group::GroupCoordinatorSettings::default();
         let groups =
-            group::GroupCoordinator::new(groups, clock.clone(), state_log(group::OFFSETS_STATE_TOPIC), catalog.clone());
+            group::GroupCoordinator::new(groups, clock.clone(), state_log(CoordinatorKind::Group), catalog.clone());
         let transactions = txn::TransactionCoordinator::new(
             txn::TransactionCoordinatorSettings::default(),
             clock.clone(),
-            state_log(txn::TRANSACTION_STATE_TOPIC),
+            state_log(CoordinatorKind::Transaction),
             Arc::new(Unavailable),
             Arc::new(Unavailable),
         );

@@ -3,8 +3,9 @@
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::*;
 use lockgate_catalog::{CatalogRecord, Topic, TopicName as Name};
+use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::txn::{
-    MarkerOutcome, MarkerRequest, MarkerWriter, TRANSACTION_STATE_TOPIC, TransactionPartitions, VerifyPartitionsRequest,
+    MarkerOutcome, MarkerRequest, MarkerWriter, TransactionPartitions, VerifyPartitionsRequest,
 };
 use lockgate_storage::log::EndMarker;
 
@@ -94,18 +95,18 @@ async fn markers_of_peers_are_written_by_this_broker() {
     assert_eq!(write("t", 0, EndMarker { coordinator_epoch: 2, ..marker(3) }).await, MarkerOutcome::Fenced);
     assert_eq!(write("t", 1, marker(3)).await, MarkerOutcome::Retry, "broker 2 leads it");
     assert_eq!(
-        write(lockgate_coordinator::group::OFFSETS_TOPIC, 0, marker(3)).await,
+        write(CoordinatorKind::Group.topic().name, 0, marker(3)).await,
         MarkerOutcome::Retry,
         "its groups are not loaded"
     );
-    assert_eq!(write(lockgate_coordinator::group::OFFSETS_TOPIC, -1, marker(3)).await, MarkerOutcome::Retry);
+    assert_eq!(write(CoordinatorKind::Group.topic().name, -1, marker(3)).await, MarkerOutcome::Retry);
 }
 
 #[tokio::test]
 async fn verification_asks_coordinator_at_this_broker_or_peer() {
     let broker = broker_with_topic().await;
-    let ([own, peers, without_leader], first) = names_by_shard(&broker, TRANSACTION_STATE_TOPIC.name);
-    broker.open_partition(TRANSACTION_STATE_TOPIC.name, first).await;
+    let ([own, peers, without_leader], first) = names_by_shard(&broker, CoordinatorKind::Transaction.topic().name);
+    broker.open_partition(CoordinatorKind::Transaction.topic().name, first).await;
     let partitions: TransactionPartitions = [("t".into(), [0].into())].into();
     let verification = |id: &str| VerifyPartitionsRequest {
         id: id.into(),
@@ -155,7 +156,7 @@ async fn verification_asks_coordinator_at_this_broker_or_peer() {
 #[tokio::test]
 async fn describe_transactions_and_producers_refuse_peers_state() {
     let broker = broker_with_topic().await;
-    let ([own, other, _], _) = names_by_shard(&broker, TRANSACTION_STATE_TOPIC.name);
+    let ([own, other, _], _) = names_by_shard(&broker, CoordinatorKind::Transaction.topic().name);
     let wrong = ResponseError::NotCoordinator.code();
     let ids = [&own, &other].map(|id| TransactionalId(id.clone()));
     let described =

@@ -15,11 +15,11 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::group::{
-    GroupCoordinator, GroupCoordinatorSettings, MemberIdentity, OFFSETS_STATE_TOPIC, OFFSETS_TOPIC, OffsetCommitValue,
-};
-use crate::runtime::{Coordinator, PartitionOwnership, StateLog, StateTopicLog};
+use crate::CoordinatorKind;
+use crate::group::{GroupCoordinator, GroupCoordinatorSettings, MemberIdentity, OffsetCommitValue};
+use crate::runtime::{Coordinator, PartitionOwnership, StateLog, StateTopic, StateTopicLog};
 
+const OFFSETS_TOPIC: StateTopic = CoordinatorKind::Group.topic();
 const PARTITIONS: i32 = 3;
 
 struct Broker {
@@ -39,12 +39,12 @@ async fn open(folder: &Path, clock: Arc<dyn Clock>) -> (Arc<Catalog>, Arc<LogMan
     logs.open(CATALOG_PARTITION, config, true).await.expect("the catalog's partition");
     let log = PartitionCatalogLog::new(logs.clone(), clock.clone());
     let catalog = Catalog::load(Box::new(log)).await.expect("a catalog");
-    let known = catalog.image().topic(OFFSETS_TOPIC).map_or_else(Vec::new, |topic| {
+    let known = catalog.image().topic(OFFSETS_TOPIC.name).map_or_else(Vec::new, |topic| {
         let id = |index| PartitionId { topic: topic.id, index };
-        (0..topic.partitions).map(|index| (id(index), Arc::new(OFFSETS_STATE_TOPIC.log_config()))).collect()
+        (0..topic.partitions).map(|index| (id(index), Arc::new(OFFSETS_TOPIC.log_config()))).collect()
     });
     logs.load(known, &[CATALOG_PARTITION]).await.expect("loaded partitions");
-    let log = StateTopicLog::new(OFFSETS_STATE_TOPIC, catalog.clone(), logs.clone(), None, PARTITIONS);
+    let log = StateTopicLog::new(OFFSETS_TOPIC, catalog.clone(), logs.clone(), None, PARTITIONS);
     (catalog, logs, log)
 }
 
@@ -112,10 +112,10 @@ async fn stop_during_first_start_leaves_no_partitions_without_topic() {
     let (catalog, logs, log) = open(folder.path(), Arc::new(ManualClock::at(1_000_000))).await;
     assert!(log.open().now_or_never().is_none(), "the partitions are still being created");
     logs.close().await.expect("closed logs");
-    let topic = catalog.image().topic(OFFSETS_TOPIC).expect("a topic").id;
+    let topic = catalog.image().topic(OFFSETS_TOPIC.name).expect("a topic").id;
     drop((catalog, logs, log));
     let broker = Broker::start(folder.path()).await;
-    assert_eq!(broker.catalog.image().topic(OFFSETS_TOPIC).map(|found| found.id), Some(topic));
+    assert_eq!(broker.catalog.image().topic(OFFSETS_TOPIC.name).map(|found| found.id), Some(topic));
     assert!(!folder.path().join("strays").exists());
     broker.stop().await;
 }
@@ -124,7 +124,7 @@ async fn stop_during_first_start_leaves_no_partitions_without_topic() {
 async fn offsets_survive_broker_restart() {
     let folder = tempfile::tempdir().expect("a folder");
     let broker = Broker::start(folder.path()).await;
-    let topic = broker.catalog.image().topic(OFFSETS_TOPIC).expect("a topic").clone();
+    let topic = broker.catalog.image().topic(OFFSETS_TOPIC.name).expect("a topic").clone();
     assert_eq!(topic.partitions, PARTITIONS);
     for number in 0..10 {
         broker.commit(&format!("group-{number}"), number).await.expect("committed");
@@ -139,7 +139,7 @@ async fn offsets_survive_broker_restart() {
     broker.stop().await;
 
     let broker = Broker::start(folder.path()).await;
-    assert_eq!(broker.catalog.image().topic(OFFSETS_TOPIC).map(|topic| topic.id), Some(topic.id));
+    assert_eq!(broker.catalog.image().topic(OFFSETS_TOPIC.name).map(|topic| topic.id), Some(topic.id));
     for number in 0..9 {
         assert_eq!(broker.committed(&format!("group-{number}")), Some(number + 100));
     }
@@ -165,7 +165,7 @@ async fn new_topic_does_not_inherit_offsets_of_deleted_one() {
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;
     }
     let ends = |broker: &Broker| {
-        let topic = broker.catalog.image().topic(OFFSETS_TOPIC).expect("a topic").id;
+        let topic = broker.catalog.image().topic(OFFSETS_TOPIC.name).expect("a topic").id;
         let end = |index| broker.logs.get(PartitionId { topic, index }).expect("open").bounds().log_end;
         (0..PARTITIONS).map(end).sum::<i64>()
     };
