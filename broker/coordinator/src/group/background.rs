@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::coordinator::{GroupCoordinator, GroupEntry};
 use super::loaded::LoadedPartition;
-use super::state::{CurrentTime, Group, GroupState};
+use super::state::{CurrentTime, Group};
 use crate::runtime::{Coordinator, CoordinatorRuntime, LoadedState};
 
 /// Sleep while no group has a deadline.
@@ -129,10 +129,10 @@ impl GroupCoordinator {
                 return false;
             }
             if !group.is_disposable() {
-                return group.state == GroupState::Dead && !group.has_in_flight();
+                return group.is_dead() && !group.has_in_flight();
             }
             // Nothing of this group was ever stored, so no tombstones are needed.
-            if group.generation == 0 && group.consumer.is_none() {
+            if !group.was_stored() {
                 group.close(ResponseError::CoordinatorNotAvailable, now);
                 return true;
             }

@@ -13,7 +13,7 @@ use super::coordinator::{GroupCoordinator, GroupEntry};
 use super::limits::BATCH_BYTES;
 use super::offsets::TopicPartition;
 use super::records::OffsetsTopicKey;
-use super::state::{CurrentTime, Group, GroupChange, GroupState, MetadataWrite};
+use super::state::{CurrentTime, Group, GroupChange, GroupKind};
 use crate::runtime::{AppendFuture, append_error_code};
 
 /// Receives the result of a change when it is durable.
@@ -34,11 +34,14 @@ impl GroupCoordinator {
         let mut records = offset_tombstones(&group.id, &group.offset_partitions());
         records.push((OffsetsTopicKey::Group { group: Arc::clone(&group.id) }, None));
         let mut records = encoded(records);
-        if let Some(consumer) = &group.consumer {
-            records.extend(consumer.tombstones().iter().map(|record| record.encode(&group.id)));
+        match &group.kind {
+            GroupKind::Classic(_) => {}
+            GroupKind::Consumer(consumer) => {
+                records.extend(consumer.tombstones().iter().map(|record| record.encode(&group.id)))
+            }
         }
         let receiver = self.write_encoded(entry, group, records, GroupChange::GroupDeleted, now)?;
-        group.transition(GroupState::Dead, now);
+        group.mark_dead(now);
         Ok(receiver)
     }
 
@@ -51,7 +54,7 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<Option<ChangeReceiver>, ResponseError> {
         // A dead group has no offsets, or a later load of the partition has them.
-        if removed.is_empty() || group.state == GroupState::Dead {
+        if removed.is_empty() || group.is_dead() {
             return Ok(None);
         }
         let records = offset_tombstones(&group.id, &removed);
@@ -76,11 +79,7 @@ impl GroupCoordinator {
 
     /// Appends the metadata of a classic group once for each entry of `metadata_writes`.
     pub(super) fn write_metadata(self: &Arc<Self>, entry: &Arc<GroupEntry>, group: &mut Group, now: CurrentTime) {
-        while let Some(write) = group.metadata_writes.pop() {
-            let value = match &write {
-                MetadataWrite::Assignment { assignments, .. } => group.to_record(Some(assignments)),
-                MetadataWrite::EmptyGroup | MetadataWrite::StaticMemberReplaced { .. } => group.to_record(None),
-            };
+        while let Some((write, value)) = group.take_metadata_write() {
             let record = (OffsetsTopicKey::Group { group: Arc::clone(&group.id) }, Some(value.encode()));
             // Errors go to the requests that wait for the change.
             let _ = self.write(entry, group, vec![record], GroupChange::MetadataWritten(write), now);
@@ -164,7 +163,7 @@ impl GroupCoordinator {
                 Ok(()) => {
                     let dead = coordinator.with_group(&entry, |group, now| {
                         group.apply_durable(number, now);
-                        let is_dead = group.state == GroupState::Dead && !group.has_in_flight();
+                        let is_dead = group.is_dead() && !group.has_in_flight();
                         is_dead.then(|| Arc::clone(&group.id))
                     });
                     // The next request for this id creates a new group.

@@ -17,7 +17,7 @@ use super::member::{JoinError, JoinRequest, JoinResult, MemberIdentity, SyncRequ
 use super::memory::GroupMemory;
 use super::offsets::TopicPartition;
 use super::records::{OffsetCommitValue, OffsetsTopicKey};
-use super::state::{CurrentTime, Group, GroupChange, GroupState};
+use super::state::{CurrentTime, Group, GroupChange, GroupKind};
 use super::timers::GroupTimers;
 use crate::runtime::{CoordinatorEntry, CoordinatorRuntime, StateLog};
 
@@ -92,9 +92,9 @@ impl GroupCoordinator {
         check_group_id(&sync.identity.group)?;
         let entry = self.find_member_group(&sync.identity.group)?;
         let image = self.catalog.image();
-        let receiver = self.with_group(&entry, |group, now| match &mut group.consumer {
-            Some(consumer) => Err(consumer.classic_sync(&sync, &image, now)),
-            None => Ok(group.sync(sync, now)),
+        let receiver = self.with_group(&entry, |group, now| match &mut group.kind {
+            GroupKind::Consumer(consumer) => Err(consumer.classic_sync(&sync, &image, now)),
+            GroupKind::Classic(classic) => Ok(classic.sync(sync, group.memory_share.as_ref(), now)),
         });
         let receiver = match receiver {
             Ok(receiver) => receiver,
@@ -112,13 +112,15 @@ impl GroupCoordinator {
         };
         let now = self.now();
         let mut group = entry.lock();
-        if let Some(consumer) = &mut group.consumer {
-            let result = consumer.classic_heartbeat(identity, now);
-            self.schedule_timer(&entry, &mut group);
-            return result;
+        match &mut group.kind {
+            // No timer is needed: a heartbeat only postpones deadlines.
+            GroupKind::Classic(classic) => classic.heartbeat(identity, now),
+            GroupKind::Consumer(consumer) => {
+                let result = consumer.classic_heartbeat(identity, now);
+                self.schedule_timer(&entry, &mut group);
+                result
+            }
         }
-        // No timer is needed: a heartbeat only postpones deadlines.
-        group.heartbeat(identity, now)
     }
 
     /// Removes members, given by member id, instance id or both. Returns a result for each.
@@ -135,13 +137,18 @@ impl GroupCoordinator {
             return result;
         }
         self.with_group(&entry, |group, now| {
-            if group.state == GroupState::Dead {
+            if group.is_dead() {
                 return Err(ResponseError::CoordinatorNotAvailable);
             }
+            let classic = match &mut group.kind {
+                GroupKind::Classic(classic) => classic,
+                // The group has just moved to the consumer protocol.
+                GroupKind::Consumer(_) => return Ok(vec![Err(ResponseError::UnknownMemberId); members.len()]),
+            };
             let results: Vec<_> =
-                members.iter().map(|(member, instance)| group.leave(member, instance.as_ref())).collect();
+                members.iter().map(|(member, instance)| classic.leave(member, instance.as_ref())).collect();
             if results.iter().any(Result::is_ok) {
-                group.rebalance_remaining(now);
+                classic.rebalance_remaining(now);
             }
             Ok(results)
         })
@@ -213,13 +220,12 @@ impl GroupCoordinator {
         check_group_id(id)?;
         let partition = self.runtime.partitions.partition_for(id)?;
         let entry = partition.get(id)?.ok_or(ResponseError::GroupIdNotFound)?;
-        let receiver = self.with_group(&entry, |group, now| match group.state {
-            // Deleted a moment ago, or unloaded. The client retries.
-            GroupState::Dead => Err(ResponseError::CoordinatorNotAvailable),
-            GroupState::Empty if group.consumer.as_ref().is_none_or(|consumer| consumer.is_empty()) => {
-                self.delete(&entry, group, now)
+        let receiver = self.with_group(&entry, |group, now| {
+            if group.is_dead() {
+                // Deleted a moment ago, or unloaded. The client retries.
+                return Err(ResponseError::CoordinatorNotAvailable);
             }
-            _ => Err(ResponseError::NonEmptyGroup),
+            if group.is_empty() { self.delete(&entry, group, now) } else { Err(ResponseError::NonEmptyGroup) }
         })?;
         wait_until_durable(receiver).await
     }

@@ -144,7 +144,7 @@ impl LoadedPartition {
             let Some(mut consumer) = consumer.finish_load(settings) else { continue };
             consumer.start_sessions(image, now);
             let group = groups.entry(Arc::clone(&id)).or_insert_with(|| Group::new(id, Arc::clone(settings), now));
-            group.consumer = Some(Box::new(consumer));
+            group.become_consumer_group(Box::new(consumer));
         }
         for (id, producers) in self.pending {
             for (producer_id, offsets) in producers.into_iter().filter(|(_, offsets)| !offsets.is_empty()) {

@@ -39,10 +39,11 @@ impl GroupMemoryShare {
         self.total.0.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
         self.bytes = bytes;
     }
+}
 
-    pub(super) fn has_room_for(&self, growth: usize) -> bool {
-        self.total.has_room_for(growth)
-    }
+/// Whether the memory limit of all groups allows `growth` more bytes. A group without a share is not limited.
+pub(super) fn may_grow_by(share: Option<&GroupMemoryShare>, growth: usize) -> bool {
+    share.is_none_or(|share| share.total.has_room_for(growth))
 }
 
 impl Drop for GroupMemoryShare {

@@ -1,12 +1,13 @@
 //! The group coordinator. It owns members, assignments and committed offsets of groups.
 //!
-//! Each group is a state machine with a lock. In a classic group ([`state`], [`rebalance`], [`session`]) the leader
-//! assigns the partitions, in a consumer group ([`consumer`]) the coordinator does. Both have [`offsets`]. Changes are
+//! Each group ([`state`]) is a state machine with a lock, and is of one kind at a time. In a [`classic`] group the
+//! leader assigns the partitions, in a [`consumer`] group the coordinator does. Both have [`offsets`]. Changes are
 //! appended to a partition of `__consumer_offsets` under the group's lock, and take effect when they are durable
 //! ([`changes`]).
 
 mod background;
 mod changes;
+mod classic;
 mod consumer;
 mod coordinator;
 pub mod limits;

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
 
+use super::classic::ClassicGroup;
 use super::limits::{MAX_OFFSET_BYTES_PER_GROUP, MAX_OFFSETS_PER_GROUP, OFFSET_BYTES};
 use super::member::MemberIdentity;
 use super::records::{OffsetCommitValue, subscribed_topics};
-use super::state::{CurrentTime, Group, GroupChange, GroupState};
+use super::state::{CurrentTime, Group, GroupChange, GroupKind, GroupState};
 use super::transactional::PendingTransactionalOffsets;
 
 /// Topic and partition index.
@@ -152,7 +153,10 @@ impl SubscribedTopics {
 impl Group {
     /// Replaces times in the future, which remain after the clock was set back. Retention then starts now.
     pub(super) fn clamp_future_timestamps(&mut self, now: CurrentTime) {
-        self.state_since_ms = self.state_since_ms.min(now.wall_ms);
+        match &mut self.kind {
+            GroupKind::Classic(classic) => classic.state_since_ms = classic.state_since_ms.min(now.wall_ms),
+            GroupKind::Consumer(_) => {}
+        }
         for value in self.offsets.topics.values_mut().flat_map(BTreeMap::values_mut) {
             value.commit_timestamp = value.commit_timestamp.min(now.wall_ms);
         }
@@ -178,59 +182,35 @@ impl Group {
 
     /// Whether the client may commit. A commit by a member restarts its session.
     pub(super) fn check_commit(&mut self, identity: &MemberIdentity, now: CurrentTime) -> Result<(), ResponseError> {
-        match self.state {
-            GroupState::Dead => return Err(ResponseError::CoordinatorNotAvailable),
-            _ if self.consumer.is_some() => {
-                return self.consumer.as_ref().map_or(Ok(()), |group| group.check_commit(identity));
-            }
-            // Tools, and consumers that assign partitions themselves.
-            GroupState::Empty if identity.generation < 0 => return Ok(()),
-            _ => {}
+        if self.is_dead() {
+            return Err(ResponseError::CoordinatorNotAvailable);
         }
-        if identity.generation < 0 && identity.member.is_empty() && identity.instance.is_none() {
-            return Err(ResponseError::UnknownMemberId);
+        match &mut self.kind {
+            GroupKind::Classic(classic) => classic.check_commit(identity, now),
+            GroupKind::Consumer(consumer) => consumer.check_commit(identity),
         }
-        self.check_member(&identity.member, identity.instance.as_ref())?;
-        if identity.generation != self.generation {
-            return Err(ResponseError::IllegalGeneration);
-        }
-        if self.state == GroupState::CompletingRebalance {
-            return Err(ResponseError::RebalanceInProgress);
-        }
-        if let Some(member) = self.members.get_mut(&identity.member) {
-            member.restart_session(now.at);
-        }
-        Ok(())
     }
 
     /// Whether offsets may be deleted. The caller keeps those of [`Self::subscribed`] topics.
     pub(super) fn check_offset_delete(&self) -> Result<(), ResponseError> {
-        match self.state {
-            GroupState::Dead => Err(ResponseError::CoordinatorNotAvailable),
-            GroupState::Empty => Ok(()),
-            _ if self.protocol_type.as_deref() == Some(super::CONSUMER_PROTOCOL_TYPE) => Ok(()),
-            _ => Err(ResponseError::NonEmptyGroup),
+        if self.is_dead() {
+            return Err(ResponseError::CoordinatorNotAvailable);
         }
+        let subscriptions_are_known = match &self.kind {
+            GroupKind::Classic(classic) => classic.state == GroupState::Empty || classic.has_consumer_protocol_type(),
+            GroupKind::Consumer(_) => true,
+        };
+        if subscriptions_are_known { Ok(()) } else { Err(ResponseError::NonEmptyGroup) }
     }
 
     /// The topics that members subscribe to. Decodes all subscriptions, so callers keep the result for all topics.
     pub(super) fn subscribed(&self) -> SubscribedTopics {
-        if let Some(consumer) = &self.consumer {
-            return SubscribedTopics::Topics(consumer.subscribed_topics().into_iter().cloned().collect());
+        match &self.kind {
+            GroupKind::Classic(classic) => classic.subscribed(),
+            GroupKind::Consumer(consumer) => {
+                SubscribedTopics::Topics(consumer.subscribed_topics().into_iter().cloned().collect())
+            }
         }
-        let mut topics = HashSet::new();
-        if self.protocol_type.as_deref() != Some(super::CONSUMER_PROTOCOL_TYPE) {
-            return SubscribedTopics::Topics(topics);
-        }
-        for member in self.members.values() {
-            let protocol = member.protocols.iter().find(|protocol| Some(&protocol.name) == self.protocol.as_ref());
-            let protocol = protocol.or(member.protocols.first());
-            let Some(subscribed) = protocol.and_then(|protocol| subscribed_topics(&protocol.metadata)) else {
-                return SubscribedTopics::Unknown;
-            };
-            topics.extend(subscribed);
-        }
-        SubscribedTopics::Topics(topics)
     }
 
     /// Offsets of deleted topics, and expired ones. Without partitions that have another commit in flight: a tombstone
@@ -266,15 +246,12 @@ impl Group {
     /// Start of an offset's retention time (milliseconds since 1970), as in Kafka's `offsetExpirationCondition`: when a
     /// classic group became empty, otherwise the commit. `None` if the offset does not expire.
     fn retention_since(&self, value: &OffsetCommitValue) -> Option<i64> {
-        let is_consumer = self.protocol_type.as_deref() == Some(super::CONSUMER_PROTOCOL_TYPE);
-        match self.state {
-            GroupState::Dead => None,
-            _ if self.consumer.is_some() || self.protocol_type.is_none() => Some(value.commit_timestamp),
-            // Records of Kafka before 2.1 do not have the time.
-            GroupState::Empty if self.state_since_ms < 0 => Some(value.commit_timestamp),
-            GroupState::Empty => Some(self.state_since_ms),
-            GroupState::Stable if is_consumer => Some(value.commit_timestamp),
-            _ => None,
+        if self.is_dead() {
+            return None;
+        }
+        match &self.kind {
+            GroupKind::Classic(classic) => classic.retention_since(value),
+            GroupKind::Consumer(_) => Some(value.commit_timestamp),
         }
     }
 
@@ -303,5 +280,59 @@ impl Group {
             }
         }
         found
+    }
+}
+
+impl ClassicGroup {
+    fn has_consumer_protocol_type(&self) -> bool {
+        self.protocol_type.as_deref() == Some(super::CONSUMER_PROTOCOL_TYPE)
+    }
+
+    fn check_commit(&mut self, identity: &MemberIdentity, now: CurrentTime) -> Result<(), ResponseError> {
+        // Tools, and consumers that assign partitions themselves.
+        if self.state == GroupState::Empty && identity.generation < 0 {
+            return Ok(());
+        }
+        if identity.generation < 0 && identity.member.is_empty() && identity.instance.is_none() {
+            return Err(ResponseError::UnknownMemberId);
+        }
+        self.check_member(&identity.member, identity.instance.as_ref())?;
+        if identity.generation != self.generation {
+            return Err(ResponseError::IllegalGeneration);
+        }
+        if self.state == GroupState::CompletingRebalance {
+            return Err(ResponseError::RebalanceInProgress);
+        }
+        if let Some(member) = self.members.get_mut(&identity.member) {
+            member.restart_session(now.at);
+        }
+        Ok(())
+    }
+
+    fn subscribed(&self) -> SubscribedTopics {
+        let mut topics = HashSet::new();
+        if !self.has_consumer_protocol_type() {
+            return SubscribedTopics::Topics(topics);
+        }
+        for member in self.members.values() {
+            let protocol = member.protocols.iter().find(|protocol| Some(&protocol.name) == self.protocol.as_ref());
+            let protocol = protocol.or(member.protocols.first());
+            let Some(subscribed) = protocol.and_then(|protocol| subscribed_topics(&protocol.metadata)) else {
+                return SubscribedTopics::Unknown;
+            };
+            topics.extend(subscribed);
+        }
+        SubscribedTopics::Topics(topics)
+    }
+
+    fn retention_since(&self, value: &OffsetCommitValue) -> Option<i64> {
+        match self.state {
+            _ if self.protocol_type.is_none() => Some(value.commit_timestamp),
+            // Records of Kafka before 2.1 do not have the time.
+            GroupState::Empty if self.state_since_ms < 0 => Some(value.commit_timestamp),
+            GroupState::Empty => Some(self.state_since_ms),
+            GroupState::Stable if self.has_consumer_protocol_type() => Some(value.commit_timestamp),
+            _ => None,
+        }
     }
 }

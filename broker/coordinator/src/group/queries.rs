@@ -8,7 +8,7 @@ use kafka_protocol::ResponseError;
 
 use super::coordinator::{GroupCoordinator, GroupEntry, check_group_id};
 use super::offsets::GroupOffsets;
-use super::state::{DurabilityWait, GroupState};
+use super::state::{DurabilityWait, GroupKind, GroupState};
 
 /// A classic group for DescribeGroups.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,10 +93,11 @@ impl GroupCoordinator {
     pub fn describe(&self, group: &str) -> Result<GroupDescription, ResponseError> {
         check_group_id(group)?;
         let entry = self.runtime.partitions.find(group)?.ok_or(ResponseError::GroupIdNotFound)?;
-        let group = entry.lock();
-        if group.state == GroupState::Dead || group.consumer.is_some() {
-            return Err(ResponseError::GroupIdNotFound);
-        }
+        let found = entry.lock();
+        let group = match &found.kind {
+            GroupKind::Classic(classic) if !found.is_dead() => classic,
+            GroupKind::Classic(_) | GroupKind::Consumer(_) => return Err(ResponseError::GroupIdNotFound),
+        };
         let protocol = group.protocol.clone().filter(|_| group.state == GroupState::Stable).unwrap_or_default();
         let members = group.members.values().map(|member| MemberDescription {
             id: Arc::clone(&member.id),
@@ -119,11 +120,11 @@ impl GroupCoordinator {
     pub fn list(&self) -> (Vec<GroupListing>, Option<ResponseError>) {
         let listing = |entry: Arc<GroupEntry>| {
             let group = entry.lock();
-            let (kind, protocol_type) = match &group.consumer {
-                Some(_) => (GroupType::Consumer, super::CONSUMER_PROTOCOL_TYPE.into()),
-                None => (GroupType::Classic, group.protocol_type.clone().unwrap_or_default()),
+            let (kind, protocol_type) = match &group.kind {
+                GroupKind::Consumer(_) => (GroupType::Consumer, super::CONSUMER_PROTOCOL_TYPE.into()),
+                GroupKind::Classic(classic) => (GroupType::Classic, classic.protocol_type.clone().unwrap_or_default()),
             };
-            GroupListing { group: Arc::clone(&group.id), protocol_type, state: group.public_state(), kind }
+            GroupListing { group: Arc::clone(&group.id), protocol_type, state: group.state(), kind }
         };
         // Before the list, which also has the groups that are loaded in the meantime.
         let error = self.runtime.partitions.listing_error();
@@ -137,7 +138,7 @@ impl GroupCoordinator {
             GroupCounts { by_state: GroupState::ALL.into_iter().map(|state| (state, 0)).collect(), members: 0 };
         for entry in self.runtime.partitions.entries() {
             let group = entry.lock();
-            *counts.by_state.entry(group.public_state()).or_default() += 1;
+            *counts.by_state.entry(group.state()).or_default() += 1;
             counts.members += group.member_count();
         }
         counts

@@ -6,20 +6,27 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use tokio::sync::oneshot;
 
+use super::classic::{ClassicGroup, JoinTimer, MetadataWrite};
 use super::limits::{MAX_GROUP_BYTES, MEMBER_BYTES};
 use super::member::{ClassicMember, JoinError, JoinRequest, JoinResult, new_member_id, protocol_bytes};
-use super::state::{CurrentTime, Group, GroupChange, GroupState, JoinTimer, MetadataWrite};
+use super::memory::{GroupMemoryShare, may_grow_by};
+use super::state::{CurrentTime, GroupState};
 
 /// How long a new member waits for its first generation. It has no session before, because it does not know its id.
 const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 
 type JoinSender = oneshot::Sender<JoinResult>;
 
-impl Group {
+impl ClassicGroup {
     /// JoinGroup. The response is sent when the next generation begins, or at once.
-    pub(super) fn join(&mut self, join: JoinRequest, now: CurrentTime) -> oneshot::Receiver<JoinResult> {
+    pub(super) fn join(
+        &mut self,
+        join: JoinRequest,
+        memory: Option<&GroupMemoryShare>,
+        now: CurrentTime,
+    ) -> oneshot::Receiver<JoinResult> {
         let (reply, receiver) = oneshot::channel();
-        if let Err(code) = self.check_join(&join) {
+        if let Err(code) = self.check_join(&join, memory) {
             refuse(reply, code, &join.member);
             return receiver;
         }
@@ -42,13 +49,11 @@ impl Group {
     }
 
     /// Checks the limits of the group, and that all members have a common protocol.
-    fn check_join(&mut self, join: &JoinRequest) -> Result<(), ResponseError> {
+    fn check_join(&mut self, join: &JoinRequest, memory: Option<&GroupMemoryShare>) -> Result<(), ResponseError> {
         let max = self.settings.max_size;
         let member = self.members.get(&join.member);
         let has_room = match self.state {
             GroupState::Dead => return Err(ResponseError::CoordinatorNotAvailable),
-            // The group has just moved to the consumer protocol.
-            _ if self.consumer.is_some() => return Err(ResponseError::RebalanceInProgress),
             GroupState::Empty => true,
             GroupState::PreparingRebalance => {
                 member.is_some_and(|member| member.joining.is_some())
@@ -61,7 +66,7 @@ impl Group {
         let requested = names + protocol_bytes(&join.protocols);
         let others = self.bytes() - member.map_or(0, ClassicMember::bytes);
         let growth = member.map_or(MEMBER_BYTES + requested, |member| requested.saturating_sub(member.bytes()));
-        let fits = others + requested <= MAX_GROUP_BYTES && self.may_grow_by(growth);
+        let fits = others + requested <= MAX_GROUP_BYTES && may_grow_by(memory, growth);
         let ids_pending = if join.member.is_empty() { self.pending_join.len() } else { 0 };
         if !has_room || ids_pending >= max || !fits {
             self.remove(&join.member);
@@ -283,41 +288,11 @@ impl Group {
         }
     }
 
-    /// Answers the requests that wait for a metadata write.
-    pub(super) fn finish_metadata_write(
-        &mut self,
-        write: MetadataWrite,
-        result: Result<(), ResponseError>,
-        now: CurrentTime,
-    ) {
-        match (write, result) {
-            (MetadataWrite::EmptyGroup, _) => {}
-            (MetadataWrite::StaticMemberReplaced { reply, response }, Ok(())) => {
-                let _ = reply.send(Ok(response));
-            }
-            (MetadataWrite::StaticMemberReplaced { reply, response }, Err(code)) => {
-                refuse(reply, code, &response.member)
-            }
-            (MetadataWrite::Assignment { generation, leader, assignments }, result) => {
-                self.finish_assignment(generation, &leader, assignments, result, now);
-            }
-        }
-    }
-
     /// Removes a member and starts a rebalance.
     pub(super) fn remove_and_rebalance(&mut self, id: &str, now: CurrentTime) {
         if let Some(mut member) = self.remove(id) {
             member.refuse(ResponseError::UnknownMemberId, Arc::default());
             self.rebalance(now);
-        }
-    }
-}
-
-impl GroupChange {
-    /// Answers the requests that wait for a change whose append failed.
-    pub(super) fn fail(self, group: &mut Group, code: ResponseError, now: CurrentTime) {
-        if let GroupChange::MetadataWritten(write) = self {
-            group.finish_metadata_write(write, Err(code), now);
         }
     }
 }

@@ -63,7 +63,7 @@ impl GroupCoordinator {
 fn with_rank(entry: Arc<GroupEntry>) -> Option<(bool, Arc<GroupEntry>)> {
     let rank = {
         let group = entry.lock();
-        (group.state != GroupState::Dead).then(|| group.member_count() == 0)
+        (!group.is_dead()).then(|| group.member_count() == 0)
     };
     rank.map(|is_empty| (is_empty, entry))
 }
@@ -76,7 +76,7 @@ fn group_series(group: &Group, image: &CatalogImage) -> GroupSeries {
     });
     GroupSeries {
         group: Arc::clone(&group.id),
-        state: group.public_state(),
+        state: group.state(),
         members: group.member_count(),
         offsets: offsets.collect(),
     }

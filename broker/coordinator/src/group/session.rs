@@ -7,13 +7,20 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use tokio::sync::oneshot;
 
+use super::classic::{ClassicGroup, MetadataWrite};
 use super::limits::MAX_GROUP_BYTES;
 use super::member::{MemberIdentity, SyncRequest, SyncResponse, SyncResult};
-use super::state::{CurrentTime, Group, GroupState, MetadataWrite};
+use super::memory::{GroupMemoryShare, may_grow_by};
+use super::state::{CurrentTime, GroupState};
 
-impl Group {
+impl ClassicGroup {
     /// SyncGroup. The response is sent when the leader's assignments are durable, or at once.
-    pub(super) fn sync(&mut self, sync: SyncRequest, now: CurrentTime) -> oneshot::Receiver<SyncResult> {
+    pub(super) fn sync(
+        &mut self,
+        sync: SyncRequest,
+        memory: Option<&GroupMemoryShare>,
+        now: CurrentTime,
+    ) -> oneshot::Receiver<SyncResult> {
         let (reply, receiver) = oneshot::channel();
         if let Err(code) = self.check_sync(&sync) {
             // The client may have disconnected.
@@ -31,7 +38,7 @@ impl Group {
         }
         member.syncing = Some(reply);
         if self.is_leader(&id) {
-            self.accept_assignments(id, sync.assignments, now);
+            self.accept_assignments(id, sync.assignments, memory, now);
         }
         receiver
     }
@@ -66,7 +73,13 @@ impl Group {
     }
 
     /// Stores the leader's assignments. Members without one get an empty one, and unknown member ids are ignored.
-    fn accept_assignments(&mut self, leader: Arc<str>, sent: Vec<(Arc<str>, Bytes)>, now: CurrentTime) {
+    fn accept_assignments(
+        &mut self,
+        leader: Arc<str>,
+        sent: Vec<(Arc<str>, Bytes)>,
+        memory: Option<&GroupMemoryShare>,
+        now: CurrentTime,
+    ) {
         let mut assignments: HashMap<_, _> = self.members.keys().map(|id| (Arc::clone(id), Bytes::new())).collect();
         for (id, assignment) in sent {
             if let Some(current) = assignments.get_mut(&id) {
@@ -76,7 +89,7 @@ impl Group {
         let before: usize = self.members.values().map(|member| member.assignment.len()).sum();
         let after: usize = assignments.values().map(Bytes::len).sum();
         let fits = self.bytes() - before + after <= MAX_GROUP_BYTES;
-        if !fits || !self.may_grow_by(after.saturating_sub(before)) {
+        if !fits || !may_grow_by(memory, after.saturating_sub(before)) {
             let error = Err(ResponseError::UnknownServerError);
             return self.finish_assignment(self.generation, &leader, assignments, error, now);
         }

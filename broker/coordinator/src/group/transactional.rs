@@ -14,7 +14,7 @@ use super::coordinator::{GroupCoordinator, check_group_id};
 use super::member::MemberIdentity;
 use super::offsets::TopicPartition;
 use super::records::{OffsetCommitValue, OffsetsTopicKey};
-use super::state::{CurrentTime, Group, GroupChange, GroupState};
+use super::state::{CurrentTime, Group, GroupChange, GroupKind, GroupState};
 
 /// Offsets that a producer commits in a transaction (TxnOffsetCommit).
 pub struct TransactionalOffsetCommit {
@@ -90,21 +90,22 @@ impl PendingTransactionalOffsets {
 impl Group {
     /// Whether a producer may commit for this member. Older clients do not identify the member.
     fn check_transactional_commit(&self, identity: &MemberIdentity) -> Result<(), ResponseError> {
-        if self.state == GroupState::Dead {
+        if self.is_dead() {
             return Err(ResponseError::CoordinatorNotAvailable);
         }
         let is_anonymous = identity.generation < 0 && identity.member.is_empty() && identity.instance.is_none();
         if is_anonymous {
             return Ok(());
         }
-        if let Some(consumer) = &self.consumer {
-            return consumer.check_commit(identity);
-        }
-        if identity.generation < 0 && self.state == GroupState::Empty {
+        let classic = match &self.kind {
+            GroupKind::Classic(classic) => classic,
+            GroupKind::Consumer(consumer) => return consumer.check_commit(identity),
+        };
+        if identity.generation < 0 && classic.state == GroupState::Empty {
             return Ok(());
         }
-        self.check_member(&identity.member, identity.instance.as_ref())?;
-        if identity.generation == self.generation { Ok(()) } else { Err(ResponseError::IllegalGeneration) }
+        classic.check_member(&identity.member, identity.instance.as_ref())?;
+        if identity.generation == classic.generation { Ok(()) } else { Err(ResponseError::IllegalGeneration) }
     }
 
     /// Applies or drops the producer's offsets once its marker is durable.

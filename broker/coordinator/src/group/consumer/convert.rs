@@ -13,15 +13,16 @@ use super::member::{ClassicMemberMetadata, ConsumerMember, CurrentAssignment, Me
 use super::records::{ConsumerRecord, GroupEpoch};
 use super::{ConsumerGroup, RequestContext};
 use crate::group::CONSUMER_PROTOCOL_TYPE;
+use crate::group::classic::ClassicGroup;
 use crate::group::member::{ClassicMember, JoinRequest, duration_to_ms};
 use crate::group::offsets::TopicPartition;
 use crate::group::records::GroupMemberValue;
-use crate::group::state::{CurrentTime, Group, GroupState};
+use crate::group::state::{CurrentTime, GroupState};
 use crate::runtime::records::RecordError;
 
 impl ConsumerGroup {
     /// Upgrades a classic group. The new group's records are pending. An empty group starts at epoch 0.
-    pub(super) fn from_classic(group: &Group, context: &RequestContext) -> Result<Self, GroupError> {
+    pub(super) fn from_classic(group: &ClassicGroup, context: &RequestContext) -> Result<Self, GroupError> {
         let mut consumer = Self::new(Arc::clone(&group.id), Arc::clone(&group.settings));
         if group.members.is_empty() {
             return Ok(consumer);
@@ -59,7 +60,7 @@ impl ConsumerGroup {
         Ok(consumer)
     }
 
-    fn check_upgrade(&self, group: &Group) -> Result<(), GroupError> {
+    fn check_upgrade(&self, group: &ClassicGroup) -> Result<(), GroupError> {
         let why = if !self.consumer_settings().migration.upgrades() {
             "online upgrade is disabled"
         } else if group.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE) {
@@ -100,8 +101,8 @@ impl ConsumerGroup {
     }
 
     /// The group without these members, as a classic one. The caller starts a rebalance.
-    pub(super) fn to_classic(&self, leaving: &[Arc<str>], image: &CatalogImage, now: CurrentTime) -> Group {
-        let mut group = Group::new(Arc::clone(&self.id), Arc::clone(&self.settings), now);
+    pub(super) fn to_classic(&self, leaving: &[Arc<str>], image: &CatalogImage, now: CurrentTime) -> ClassicGroup {
+        let mut group = ClassicGroup::new(Arc::clone(&self.id), Arc::clone(&self.settings), now);
         group.generation = self.epoch.epoch;
         for (id, member) in self.members.iter().filter(|(id, _)| !leaving.contains(id)) {
             let Some(classic) = &member.metadata.classic else { continue };

@@ -11,10 +11,11 @@ use super::heartbeat::{ConsumerHeartbeatRequest, ConsumerHeartbeatResponse, Grou
 use super::member::LEAVE_GROUP_EPOCH;
 use super::{ConsumerGroup, RequestContext};
 use crate::group::changes::EncodedRecord;
+use crate::group::classic::ClassicGroup;
 use crate::group::coordinator::{GroupCoordinator, GroupEntry};
 use crate::group::member::{JoinError, JoinRequest, JoinResponse, JoinResult, MemberIdentity};
 use crate::group::records::OffsetsTopicKey;
-use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupChange, GroupState};
+use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupChange, GroupKind};
 
 impl GroupCoordinator {
     /// ConsumerGroupHeartbeat. `may_describe` returns whether the client has access to a topic.
@@ -43,57 +44,68 @@ impl GroupCoordinator {
     ) -> Result<(ConsumerHeartbeatResponse, DurabilityWait), GroupError> {
         let now = self.now();
         let mut group = entry.lock();
-        if group.state == GroupState::Dead {
+        if group.is_dead() {
             return Err(ResponseError::CoordinatorNotAvailable.into());
         }
         let leaving = std::slice::from_ref(&request.member);
-        let consumer = group.consumer.as_mut().filter(|_| request.epoch == LEAVE_GROUP_EPOCH);
-        if let Some(consumer) = consumer.filter(|consumer| consumer.should_downgrade_without(leaving)) {
-            // Only for the checks and the response: the downgrade removes the member.
-            let response = consumer.leave(request, context);
-            consumer.roll_back();
-            let response = response?;
-            self.downgrade(entry, &mut group, leaving, context.image, now)?;
-            return Ok((response, DurabilityWait::new(&group)));
-        }
-        let is_new = group.consumer.is_none();
-        let mut consumer = match group.consumer.take() {
-            Some(consumer) => consumer,
-            None if request.epoch != 0 => {
-                let message = format!("Group {} is not a consumer group.", group.id);
+        let result = match &mut group.kind {
+            GroupKind::Classic(_) if request.epoch != 0 => {
+                let message = format!("Group {} is not a consumer group.", entry.id);
                 return Err(GroupError::new(ResponseError::GroupIdNotFound, message));
             }
-            None => Box::new(ConsumerGroup::from_classic(&group, context)?),
+            GroupKind::Classic(classic) => {
+                let mut consumer = Box::new(ConsumerGroup::from_classic(classic, context)?);
+                let mut records = classic_tombstone(classic);
+                // After an error, the group stays classic.
+                self.apply_heartbeat(&mut consumer, request, context, now).and_then(|response| {
+                    records.extend(encoded(&consumer));
+                    self.append_change(entry, &mut group, records, now)?;
+                    consumer.clear_pending();
+                    consumer.start_sessions(context.image, now);
+                    group.become_consumer_group(consumer);
+                    Ok(response)
+                })
+            }
+            GroupKind::Consumer(consumer) => {
+                if request.epoch == LEAVE_GROUP_EPOCH && consumer.should_downgrade_without(leaving) {
+                    // Only for the checks and the response: the downgrade removes the member.
+                    let response = consumer.leave(request, context);
+                    consumer.roll_back();
+                    let response = response?;
+                    self.downgrade(entry, &mut group, leaving, context.image, now)?;
+                    return Ok((response, DurabilityWait::new(&group)));
+                }
+                self.apply_heartbeat(consumer, request, context, now).and_then(|response| {
+                    self.append_pending(entry, &mut group, now)?;
+                    Ok(response)
+                })
+            }
         };
+        self.schedule_timer(entry, &mut group);
+        result.map(|response| (response, DurabilityWait::new(&group)))
+    }
+
+    /// Applies a heartbeat in memory, within the memory limit. Its records are pending, or reverted after an error.
+    fn apply_heartbeat(
+        &self,
+        consumer: &mut ConsumerGroup,
+        request: &ConsumerHeartbeatRequest,
+        context: &RequestContext,
+        now: CurrentTime,
+    ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let before = consumer.bytes();
         let response = match request.is_leaving() {
             true => consumer.leave(request, context),
             false => consumer.heartbeat(request, context, now),
         };
         let result = response.and_then(|response| {
-            if !self.memory.has_room_for(consumer.bytes().saturating_sub(before)) {
-                return Err(ResponseError::GroupMaxSizeReached.into());
-            }
-            let mut records = classic_tombstone(&group, is_new);
-            records.extend(encoded(&consumer));
-            self.append_change(entry, &mut group, records, now)?;
-            Ok(response)
+            let fits = self.memory.has_room_for(consumer.bytes().saturating_sub(before));
+            if fits { Ok(response) } else { Err(ResponseError::GroupMaxSizeReached.into()) }
         });
-        if result.is_ok() {
-            consumer.clear_pending();
-            if is_new {
-                consumer.start_sessions(context.image, now);
-                group.become_consumer_group(now);
-            }
-        } else {
+        if result.is_err() {
             consumer.roll_back();
         }
-        // After an error, a classic group stays classic.
-        if result.is_ok() || !is_new {
-            group.consumer = Some(consumer);
-        }
-        self.schedule_timer(entry, &mut group);
-        result.map(|response| (response, DurabilityWait::new(&group)))
+        result
     }
 
     /// Appends records that are already applied. Responses wait for them with [`DurabilityWait`].
@@ -117,10 +129,10 @@ impl GroupCoordinator {
         group: &mut Group,
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
-        let Some(consumer) = &group.consumer else { return Ok(()) };
+        let Some(consumer) = group.as_consumer() else { return Ok(()) };
         let records = encoded(consumer).collect();
         let appended = self.append_change(entry, group, records, now);
-        if let Some(consumer) = &mut group.consumer {
+        if let Some(consumer) = group.as_consumer() {
             if appended.is_ok() { consumer.clear_pending() } else { consumer.roll_back() }
         }
         appended
@@ -135,16 +147,16 @@ impl GroupCoordinator {
         image: &CatalogImage,
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
-        let Some(consumer) = &group.consumer else { return Err(ResponseError::GroupIdNotFound) };
-        let classic = consumer.to_classic(leaving, image, now);
+        let Some(consumer) = group.as_consumer() else { return Err(ResponseError::GroupIdNotFound) };
+        let mut classic = consumer.to_classic(leaving, image, now);
         let mut records: Vec<EncodedRecord> =
             consumer.tombstones().iter().map(|record| record.encode(&entry.id)).collect();
         let key = OffsetsTopicKey::Group { group: Arc::clone(&entry.id) };
         records.push((key.encode(), Some(classic.to_record(None).encode())));
         self.append_change(entry, group, records, now)?;
         tracing::info!(group = %entry.id, members = classic.members.len(), "group downgraded to classic protocol");
-        group.become_classic_group(classic);
-        group.rebalance(now);
+        classic.rebalance(now);
+        group.become_classic_group(classic, now);
         self.write_metadata(entry, group, now);
         self.schedule_timer(entry, group);
         Ok(())
@@ -155,14 +167,18 @@ impl GroupCoordinator {
         let now = self.now();
         let image = self.catalog.image();
         let mut group = entry.lock();
-        let Some(consumer) = &mut group.consumer else { return };
+        let consumer = match &mut group.kind {
+            // See `Group::expire_deadlines`.
+            GroupKind::Classic(_) => return,
+            GroupKind::Consumer(consumer) => consumer,
+        };
         consumer.remove_void_deadlines(now);
         let expired = consumer.expired_members(now);
         if !expired.is_empty()
             && let Err(code) = self.fence_members(entry, &mut group, &expired, &image, now)
         {
             tracing::warn!(group = %group.id, %code, "expired group members cannot be removed yet");
-            if let Some(consumer) = &mut group.consumer {
+            if let Some(consumer) = group.as_consumer() {
                 consumer.postpone_fencing(&expired, now);
             }
         }
@@ -177,7 +193,7 @@ impl GroupCoordinator {
         image: &CatalogImage,
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
-        let Some(consumer) = &mut group.consumer else { return Ok(()) };
+        let Some(consumer) = group.as_consumer() else { return Ok(()) };
         if consumer.should_downgrade_without(members) {
             return self.downgrade(entry, group, members, image, now);
         }
@@ -210,12 +226,15 @@ impl GroupCoordinator {
         let context = RequestContext { image: &image, may_describe: &|_| true };
         let mut group = entry.lock();
         let refused = |code| JoinError { code, member: Arc::clone(&join.member) };
-        let consumer = group.consumer.as_mut()?;
+        let consumer = match &mut group.kind {
+            GroupKind::Classic(_) => return None,
+            GroupKind::Consumer(consumer) => consumer,
+        };
         if consumer.is_empty() {
             let records = consumer.tombstones().iter().map(|record| record.encode(&entry.id)).collect();
             return match self.append_change(entry, &mut group, records, now) {
                 Ok(()) => {
-                    group.consumer = None;
+                    group.become_empty_classic_group(now);
                     None
                 }
                 Err(code) => Some(Err(refused(code))),
@@ -236,7 +255,7 @@ impl GroupCoordinator {
         if let Err(code) = self.append_pending(entry, &mut group, now) {
             return Some(Err(refused(code)));
         }
-        if group.consumer.as_ref().is_some_and(|consumer| consumer.replaced_last_consumer_member(join)) {
+        if group.as_consumer().is_some_and(|consumer| consumer.replaced_last_consumer_member(join)) {
             // The classic member has replaced the last member with the consumer protocol, a static one.
             if let Err(code) = self.downgrade(entry, &mut group, &[], &image, now) {
                 tracing::warn!(group = %entry.id, %code, "group cannot be downgraded to classic protocol");
@@ -255,7 +274,10 @@ impl GroupCoordinator {
         let now = self.now();
         let image = self.catalog.image();
         let mut group = entry.lock();
-        let leavers = group.consumer.as_ref()?.classic_leavers(members);
+        let leavers = match &group.kind {
+            GroupKind::Classic(_) => return None,
+            GroupKind::Consumer(consumer) => consumer.classic_leavers(members),
+        };
         let mut ids: Vec<_> = leavers.iter().flatten().cloned().collect();
         ids.sort();
         ids.dedup();
@@ -272,8 +294,10 @@ impl GroupCoordinator {
             return if is_member && has_member_epoch { Err(ResponseError::GroupIdNotFound) } else { Ok(()) };
         };
         let group = entry.lock();
-        let needs_member_epoch =
-            group.consumer.as_ref().is_some_and(|consumer| consumer.uses_member_epochs(&identity.member));
+        let needs_member_epoch = match &group.kind {
+            GroupKind::Classic(_) => false,
+            GroupKind::Consumer(consumer) => consumer.uses_member_epochs(&identity.member),
+        };
         if needs_member_epoch && !has_member_epoch { Err(ResponseError::UnsupportedVersion) } else { Ok(()) }
     }
 
@@ -281,7 +305,10 @@ impl GroupCoordinator {
     pub fn check_fetch(&self, group: &str, member: Option<&str>, epoch: i32) -> Result<(), ResponseError> {
         let Some(entry) = self.runtime.partitions.find(group)? else { return Ok(()) };
         let group = entry.lock();
-        group.consumer.as_ref().map_or(Ok(()), |consumer| consumer.check_fetch(member, epoch))
+        match &group.kind {
+            GroupKind::Classic(_) => Ok(()),
+            GroupKind::Consumer(consumer) => consumer.check_fetch(member, epoch),
+        }
     }
 }
 
@@ -294,8 +321,8 @@ fn encoded(consumer: &ConsumerGroup) -> impl Iterator<Item = (Bytes, Option<Byte
 }
 
 /// The tombstone of a classic group that moves to the consumer protocol, if the group was ever stored.
-fn classic_tombstone(group: &Group, becomes_consumer: bool) -> Vec<EncodedRecord> {
-    let was_stored = becomes_consumer && group.generation > 0;
+fn classic_tombstone(group: &ClassicGroup) -> Vec<EncodedRecord> {
+    let was_stored = group.generation > 0;
     let key = OffsetsTopicKey::Group { group: Arc::clone(&group.id) };
     if was_stored { vec![(key.encode(), None)] } else { Vec::new() }
 }

@@ -10,7 +10,7 @@ use super::heartbeat::GroupError;
 use super::member::ConsumerMember;
 use super::{ConsumerGroup, ConsumerGroupState};
 use crate::group::coordinator::{GroupCoordinator, check_group_id};
-use crate::group::state::GroupState;
+use crate::group::state::{GroupKind, GroupState};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroupDescription {
@@ -86,10 +86,12 @@ impl GroupCoordinator {
         let entry =
             self.runtime.partitions.find(group)?.ok_or_else(|| not_found(format!("Group {group} not found.")))?;
         let found = entry.lock();
-        match &found.consumer {
-            _ if found.state == GroupState::Dead => Err(not_found(format!("Group {group} not found."))),
-            Some(consumer) => Ok(consumer.describe()),
-            None => Err(not_found(format!("Group {group} is not a consumer group."))),
+        if found.is_dead() {
+            return Err(not_found(format!("Group {group} not found.")));
+        }
+        match &found.kind {
+            GroupKind::Consumer(consumer) => Ok(consumer.describe()),
+            GroupKind::Classic(_) => Err(not_found(format!("Group {group} is not a consumer group."))),
         }
     }
 }

@@ -9,12 +9,13 @@ use tokio::sync::oneshot::Receiver;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
+use crate::group::classic::ClassicGroup;
 use crate::group::limits::{MAX_OFFSET_BYTES_PER_GROUP, MAX_OFFSETS_PER_GROUP, OFFSET_BYTES};
 use crate::group::member::{
     GroupProtocol, JoinRequest, JoinResponse, JoinResult, MemberIdentity, SyncRequest, SyncResult,
 };
 use crate::group::records::{GroupMetadataValue, OffsetCommitValue};
-use crate::group::state::{CurrentTime, Group, GroupChange, GroupState, MetadataWrite};
+use crate::group::state::{CurrentTime, Group, GroupChange, GroupKind, GroupState};
 use crate::group::{CONSUMER_PROTOCOL_TYPE, GroupCoordinatorSettings};
 
 const SESSION: Duration = Duration::from_secs(10);
@@ -40,6 +41,21 @@ impl ClassicGroupFixture {
         Self { group: Group::new("g".into(), Arc::new(settings), now), now, stored: Vec::new() }
     }
 
+    fn classic(&self) -> &ClassicGroup {
+        let GroupKind::Classic(classic) = &self.group.kind else { panic!("not a classic group") };
+        classic
+    }
+
+    fn classic_mut(&mut self) -> &mut ClassicGroup {
+        let GroupKind::Classic(classic) = &mut self.group.kind else { panic!("not a classic group") };
+        classic
+    }
+
+    fn sync_without_write(&mut self, sync: SyncRequest) -> Receiver<SyncResult> {
+        let now = self.now;
+        self.classic_mut().sync(sync, None, now)
+    }
+
     fn advance(&mut self, by: Duration) {
         self.now.at += by;
         self.now.wall_ms += by.as_millis() as i64;
@@ -49,16 +65,14 @@ impl ClassicGroupFixture {
 
     /// Advances the time until the join phase is complete.
     fn complete_join_phase(&mut self) {
-        while self.group.state == GroupState::PreparingRebalance {
+        while self.classic().state == GroupState::PreparingRebalance {
             self.advance(Duration::from_secs(1));
         }
     }
 
     fn write(&mut self) {
-        while let Some(write) = self.group.metadata_writes.pop() {
-            let assignments =
-                if let MetadataWrite::Assignment { assignments, .. } = &write { Some(assignments) } else { None };
-            self.stored.push(self.group.to_record(assignments));
+        while let Some((write, value)) = self.group.take_metadata_write() {
+            self.stored.push(value);
             let number = self.group.add_in_flight(GroupChange::MetadataWritten(write));
             self.group.apply_durable(number, self.now);
         }
@@ -79,18 +93,20 @@ impl ClassicGroupFixture {
             protocol: joined.protocol.clone(),
             assignments,
         };
-        let receiver = self.group.sync(sync, self.now);
+        let receiver = self.sync_without_write(sync);
         self.write();
         receiver
     }
 
     fn heartbeat(&mut self, member: &Arc<str>, generation: i32) -> Result<(), ResponseError> {
-        self.group.heartbeat(&identity(member, generation), self.now)
+        let now = self.now;
+        self.classic_mut().heartbeat(&identity(member, generation), now)
     }
 
     fn leave(&mut self, member: &str, instance: Option<&Arc<str>>) -> Result<(), ResponseError> {
-        let result = self.group.leave(member, instance);
-        self.group.rebalance_remaining(self.now);
+        let result = self.classic_mut().leave(member, instance);
+        let now = self.now;
+        self.classic_mut().rebalance_remaining(now);
         self.write();
         result
     }
@@ -115,7 +131,7 @@ impl ClassicGroupFixture {
         for mut receiver in waiting {
             assert_eq!(ready(&mut receiver).expect("an answer").expect("assigned").assignment, "share");
         }
-        assert_eq!(self.group.state, GroupState::Stable);
+        assert_eq!(self.classic().state, GroupState::Stable);
     }
 }
 
@@ -206,7 +222,7 @@ fn new_members_join_again_with_their_id() {
     let (code, id) = refused(fixture.join(JoinRequest { require_known_member_id: true, ..member("") }));
     assert_eq!(code, ResponseError::MemberIdRequired);
     assert!(id.starts_with("client-"));
-    assert_eq!(fixture.group.state, GroupState::Empty);
+    assert_eq!(fixture.classic().state, GroupState::Empty);
     let waiting = fixture.join(member(&id));
     fixture.advance(Duration::from_secs(3));
     assert_eq!(answered(waiting).member, id);
@@ -224,7 +240,7 @@ fn new_member_rebalances_group() {
     let joined = fixture.stable(2);
     let (leader, follower) = (&joined[0], &joined[1]);
     let mut third = fixture.join(member(""));
-    assert_eq!(fixture.group.state, GroupState::PreparingRebalance);
+    assert_eq!(fixture.classic().state, GroupState::PreparingRebalance);
     for member in [leader, follower] {
         assert_eq!(fixture.heartbeat(&member.member, 1), Err(ResponseError::RebalanceInProgress));
         let mut sync = fixture.sync(member, &[]);
@@ -268,7 +284,7 @@ fn last_member_leaves_empty_group() {
     let again = answered(fixture.join(member(&joined[1].member)));
     assert_eq!((again.generation, &again.leader), (2, &joined[1].member));
     assert_eq!(fixture.leave(&joined[1].member, None), Ok(()));
-    assert_eq!((fixture.group.state, fixture.group.generation), (GroupState::Empty, 3));
+    assert_eq!((fixture.classic().state, fixture.classic().generation), (GroupState::Empty, 3));
     let stored = fixture.stored.last().expect("the empty group is stored");
     assert_eq!((stored.generation, stored.members.len(), &stored.leader), (3, 0, &None));
     assert_eq!(fixture.leave(&joined[1].member, None), Err(ResponseError::UnknownMemberId));
@@ -302,7 +318,7 @@ fn client_that_disconnects_while_joining_expires() {
     fixture.advance(Duration::from_secs(8));
     assert_eq!(fixture.heartbeat(&first.member, 1), Ok(()));
     fixture.advance(Duration::from_secs(2));
-    assert_eq!(fixture.group.members.len(), 1);
+    assert_eq!(fixture.classic().members.len(), 1);
     assert_eq!(answered(fixture.join(member(&first.member))).members.len(), 1);
 }
 
@@ -344,18 +360,18 @@ fn rejoin_rebalances_only_for_changes_or_leader() {
     let mut fixture = ClassicGroupFixture::new();
     let joined = fixture.stable(2);
     let same = answered(fixture.join(member(&joined[1].member)));
-    assert_eq!((same.generation, fixture.group.state), (1, GroupState::Stable));
+    assert_eq!((same.generation, fixture.classic().state), (1, GroupState::Stable));
     let changed = JoinRequest { protocols: vec![offer("range", "other")], ..member(&joined[1].member) };
     let _waiting = fixture.join(changed);
-    assert_eq!(fixture.group.state, GroupState::PreparingRebalance);
+    assert_eq!(fixture.classic().state, GroupState::PreparingRebalance);
     let _ = answered(fixture.join(member(&joined[0].member)));
-    assert_eq!(fixture.group.generation, 2);
+    assert_eq!(fixture.classic().generation, 2);
     // A retry gets the same response, for the leader with the members.
     let repeated = answered(fixture.join(member(&joined[0].member)));
     assert_eq!((repeated.generation, repeated.members.len()), (2, 2));
     let _leader_again =
         fixture.join(JoinRequest { protocols: vec![offer("range", "new")], ..member(&joined[0].member) });
-    assert_eq!(fixture.group.state, GroupState::PreparingRebalance);
+    assert_eq!(fixture.classic().state, GroupState::PreparingRebalance);
 }
 
 #[test]
@@ -405,7 +421,7 @@ fn restarted_static_member_does_not_rebalance() {
     let (mut fixture, first, second) = static_member_fixture();
     let back = answered(fixture.join(static_member("two")));
     assert_ne!(back.member, second.member);
-    assert_eq!((back.generation, fixture.group.state), (1, GroupState::Stable));
+    assert_eq!((back.generation, fixture.classic().state), (1, GroupState::Stable));
     assert_eq!(fixture.heartbeat(&first.member, 1), Ok(()));
     let stored = fixture.stored.last().expect("stored");
     assert!(stored.members.iter().any(|member| member.id == back.member && member.assignment == "share"));
@@ -413,7 +429,8 @@ fn restarted_static_member_does_not_rebalance() {
     assert_eq!(ready(&mut sync).expect("an answer").expect("assigned").assignment, "share");
     // The previous member id is fenced.
     let old = MemberIdentity { instance: Some("two".into()), ..identity(&second.member, 1) };
-    assert_eq!(fixture.group.heartbeat(&old, fixture.now), Err(ResponseError::FencedInstanceId));
+    let now = fixture.now;
+    assert_eq!(fixture.classic_mut().heartbeat(&old, now), Err(ResponseError::FencedInstanceId));
     let old_join = JoinRequest { instance: Some("two".into()), ..member(&second.member) };
     assert_eq!(refused(fixture.join(old_join)).0, ResponseError::FencedInstanceId);
 }
@@ -465,11 +482,11 @@ fn failed_assignment_write_rebalances() {
         protocol: None,
         assignments: vec![(Arc::clone(&joined.member), Bytes::from_static(b"all"))],
     };
-    let mut receiver = fixture.group.sync(sync, fixture.now);
-    let write = fixture.group.metadata_writes.pop().expect("something to write");
+    let mut receiver = fixture.sync_without_write(sync);
+    let write = fixture.classic_mut().metadata_writes.pop().expect("something to write");
     GroupChange::MetadataWritten(write).fail(&mut fixture.group, ResponseError::CoordinatorNotAvailable, fixture.now);
     assert_eq!(ready(&mut receiver).expect("an answer"), Err(ResponseError::CoordinatorNotAvailable));
-    assert_eq!(fixture.group.state, GroupState::PreparingRebalance);
+    assert_eq!(fixture.classic().state, GroupState::PreparingRebalance);
 }
 
 #[test]
@@ -477,7 +494,7 @@ fn sync_with_wrong_generation_or_protocol_is_refused() {
     let mut fixture = ClassicGroupFixture::new();
     let joined = fixture.stable(1).remove(0);
     let mut wrong = |sync: SyncRequest| {
-        let mut receiver = fixture.group.sync(sync, fixture.now);
+        let mut receiver = fixture.sync_without_write(sync);
         ready(&mut receiver).expect("an answer").expect_err("refused")
     };
     let sync = |generation, protocol: &str| SyncRequest {
@@ -515,14 +532,14 @@ fn stored_group_starts_new_sessions() {
     let mut resumed = ClassicGroupFixture::new();
     resumed.group =
         Group::from_record("g".into(), value.clone(), Arc::new(GroupCoordinatorSettings::default()), resumed.now);
-    assert_eq!(resumed.group.state, GroupState::Stable);
-    assert_eq!(resumed.group.to_record(None), value);
+    assert_eq!(resumed.classic().state, GroupState::Stable);
+    assert_eq!(resumed.classic().to_record(None), value);
     assert_eq!(resumed.heartbeat(&first.member, 1), Ok(()));
     let mut sync = resumed.sync(&second, &[]);
     assert_eq!(ready(&mut sync).expect("an answer").expect("assigned").assignment, "share");
     resumed.advance(SESSION);
-    assert!(resumed.group.members.is_empty());
-    assert_eq!((resumed.group.state, resumed.group.generation), (GroupState::Empty, 2));
+    assert!(resumed.classic().members.is_empty());
+    assert_eq!((resumed.classic().state, resumed.classic().generation), (GroupState::Empty, 2));
 }
 
 fn committed(commit_timestamp: i64, expire_timestamp: Option<i64>) -> OffsetCommitValue {
@@ -584,7 +601,7 @@ fn offsets_without_group_expire_after_commit() {
 fn offsets_expire_after_clock_is_set_back() {
     let mut fixture = ClassicGroupFixture::new();
     let (year, week) = (365 * 86_400_000, fixture.group.settings.offsets_retention_ms);
-    fixture.group.state_since_ms += year;
+    fixture.classic_mut().state_since_ms += year;
     fixture.group.offsets.apply(vec![(("t".into(), 0), committed(fixture.now.wall_ms + year, None))]);
     fixture.group.clamp_future_timestamps(fixture.now);
     assert!(expired(&fixture, week - 1).is_empty());
@@ -621,7 +638,7 @@ fn offsets_expire_after_commit_if_group_has_no_timestamp() {
     let mut fixture = ClassicGroupFixture::new();
     fixture.group =
         Group::from_record("g".into(), stored.clone(), Arc::new(GroupCoordinatorSettings::default()), fixture.now);
-    assert_eq!(fixture.group.to_record(None), stored);
+    assert_eq!(fixture.classic().to_record(None), stored);
     let (now_ms, week) = (fixture.now.wall_ms, fixture.group.settings.offsets_retention_ms);
     fixture.group.offsets.apply(vec![(("t".into(), 0), committed(now_ms - 10, None))]);
     assert!(expired(&fixture, week - 11).is_empty());

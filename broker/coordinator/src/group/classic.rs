@@ -1,0 +1,267 @@
+//! The state machine of a classic group, with the transitions of Kafka's classic group coordinator. The join phase is
+//! in [`super::rebalance`], the rest in [`super::session`]. The caller stores the [`MetadataWrite`]s.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use indexmap::IndexMap;
+use kafka_protocol::ResponseError;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::GroupCoordinatorSettings;
+use super::member::{ClassicMember, JoinResponse, JoinResponseMember, JoinResult};
+use super::records::GroupMetadataValue;
+use super::state::{CurrentTime, GroupState};
+
+/// A reason to store a classic group's metadata.
+#[derive(Debug)]
+pub(super) enum MetadataWrite {
+    /// The last member has left.
+    EmptyGroup,
+    /// The leader has sent the assignments.
+    Assignment { generation: i32, leader: Arc<str>, assignments: HashMap<Arc<str>, Bytes> },
+    /// A static member has joined under a new id, without a rebalance. Its response waits until that is durable.
+    StaticMemberReplaced { reply: oneshot::Sender<JoinResult>, response: JoinResponse },
+}
+
+/// Deadline of the join phase.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum JoinTimer {
+    /// The initial rebalance delay. New members extend it beyond `at` by at most `remaining`.
+    Initial {
+        at: Instant,
+        remaining: Duration,
+    },
+    Rebalance {
+        at: Instant,
+    },
+}
+
+pub(super) struct ClassicGroup {
+    pub(super) id: Arc<str>,
+    pub(super) settings: Arc<GroupCoordinatorSettings>,
+    pub(super) state: GroupState,
+    /// Start of the state (milliseconds since 1970); -1 if the stored group does not have it.
+    pub(super) state_since_ms: i64,
+    pub(super) generation: i32,
+    pub(super) protocol_type: Option<Arc<str>>,
+    pub(super) protocol: Option<Arc<str>>,
+    pub(super) leader: Option<Arc<str>>,
+    /// In the order of joining.
+    pub(super) members: IndexMap<Arc<str>, ClassicMember>,
+    /// Member ids by instance id.
+    pub(super) static_members: HashMap<Arc<str>, Arc<str>>,
+    /// Ids of clients that have to join again with them, and until when.
+    pub(super) pending_join: HashMap<Arc<str>, Instant>,
+    /// Members of this generation without a SyncGroup.
+    pub(super) pending_sync: HashSet<Arc<str>>,
+    pub(super) join_timer: Option<JoinTimer>,
+    /// Whether a member has joined since the initial delay was last extended.
+    pub(super) new_member_added: bool,
+    pub(super) sync_deadline: Option<Instant>,
+    /// Stored by the coordinator before it releases the group's lock.
+    pub(super) metadata_writes: Vec<MetadataWrite>,
+}
+
+impl ClassicGroup {
+    pub(super) fn new(id: Arc<str>, settings: Arc<GroupCoordinatorSettings>, now: CurrentTime) -> Self {
+        Self {
+            id,
+            settings,
+            state: GroupState::Empty,
+            state_since_ms: now.wall_ms,
+            generation: 0,
+            protocol_type: None,
+            protocol: None,
+            leader: None,
+            members: IndexMap::new(),
+            static_members: HashMap::new(),
+            pending_join: HashMap::new(),
+            pending_sync: HashSet::new(),
+            join_timer: None,
+            new_member_added: false,
+            sync_deadline: None,
+            metadata_writes: Vec::new(),
+        }
+    }
+
+    /// A group from its record, with new sessions for its members.
+    pub(super) fn from_record(
+        id: Arc<str>,
+        value: GroupMetadataValue,
+        settings: Arc<GroupCoordinatorSettings>,
+        now: CurrentTime,
+    ) -> Self {
+        let mut group = Self::new(id, settings, now);
+        group.generation = value.generation;
+        group.protocol_type = Some(value.protocol_type).filter(|name| !name.is_empty());
+        group.state_since_ms = value.state_timestamp;
+        for member in value.members {
+            let member = ClassicMember::from_record(member, value.protocol.as_ref(), now.at);
+            if let Some(instance) = &member.instance {
+                group.static_members.insert(Arc::clone(instance), Arc::clone(&member.id));
+            }
+            group.members.insert(Arc::clone(&member.id), member);
+        }
+        if !group.members.is_empty() {
+            group.state = GroupState::Stable;
+            group.protocol = value.protocol;
+            let leader = value.leader.filter(|leader| group.members.contains_key(leader));
+            group.leader = leader.or_else(|| group.members.keys().next().cloned());
+        }
+        group
+    }
+
+    /// The group's record. `assignments` are new ones, which the members get when the record is durable.
+    pub(super) fn to_record(&self, assignments: Option<&HashMap<Arc<str>, Bytes>>) -> GroupMetadataValue {
+        let protocol = self.protocol.as_deref().unwrap_or_default();
+        let assignment = |member: &ClassicMember| match assignments {
+            Some(assignments) => assignments.get(&member.id).cloned().unwrap_or_default(),
+            None => member.assignment.clone(),
+        };
+        GroupMetadataValue {
+            protocol_type: self.protocol_type.clone().unwrap_or_default(),
+            generation: self.generation,
+            protocol: self.protocol.clone(),
+            leader: self.leader.clone(),
+            state_timestamp: self.state_since_ms,
+            members: self.members.values().map(|member| member.to_record(protocol, assignment(member))).collect(),
+        }
+    }
+
+    pub(super) fn transition(&mut self, state: GroupState, now: CurrentTime) {
+        self.state = state;
+        self.state_since_ms = now.wall_ms;
+    }
+
+    pub(super) fn is_leader(&self, member: &str) -> bool {
+        self.leader.as_deref() == Some(member)
+    }
+
+    /// Whether the member id and the instance id belong to the same member of this group.
+    pub(super) fn check_member(&self, member: &str, instance: Option<&Arc<str>>) -> Result<(), ResponseError> {
+        if let Some(instance) = instance {
+            match self.static_members.get(instance) {
+                None => return Err(ResponseError::UnknownMemberId),
+                Some(current) if &**current != member => return Err(ResponseError::FencedInstanceId),
+                Some(_) => {}
+            }
+        }
+        if self.members.contains_key(member) { Ok(()) } else { Err(ResponseError::UnknownMemberId) }
+    }
+
+    /// Adds a member. The first one is the leader and determines the protocol type.
+    pub(super) fn add(&mut self, member: ClassicMember, protocol_type: Arc<str>) {
+        if self.members.is_empty() {
+            self.protocol_type = Some(protocol_type);
+        }
+        if let Some(instance) = &member.instance {
+            self.static_members.insert(Arc::clone(instance), Arc::clone(&member.id));
+        }
+        self.leader.get_or_insert_with(|| Arc::clone(&member.id));
+        self.pending_join.remove(&member.id);
+        self.members.insert(Arc::clone(&member.id), member);
+    }
+
+    /// Removes a member. If it was the leader, the earliest of the others becomes it.
+    pub(super) fn remove(&mut self, id: &str) -> Option<ClassicMember> {
+        let member = self.members.shift_remove(id)?;
+        if let Some(instance) = &member.instance {
+            self.static_members.remove(instance);
+        }
+        if self.is_leader(id) {
+            self.leader = self.members.keys().next().cloned();
+        }
+        self.pending_sync.remove(id);
+        Some(member)
+    }
+
+    /// The longest rebalance timeout of all members.
+    pub(super) fn rebalance_timeout(&self) -> Duration {
+        self.members.values().map(|member| member.rebalance_timeout).max().unwrap_or_default()
+    }
+
+    /// Approximate size of all members in the group's record (bytes).
+    pub(super) fn bytes(&self) -> usize {
+        self.members.values().map(ClassicMember::bytes).sum()
+    }
+
+    /// Whether all members support one of these protocols.
+    pub(super) fn supports_any<'a>(&self, protocol_type: &str, mut names: impl Iterator<Item = &'a Arc<str>>) -> bool {
+        if self.state == GroupState::Empty {
+            return !protocol_type.is_empty() && names.next().is_some();
+        }
+        self.protocol_type.as_deref() == Some(protocol_type)
+            && names.any(|name| self.members.values().all(|member| member.supports(name)))
+    }
+
+    /// The protocol that all members support and most prefer.
+    pub(super) fn select_protocol(&self) -> Option<Arc<str>> {
+        let is_common = |name: &str| self.members.values().all(|member| member.supports(name));
+        let candidates: HashSet<Arc<str>> = self
+            .members
+            .first()?
+            .1
+            .protocols
+            .iter()
+            .map(|protocol| Arc::clone(&protocol.name))
+            .filter(|name| is_common(name))
+            .collect();
+        let mut votes: IndexMap<&Arc<str>, usize> = IndexMap::new();
+        for member in self.members.values() {
+            if let Some(vote) = member.protocols.iter().map(|p| &p.name).find(|name| candidates.contains(*name)) {
+                *votes.entry(vote).or_default() += 1;
+            }
+        }
+        let most = *votes.values().max()?;
+        votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| Arc::clone(name))
+    }
+
+    /// All members with their metadata for the selected protocol, for the leader.
+    pub(super) fn response_members(&self) -> Vec<JoinResponseMember> {
+        let protocol = self.protocol.as_deref().unwrap_or_default();
+        let response = |member: &ClassicMember| JoinResponseMember {
+            id: Arc::clone(&member.id),
+            instance: member.instance.clone(),
+            metadata: member.metadata(protocol),
+        };
+        self.members.values().map(response).collect()
+    }
+
+    /// The response to a member's JoinGroup.
+    pub(super) fn join_response(&self, member: &Arc<str>, with_members: bool) -> JoinResponse {
+        JoinResponse {
+            generation: self.generation,
+            protocol_type: self.protocol_type.clone(),
+            protocol: self.protocol.clone(),
+            leader: self.leader.clone().unwrap_or_default(),
+            member: Arc::clone(member),
+            skip_assignment: false,
+            members: if with_members { self.response_members() } else { Vec::new() },
+        }
+    }
+
+    /// Refuses waiting requests, and cancels the metadata writes and timers of a rebalance.
+    pub(super) fn cancel_pending(&mut self, code: ResponseError) {
+        for member in self.members.values_mut() {
+            let id = Arc::clone(&member.id);
+            member.refuse(code, id);
+        }
+        self.metadata_writes.clear();
+        self.join_timer = None;
+        self.sync_deadline = None;
+    }
+
+    /// The next time for [`Self::expire_deadlines`].
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        let join = self.join_timer.map(|timer| match timer {
+            JoinTimer::Initial { at, .. } | JoinTimer::Rebalance { at } => at,
+        });
+        let sessions = self.members.values().filter_map(|member| member.deadline);
+        let pending = self.pending_join.values().copied();
+        sessions.chain(pending).chain(join).chain(self.sync_deadline).min()
+    }
+}
