@@ -33,7 +33,7 @@ impl ServerObserver {
             let until = tls.expires_at_ms() / 1_000;
             return (until <= now).then(|| {
                 let path = path.display();
-                format!("clients refuse the certificate in {path}: it ended on {}; replace the file", date(until))
+                format!("the certificate in {path} expired on {}, so clients refuse it; replace the file", date(until))
             });
         }
         // The broker renews its own certificate. It cannot replace the authority, because clients trust only this
@@ -41,9 +41,9 @@ impl ServerObserver {
         let (from, until) = self.trust.authority_validity();
         (!(from..until).contains(&now)).then(|| {
             format!(
-                "clients refuse the broker's certificate: the authority that signs it is valid from {} to {}, and this machine's clock \
-                 shows {}; set the clock, or if it is right, replace the authority: lockgate cluster rotate-ca begin (before it \
-                 request, if another PKI signs the authority), then switch and finish",
+                "clients refuse the broker's certificate: its CA is valid from {} to {}, and this machine's clock \
+                 shows {}; correct the clock, or if it is right, rotate the CA: lockgate cluster rotate-ca begin (run \
+                 request first if another PKI signs the CA), then switch and finish",
                 date(from),
                 date(until),
                 date(now)
@@ -77,7 +77,7 @@ impl ServerObserver {
 
 fn date(seconds: i64) -> String {
     OffsetDateTime::from_unix_timestamp(seconds)
-        .map_or_else(|_| "a time beyond all dates".to_owned(), |at| at.date().to_string())
+        .map_or_else(|_| "a date out of range".to_owned(), |at| at.date().to_string())
 }
 
 #[cfg(test)]
@@ -112,7 +112,7 @@ mod tests {
         let server = Server::start(config, components).await.unwrap_or_else(|error| panic!("{error:#}"));
         server.ready().await;
         clock.advance(11 * 365 * DAY_MS);
-        let reason = server.observer.not_ready().expect("the authority has ended");
+        let reason = server.observer.not_ready().expect("the CA has expired");
         assert!(reason.contains("to 2037-01-12") && reason.contains("shows 2038-01-12"), "{reason}");
         for step in [AuthorityStep::Begin, AuthorityStep::Switch] {
             clock.advance(DAY_MS);
@@ -120,7 +120,7 @@ mod tests {
         }
         assert_eq!(server.observer.not_ready(), None);
         clock.advance(-20 * 365 * DAY_MS);
-        let reason = server.observer.not_ready().expect("there was no Lockgate then");
+        let reason = server.observer.not_ready().expect("the CA is not valid yet");
         assert!(reason.contains("valid from 2026-09-01"), "{reason}");
         server.stop().await.unwrap_or_else(|error| panic!("{error:#}"));
     }

@@ -20,11 +20,11 @@ use crate::{Components, Server};
 const PRICES: [(RequestKind, f64); 4] =
     [(RequestKind::Put, 0.005), (RequestKind::Get, 0.0004), (RequestKind::List, 0.005), (RequestKind::Delete, 0.0)];
 /// Long enough for all periodic requests except garbage collection, which runs every few minutes.
-const WATCHED: Duration = Duration::from_secs(30);
-/// RequestStats of the start have ended by then: users, internal topics, first manifests.
-const SETTLED: Duration = Duration::from_secs(10);
+const MEASUREMENT_TIME: Duration = Duration::from_secs(30);
+/// The requests of the start are complete by then: users, internal topics, first manifests.
+const WARM_UP_TIME: Duration = Duration::from_secs(10);
 /// Limit for the cost of requests (US dollars per month and cluster).
-const AFFORDABLE: f64 = 15.0;
+const MAX_MONTHLY_COST: f64 = 15.0;
 /// Longer than all leases, and than SlateDB retries a request.
 const OUTAGE: Duration = Duration::from_secs(20);
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -57,7 +57,7 @@ fn serves(server: &Server) -> bool {
 async fn until(what: &str, holds: impl Fn() -> bool) {
     let began = Instant::now();
     while !holds() {
-        assert!(began.elapsed() < TIMEOUT, "waited in vain: {what}");
+        assert!(began.elapsed() < TIMEOUT, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -65,9 +65,9 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_cluster_request_costs_stay_below_limit() {
     let (server, requests) = start(Arc::new(InMemory::new())).await;
-    tokio::time::sleep(SETTLED).await;
+    tokio::time::sleep(WARM_UP_TIME).await;
     let (before, began) = (RequestKind::ALL.map(|kind| requests.of(kind).requests), Instant::now());
-    tokio::time::sleep(WATCHED).await;
+    tokio::time::sleep(MEASUREMENT_TIME).await;
     let months = began.elapsed().as_secs_f64() / (30.0 * 86_400.0);
     let mut monthly = 0.0;
     for ((kind, price), before) in PRICES.into_iter().zip(before) {
@@ -76,7 +76,7 @@ async fn idle_cluster_request_costs_stay_below_limit() {
         println!("{}: {:.1} a minute", kind.name(), asked / began.elapsed().as_secs_f64() * 60.0);
     }
     println!("${monthly:.2} a month");
-    assert!(monthly < AFFORDABLE, "an idle cluster costs ${monthly:.2} a month");
+    assert!(monthly < MAX_MONTHLY_COST, "an idle cluster costs ${monthly:.2} a month");
     server.stop().await.unwrap_or_else(|error| panic!("{error:#}"));
 }
 
@@ -87,7 +87,7 @@ async fn shards_are_served_again_after_bucket_outage() {
     store.fail(true);
     until("no lease is left", || !serves(&server)).await;
     tokio::time::sleep(OUTAGE).await;
-    assert!(!serves(&server), "what is read may be out of date");
+    assert!(!serves(&server), "reads may be stale");
     assert!(requests.unanswered_for().is_some_and(|waited| waited >= OUTAGE));
     store.fail(false);
     until("every shard is served again", || serves(&server)).await;

@@ -15,12 +15,12 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Why a connection is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub(super) enum ConnectionLimit {
-    #[error("the broker has all the connections it may have (limits.connections)")]
+    #[error("connection limit reached (limits.connections)")]
     Total,
-    #[error("this address has all the connections it may have (limits.connections_per_address)")]
+    #[error("connection limit for this address reached (limits.connections_per_address)")]
     Address,
     #[error(
-        "the files that are left of those the process may open are reserved for storage; raise the limit (LimitNOFILE=, ulimit -Hn)"
+        "too many open files: the remaining file descriptors are reserved for storage; raise the limit (LimitNOFILE=, ulimit -Hn)"
     )]
     Descriptors,
 }
@@ -123,8 +123,8 @@ mod tests {
     fn permits_count_connections_until_dropped() {
         let connections = ConnectionLimiter::new(3, 2);
         let (one, two) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
-        let first = connections.admit(one).expect("the first of its address");
-        let _second = connections.admit(one).expect("the second of its address");
+        let first = connections.admit(one).expect("first connection of the address");
+        let _second = connections.admit(one).expect("second connection of the address");
         assert_eq!(connections.admit(one).err(), Some(ConnectionLimit::Address));
         let _third = connections.admit(two).expect("another address");
         assert_eq!(connections.admit(two).err(), Some(ConnectionLimit::Total));

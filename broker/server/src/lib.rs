@@ -67,7 +67,7 @@ pub struct Server {
     accepting: CancellationToken,
     connections: TaskTracker,
     /// Stops background tasks such as retention, group timers and certificate renewal.
-    upkeep: CancellationToken,
+    stop_tasks: CancellationToken,
     tasks: TaskTracker,
     /// `None` for a single broker.
     cluster: Option<ClusterRuntime>,
@@ -113,7 +113,7 @@ impl Server {
         let services =
             services::build(&config, &clock, &storage, metrics, tokens.clone(), schemas.clone(), console.clone());
         let mut server = Self::new(services, schemas, console, storage, &listeners, http_tls.clone(), leave);
-        server.spawn_upkeep(tokens);
+        server.spawn_background_tasks(tokens);
         // Health checks have to succeed while the broker still waits for its cluster.
         if let Some(http) = http {
             server.serve_operations(http, http_tls, hosts).await?;
@@ -158,7 +158,7 @@ impl Server {
             addresses: listeners.iter().map(|(bound, _)| (bound.name.clone(), bound.address)).collect(),
             accepting: services.stopping.clone(),
             connections: TaskTracker::new(),
-            upkeep: CancellationToken::new(),
+            stop_tasks: CancellationToken::new(),
             tasks: TaskTracker::new(),
             cluster,
             grace: Duration::from_secs(services.config.limits.stop_seconds),
@@ -167,32 +167,32 @@ impl Server {
     }
 
     /// Starts the background tasks that clients do not wait for.
-    fn spawn_upkeep(&self, tokens: Option<Arc<TokenVerifier>>) {
+    fn spawn_background_tasks(&self, tokens: Option<Arc<TokenVerifier>>) {
         let services = &self.services;
         let ownership = if self.cluster.is_some() { PartitionOwnership::Assigned } else { PartitionOwnership::All };
         for &kind in CoordinatorKind::ALL {
-            self.tasks.spawn(services.coordinator(kind).run(ownership, self.upkeep.clone()));
+            self.tasks.spawn(services.coordinator(kind).run(ownership, self.stop_tasks.clone()));
         }
         if let Some(tokens) = tokens {
-            self.tasks.spawn(tokens.keys.clone().run(self.upkeep.clone()));
+            self.tasks.spawn(tokens.keys.clone().run(self.stop_tasks.clone()));
         }
         self.tasks.spawn(
-            services.clients.quotas.clone().follow_catalog(services.cluster.catalog.clone(), self.upkeep.clone()),
+            services.clients.quotas.clone().follow_catalog(services.cluster.catalog.clone(), self.stop_tasks.clone()),
         );
         let interval = Duration::from_millis(services.config.maintenance_interval_ms);
-        self.tasks.spawn(self.logs.clone().run_maintenance(interval, self.upkeep.clone()));
+        self.tasks.spawn(self.logs.clone().run_maintenance(interval, self.stop_tasks.clone()));
         for (_, tls) in &self.observer.tls {
-            self.tasks.spawn(tls.clone().watch(self.upkeep.clone()));
+            self.tasks.spawn(tls.clone().watch(self.stop_tasks.clone()));
         }
-        self.spawn_until_upkeep_ends(self.schemas.replica.clone().follow(services.clone()));
+        self.spawn_until_stopped(self.schemas.replica.clone().follow(services.clone()));
         self.console.source.get_or_init(|| Arc::<ServerObserver>::downgrade(&self.observer));
-        self.spawn_until_upkeep_ends(record_history(self.console.clone(), services.clone()));
+        self.spawn_until_stopped(record_history(self.console.clone(), services.clone()));
         let observer = self.observer.clone();
-        self.spawn_until_upkeep_ends(async move { observer.watch_certificates().await });
+        self.spawn_until_stopped(async move { observer.watch_certificates().await });
     }
 
-    fn spawn_until_upkeep_ends(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.spawn(self.upkeep.clone().run_until_cancelled_owned(task));
+    fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(self.stop_tasks.clone().run_until_cancelled_owned(task));
     }
 
     /// Starts the listeners, and publishes the addresses for the first connection of clients.
@@ -200,7 +200,7 @@ impl Server {
         let limits = &self.services.config.limits;
         let limiter = ConnectionLimiter::new(limits.connections, limits.connections_per_address);
         let budget = MemoryBudget::new(limits.in_flight_bytes, limits.request_bytes);
-        let pace = ConnectionRateLimiter::new(limits.connection_creation_rate, clock.clone());
+        let rate_limiter = ConnectionRateLimiter::new(limits.connection_creation_rate, clock.clone());
         // The registry's listener follows those in `[[listeners]]`.
         let kafka_listeners = self.services.config.listeners.len();
         let bootstrap = listener::bootstrap_listeners(listeners[..kafka_listeners].iter().map(|(bound, _)| bound));
@@ -212,7 +212,7 @@ impl Server {
                 } else {
                     ListenerApi::SchemaRegistry(self.schemas.clone())
                 },
-                paces: [pace.clone(), bound.pace(clock.clone())],
+                rate_limiters: [rate_limiter.clone(), bound.rate_limiter(clock.clone())],
                 bound,
                 tls,
                 services: self.services.clone(),
@@ -230,7 +230,7 @@ impl Server {
         };
         // In a cluster, the controller publishes the addresses of all brokers.
         let (startup_check, observer) = (cluster.startup_check.clone(), self.observer.clone());
-        self.spawn_until_upkeep_ends(async move {
+        self.spawn_until_stopped(async move {
             let report = |missing| _ = observer.stage.send_replace(StartStage::WaitingFor(missing));
             startup_check.wait_until_complete(report).await;
             observer.stage.send_replace(StartStage::Started);
@@ -314,7 +314,7 @@ impl Server {
         if tokio::time::timeout(self.grace, changes.wait()).await.is_err() {
             tracing::warn!(left = changes.len(), "catalog changes still running after the grace period");
         }
-        self.upkeep.cancel();
+        self.stop_tasks.cancel();
         self.tasks.close();
         if tokio::time::timeout(self.grace, self.tasks.wait()).await.is_err() {
             tracing::warn!(left = self.tasks.len(), "background tasks still running after the grace period");

@@ -52,7 +52,7 @@ pub(super) fn bind_all(listeners: &[ListenerSettings]) -> anyhow::Result<Vec<Bou
 }
 
 fn failure(listener: &ListenerSettings) -> String {
-    format!("listener `{}` cannot be bound to {}", listener.name, listener.bind)
+    format!("cannot bind listener `{}` to {}", listener.name, listener.bind)
 }
 
 fn bind(listener: &ListenerSettings) -> anyhow::Result<BoundListener> {
@@ -137,7 +137,7 @@ impl BoundListener {
         Ok(Some(tls.with_context(|| format!("listener `{}`", self.name))?))
     }
 
-    pub(super) fn pace(&self, clock: Arc<dyn Clock>) -> Option<Arc<ConnectionRateLimiter>> {
+    pub(super) fn rate_limiter(&self, clock: Arc<dyn Clock>) -> Option<Arc<ConnectionRateLimiter>> {
         ConnectionRateLimiter::new(self.settings.connection_creation_rate, clock)
     }
 
@@ -186,7 +186,7 @@ pub(super) struct ListenerTask {
     pub(super) api: ListenerApi,
     pub(super) bound: BoundListener,
     /// Limits for new connections per second, of the broker and of the listener.
-    pub(super) paces: [Option<Arc<ConnectionRateLimiter>>; 2],
+    pub(super) rate_limiters: [Option<Arc<ConnectionRateLimiter>>; 2],
     pub(super) tls: Option<Arc<ListenerTls>>,
     pub(super) services: Arc<Services>,
     pub(super) limiter: ConnectionLimiter,
@@ -202,8 +202,8 @@ impl ListenerTask {
         while let Some(accepted) = stop.run_until_cancelled(self.bound.socket.accept()).await {
             match accepted {
                 Ok((stream, address)) => {
-                    for pace in self.paces.iter().flatten() {
-                        if stop.run_until_cancelled(pace.wait()).await.is_none() {
+                    for limiter in self.rate_limiters.iter().flatten() {
+                        if stop.run_until_cancelled(limiter.wait()).await.is_none() {
                             return;
                         }
                     }
@@ -302,13 +302,13 @@ async fn serve_tls(
             refuse(&format!("TLS handshake: {}", refusal.unwrap_or_else(|| error.to_string())));
             return close_after_alert(stream).await;
         }
-        Err(_) => return refuse("the TLS handshake took too long"),
+        Err(_) => return refuse("TLS handshake timed out"),
     };
     // With SASL, the certificate only allows the connection, and SASL determines the principal.
     if peer.sasl.is_none() {
         match tls.principal(stream.peer_certificates()) {
             Some(principal) => peer.principal = principal,
-            None => return refuse("no mapping rule fits the client certificate's subject"),
+            None => return refuse("no mapping rule matches the client certificate's subject"),
         }
     }
     api.serve(stream, peer, services, budget, stop).await;

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use super::metrics_targets::{metrics_address, targets};
 
 /// A bucket counts as unavailable after this time without a response, and as too slow if a write waits for this time.
-const BUCKET_SILENCE_LIMIT: Duration = Duration::from_secs(10);
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Progress of the start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(super) struct ServerObserver {
     pub(super) services: Arc<Services>,
     pub(super) schemas: Arc<Replica>,
     pub(super) store: Arc<dyn Store>,
-    /// RequestStats to the cluster's bucket.
+    /// Requests to the cluster's bucket.
     pub(super) requests: Option<Arc<RequestStats>>,
     /// By listener.
     pub(super) tls: Vec<(Arc<str>, Arc<ListenerTls>)>,
@@ -66,23 +66,23 @@ impl ServerObserver {
         let undurable = self.cluster.as_ref().and_then(ClusterObserver::oldest_pending_write);
         let refused = self.requests.as_ref().and_then(|requests| requests.writes_failing_for());
         let starting = match *self.stage.borrow() {
-            StartStage::Starting => Some("clients are not served yet"),
+            StartStage::Starting => Some("the broker is starting"),
             StartStage::WaitingFor(missing) => Some(missing),
             StartStage::Started => None,
         };
         let reasons = [
-            (self.services.stopping.is_cancelled(), "the broker stops"),
-            (unanswered.is_some_and(|waited| waited >= BUCKET_SILENCE_LIMIT), "the bucket does not answer"),
+            (self.services.stopping.is_cancelled(), "the broker is shutting down"),
+            (unanswered.is_some_and(|waited| waited >= BUCKET_TIMEOUT), "the bucket does not answer"),
             (
-                undurable.max(refused).is_some_and(|waited| waited >= BUCKET_SILENCE_LIMIT),
-                "writes wait for the bucket, which is slow or refuses them",
+                undurable.max(refused).is_some_and(|waited| waited >= BUCKET_TIMEOUT),
+                "writes to the bucket are slow or failing",
             ),
-            (self.services.cluster.membership.is_draining(), "the broker hands its shards over, and takes none"),
+            (self.services.cluster.membership.is_draining(), "the broker is draining and accepts no shards"),
             (
                 self.cluster.as_ref().is_some_and(|cluster| !cluster.trusts_clock()),
-                "the machine's clock is wrong or was not compared yet, so that the broker takes no shards",
+                "the system clock is wrong or not checked yet, so the broker accepts no shards",
             ),
-            (!self.services.cluster.membership.has_current_catalog(), "the cluster's controller was not heard lately"),
+            (!self.services.cluster.membership.has_current_catalog(), "no recent contact with the controller"),
             (starting.is_some(), starting.unwrap_or_default()),
         ];
         let found = reasons.into_iter().find(|(holds, _)| *holds).map(|(_, reason)| reason);
@@ -93,8 +93,8 @@ impl ServerObserver {
     fn loading_coordinator(&self) -> Option<&'static str> {
         let loading = CoordinatorKind::ALL.iter().find(|&&kind| self.services.coordinator(kind).is_loading())?;
         Some(match loading {
-            CoordinatorKind::Group => "consumer groups are still being read from their log",
-            CoordinatorKind::Transaction => "transactions are still being read from their log",
+            CoordinatorKind::Group => "consumer groups are still loading",
+            CoordinatorKind::Transaction => "transactions are still loading",
         })
     }
 

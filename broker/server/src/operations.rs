@@ -23,7 +23,7 @@ pub(super) async fn bind(settings: &config::HttpSettings) -> anyhow::Result<Opti
         return Ok(None);
     }
     let bound = OperationsListener::bind(settings.bind).await;
-    let place = || format!("the operations listener (`http.bind`) cannot be bound to {}", settings.bind);
+    let place = || format!("cannot bind the operations listener (`http.bind`) to {}", settings.bind);
     Ok(Some(bound.with_context(place)?))
 }
 
@@ -38,7 +38,7 @@ pub(super) async fn serve_health_during<T>(
     let operations = OperationsSources {
         metrics: Box::new(String::new),
         targets: Box::new(String::new),
-        not_ready: Box::new(|| Some("the bucket is looked at".to_owned())),
+        not_ready: Box::new(|| Some("the broker is opening the bucket".to_owned())),
         token: MetricsToken::Unknown,
         console: None,
     };
@@ -60,7 +60,7 @@ impl Server {
             None if settings.bind.ip().is_loopback() => MetricsToken::None,
             None => {
                 let token = Arc::new(ArcSwap::from_pointee(self.trust.metrics_token().await?));
-                self.spawn_until_upkeep_ends(refresh_token(self.trust.clone(), token.clone()));
+                self.spawn_until_stopped(refresh_token(self.trust.clone(), token.clone()));
                 MetricsToken::Shared(token)
             }
         };
@@ -74,7 +74,7 @@ impl Server {
         };
         let tls = tls.map(|tls| -> TlsConfigSource { Arc::new(move || tls.config()) });
         self.addresses.push(("http".into(), address));
-        self.tasks.spawn(http.run(tls, operations, self.upkeep.clone()));
+        self.tasks.spawn(http.run(tls, operations, self.stop_tasks.clone()));
         Ok(())
     }
 

@@ -127,8 +127,8 @@ fn open_store(
     };
     let settings = LocalSettings { path: config.data.clone(), durability, reserve_bytes: config.reserve_bytes };
     let store = LocalStore::open(settings, file_system, clock)?;
-    if let Some(pace) = NonZeroU64::new(config.scrub_bytes_per_second) {
-        store.start_scrubber(pace, SCRUB_DELAY).context("cannot start a thread")?;
+    if let Some(rate) = NonZeroU64::new(config.scrub_bytes_per_second) {
+        store.start_scrubber(rate, SCRUB_DELAY).context("cannot start a thread")?;
     }
     store.observe_flushes(move |took| metrics.flush_seconds.observe(took.as_secs_f64()));
     Ok(store)
@@ -145,14 +145,11 @@ async fn open_catalog(
     let logs = LogManager::new(store, clock.clone());
     let opened = logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), first_start).await;
     opened.with_context(|| {
-        format!("opening the catalog (partition {} in the data folder, which must be there)", CATALOG_PARTITION.topic)
+        format!("opening the catalog (partition {} must exist in the data folder)", CATALOG_PARTITION.topic)
     })?;
     let loaded = Catalog::load(Box::new(PartitionCatalogLog::new(logs.clone(), clock))).await;
     let catalog = loaded.with_context(|| {
-        format!(
-            "reading the catalog in {} (restore the folder from a backup when it is damaged)",
-            config.data.display()
-        )
+        format!("reading the catalog in {} (if it is damaged, restore the folder from a backup)", config.data.display())
     })?;
     let known = known_partitions(&catalog.image(), config);
     logs.load(known, &[CATALOG_PARTITION]).await.context("opening the partitions")?;

@@ -105,7 +105,7 @@ fn decide(image: &CatalogImage, entries: &[EntryData]) -> Vec<EntryChange> {
         if !image.quotas.contains_key(&entity) && !records.is_empty() {
             entities_left = entities_left
                 .checked_sub(1)
-                .ok_or(format!("There are {} quotas, which is the limit.", limits::QUOTA_ENTITIES))?;
+                .ok_or(format!("Quota limit reached: there can be at most {} quotas.", limits::QUOTA_ENTITIES))?;
         }
         Ok(records)
     };
@@ -135,7 +135,7 @@ fn entity(entry: &EntryData) -> Result<QuotaEntity, String> {
         match name {
             Some("") => return Err(format!("Empty {kind} not supported")),
             Some(name) if name.len() > limits::QUOTA_NAME => {
-                return Err(format!("The name of a {kind} has at most {} bytes", limits::QUOTA_NAME));
+                return Err(format!("The name of a {kind} must be at most {} bytes long", limits::QUOTA_NAME));
             }
             _ => {}
         }
@@ -239,8 +239,8 @@ mod tests {
         assert_eq!(values.iter().map(|(key, value)| (*key, value.0)).collect::<Vec<_>>(), expected);
         let mut copy = CatalogImage::default();
         for record in image.snapshot() {
-            let json = serde_json::to_vec(&record).expect("a record is JSON");
-            copy.apply(&serde_json::from_slice(&json).expect("and is read again"));
+            let json = serde_json::to_vec(&record).expect("the record serializes");
+            copy.apply(&serde_json::from_slice(&json).expect("the record deserializes"));
         }
         assert_eq!(copy.quotas, image.quotas);
         apply(&mut image, &[entry(&alice, &[("producer_byte_rate", None), ("request_percentage", None)])]);

@@ -19,7 +19,7 @@ use super::{RequestContext, RequestHandler, Services};
 /// Kafka's limits for iterations.
 const MIN_ITERATIONS: i32 = 4096;
 const MAX_ITERATIONS: i32 = 16384;
-/// Longest user name, as SASL accepts it, and longest salt (octets).
+/// Longest user name, as SASL accepts it, and longest salt (bytes).
 const MAX_NAME: usize = 1024;
 const MAX_SALT: usize = 1024;
 /// Users in the catalog: they are all in memory.
@@ -105,7 +105,7 @@ fn duplicate() -> CredentialError {
 }
 
 fn too_many_users() -> CredentialError {
-    (ResponseError::PolicyViolation, format!("The cluster has {MAX_USERS} users, which is the limit."))
+    (ResponseError::PolicyViolation, format!("User limit reached: a cluster can have at most {MAX_USERS} users."))
 }
 
 fn mechanism_of(name: &str, code: i8) -> Result<ScramMechanism, CredentialError> {
@@ -114,7 +114,7 @@ fn mechanism_of(name: &str, code: i8) -> Result<ScramMechanism, CredentialError>
         return unacceptable("Username must not be empty".to_owned());
     }
     if name.len() > MAX_NAME {
-        return unacceptable(format!("The user name is longer than {MAX_NAME} octets"));
+        return unacceptable(format!("The user name is longer than {MAX_NAME} bytes"));
     }
     let mechanism = [ScramMechanism::Sha256, ScramMechanism::Sha512].into_iter().find(|known| *known as i8 == code);
     mechanism.ok_or_else(|| (ResponseError::UnsupportedSaslMechanism, "Unknown SCRAM mechanism".to_owned()))
@@ -135,16 +135,19 @@ fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<CatalogRecord, Credent
     let mechanism = mechanism_of(&upsertion.name, upsertion.mechanism)?;
     let unacceptable = |message: String| Err((ResponseError::UnacceptableCredential, message));
     if upsertion.iterations < MIN_ITERATIONS {
-        return unacceptable(format!("Too few iterations: {MIN_ITERATIONS} is the least"));
+        return unacceptable(format!("Too few iterations: the minimum is {MIN_ITERATIONS}"));
     }
     if upsertion.iterations > MAX_ITERATIONS {
-        return unacceptable(format!("Too many iterations: {MAX_ITERATIONS} is the most"));
+        return unacceptable(format!("Too many iterations: the maximum is {MAX_ITERATIONS}"));
     }
     if upsertion.salt.is_empty() || upsertion.salt.len() > MAX_SALT {
-        return unacceptable(format!("The salt has 1 to {MAX_SALT} octets"));
+        return unacceptable(format!("The salt must be 1 to {MAX_SALT} bytes long"));
     }
     if upsertion.salted_password.len() != mechanism.octets() {
-        return unacceptable(format!("The salted password has {} octets with this mechanism", mechanism.octets()));
+        return unacceptable(format!(
+            "The salted password must be {} bytes long for this mechanism",
+            mechanism.octets()
+        ));
     }
     let iterations = upsertion.iterations as u32;
     let salt = upsertion.salt.to_vec();

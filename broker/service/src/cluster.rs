@@ -1,7 +1,7 @@
 //! Which broker leads a partition or coordinates a group or transaction: this one, another one, or none at the moment.
 //!
 //! Partitions are read and coordinators answer under a lease. Without it another broker may have taken over, and this one would
-//! tell clients an old state.
+//! return stale state.
 
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ pub enum LeaderLocation {
 }
 
 impl ClusterServices {
-    /// A partition that the catalog has and this broker leads. Check the lease before telling what was read from it, see
+    /// A partition that the catalog has and this broker leads. Check the lease before returning what was read from it, see
     /// [`Self::check_lease`].
     pub fn partition(&self, topic: &Topic, index: i32) -> Result<Arc<Partition>, LogError> {
         // LogManager may have partitions that are being created, or were left by a change that failed.

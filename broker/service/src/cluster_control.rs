@@ -63,13 +63,11 @@ pub(super) async fn execute_cluster_command(
         (Some(field), _, _) => drain(control, field).await.map(|()| Bytes::new()),
         (None, None, Some(field)) => match std::str::from_utf8(field) {
             Ok(address) => control.forget_broker(address).await.map(|()| Bytes::new()),
-            Err(_) => Err(invalid(format!("tagged field {FORGET_TAG} has to be a broker's address"))),
+            Err(_) => Err(invalid(format!("tagged field {FORGET_TAG} must be a broker address"))),
         },
         (None, Some(field), _) => match serde_json::from_slice(field) {
             Ok(rotation) => control.rotate(rotation).await,
-            Err(error) => {
-                Err(invalid(format!("tagged field {ROTATE_TAG} names nothing that can be replaced: {error}")))
-            }
+            Err(error) => Err(invalid(format!("tagged field {ROTATE_TAG} is not a valid rotation request: {error}"))),
         },
         (None, None, None) => return None,
     };
@@ -84,7 +82,7 @@ async fn drain(control: &dyn ClusterControl, field: &[u8]) -> Result<(), Control
     match *field {
         [a, b, c, d, drain @ (0 | 1)] => control.drain(BrokerId::from_be_bytes([a, b, c, d]), drain == 1).await,
         _ => Err(invalid(format!(
-            "tagged field {TAG} has to be a broker's id (4 bytes), and 1 to drain it or 0 to resume it"
+            "tagged field {TAG} must be a broker id (4 bytes), followed by 1 to drain it or 0 to resume it"
         ))),
     }
 }
@@ -114,7 +112,7 @@ pub async fn rotate_secret(trust: &ClusterTrust, catalog: &Catalog, rotation: Ro
 }
 
 fn to_json(result: &impl Serialize) -> Bytes {
-    serde_json::to_vec(result).expect("plain texts and numbers always become JSON").into()
+    serde_json::to_vec(result).expect("strings and numbers serialize to JSON").into()
 }
 
 /// Commands of a single broker.
@@ -154,12 +152,12 @@ impl ClusterControl for SingleBrokerControl {
     }
 
     fn drain(&self, _: BrokerId, _: bool) -> BoxFuture<'_, Result<(), ControlError>> {
-        let reason = "this broker is its whole cluster: nobody else can take its partitions".to_owned();
+        let reason = "cannot drain a single broker".to_owned();
         ready(Err(ControlError { code: ResponseError::InvalidRequest, reason })).boxed()
     }
 
     fn forget_broker(&self, _: &str) -> BoxFuture<'_, Result<(), ControlError>> {
-        ready(Err(invalid("this broker is its whole cluster".to_owned()))).boxed()
+        ready(Err(invalid("cannot forget a broker: this is a single broker, not a cluster".to_owned()))).boxed()
     }
 
     fn rotate(&self, rotation: Rotation) -> BoxFuture<'_, Result<Bytes, ControlError>> {
@@ -171,7 +169,7 @@ impl ClusterControl for SingleBrokerControl {
 pub fn encode_status(status: &ClusterStatus) -> Result<Bytes, ControlError> {
     let failed = |error: serde_json::Error| ControlError {
         code: ResponseError::UnknownServerError,
-        reason: format!("the status cannot be written: {error}"),
+        reason: format!("cannot serialize the status: {error}"),
     };
     serde_json::to_vec(status).map(Bytes::from).map_err(failed)
 }

@@ -62,10 +62,10 @@ pub(super) fn find_resource(
             Err((ResponseError::InvalidRequest, "Default group resources are not allowed.".to_owned()))
         }
         GROUP if name.len() > MAX_NAME_BYTES => {
-            Err((ResponseError::InvalidRequest, format!("A group's name has at most {MAX_NAME_BYTES} bytes")))
+            Err((ResponseError::InvalidRequest, format!("A group id must be at most {MAX_NAME_BYTES} bytes long")))
         }
         GROUP => Ok(Resource::Group(name.to_owned())),
-        kind => Err((ResponseError::InvalidRequest, format!("Resources of type {kind} have no configs here"))),
+        kind => Err((ResponseError::InvalidRequest, format!("Unsupported resource type {kind}"))),
     }
 }
 
@@ -153,7 +153,7 @@ fn decide_change(
     }
     match find_resource(image, node_id, alteration.resource_type, &alteration.resource_name)? {
         Resource::Topic(topic) if topics::is_internal(topic.name.as_str()) => {
-            let message = format!("topic '{}' is kept by the broker itself, with fixed configs", topic.name);
+            let message = format!("cannot change the configs of internal topic '{}'", topic.name);
             Err((ResponseError::InvalidRequest, message))
         }
         Resource::Topic(topic) => {
@@ -172,7 +172,7 @@ fn decide_change(
             Ok(changed.then(|| CatalogRecord::Topic(Topic { configs, ..Topic::clone(&topic) })).into_iter().collect())
         }
         Resource::Broker => {
-            let message = "these configs hold for the whole cluster: change them with an empty broker name".to_owned();
+            let message = "these configs are cluster-wide: change them with an empty broker name".to_owned();
             Err((ResponseError::InvalidRequest, message))
         }
         Resource::BrokerDefaults => {

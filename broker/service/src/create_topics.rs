@@ -39,7 +39,7 @@ impl RequestHandler for CreateTopicsRequest {
             let name = topic.name.clone();
             if duplicates.iter().any(|other| **other == **name) {
                 if !results.iter().any(|result| result.name == name) {
-                    let message = format!("the request names topic '{}' more than once", &**name);
+                    let message = format!("duplicate topic '{}' in the request", &**name);
                     results.push(topic_error(name, (ResponseError::InvalidRequest, message)));
                 }
                 continue;
@@ -91,7 +91,7 @@ fn partition_count(services: &Services, topic: &NewTopic) -> i32 {
 }
 
 fn denied_error() -> (ResponseError, String) {
-    (ResponseError::TopicAuthorizationFailed, "not allowed to create this topic".to_owned())
+    (ResponseError::TopicAuthorizationFailed, "not authorized to create this topic".to_owned())
 }
 
 /// A manual assignment determines the number of partitions and replicas. Its brokers have to exist.
@@ -122,7 +122,8 @@ fn new_topic(topic: CreatableTopic, brokers: &[i32]) -> Result<NewTopic, (Respon
         let even = replicas > 0 && topic.assignments.iter().all(|assignment| assignment.broker_ids.len() == replicas);
         if !consecutive || !even {
             let message =
-                "a manual assignment names partitions 0, 1, 2 … once each, with equally many replicas".to_owned();
+                "a manual assignment must list partitions 0, 1, 2 … once each, with the same number of replicas"
+                    .to_owned();
             return Err((ResponseError::InvalidReplicaAssignment, message));
         }
         for assignment in &topic.assignments {

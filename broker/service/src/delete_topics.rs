@@ -16,7 +16,7 @@ use super::{RequestContext, RequestHandler, Services};
 
 /// First version that is refused when a quota is used up, instead of only being throttled (KIP-599).
 const STRICT_QUOTA: i16 = 5;
-const NAMED_TWICE: &str = "The topic is named more than once, by its name or by its id.";
+const DUPLICATE_TOPIC: &str = "Duplicate topic in the request, by name or by id.";
 
 impl RequestHandler for DeleteTopicsRequest {
     async fn handle(
@@ -91,7 +91,7 @@ fn split_invalid(
         Some(_) if !topic.topic_id.is_nil() => Some("You may not specify both topic name and topic id."),
         None if topic.topic_id.is_nil() => Some("Neither topic name nor id were specified."),
         Some(name) if names.get(name) > Some(&1) => Some("Duplicate topic name."),
-        _ if id(topic).is_some_and(|id| ids.get(&id) > Some(&1)) => Some(NAMED_TWICE),
+        _ if id(topic).is_some_and(|id| ids.get(&id) > Some(&1)) => Some(DUPLICATE_TOPIC),
         _ => None,
     };
     let (mut valid, mut invalid, mut reported) = (Vec::new(), Vec::new(), HashSet::new());
@@ -100,7 +100,7 @@ fn split_invalid(
             None => valid.push(topic),
             // One error per topic, as in Kafka.
             Some(why) if reported.insert(id(&topic).ok_or_else(|| topic.name.clone())) => {
-                let by_id = why == NAMED_TWICE;
+                let by_id = why == DUPLICATE_TOPIC;
                 let topic_id = id(&topic).filter(|_| by_id).unwrap_or(topic.topic_id);
                 invalid.push((topic.with_topic_id(topic_id), why.to_owned()));
             }

@@ -285,7 +285,7 @@ mod tests {
             (8, "1", ResponseError::InvalidRequest),
             (32, "", ResponseError::InvalidRequest),
         ] {
-            assert_eq!(describe(kind, name, &[]).expect_err("there is no such resource").0, error, "{kind} {name}");
+            assert_eq!(describe(kind, name, &[]).expect_err("resource not found").0, error, "{kind} {name}");
         }
     }
 }

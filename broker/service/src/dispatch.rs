@@ -85,7 +85,7 @@ async fn handle<R: RequestHandler>(
         Err((refusal, decoded)) => R::refuse(refusal, &decoded, context),
     };
     let response = encode(&response, context.version, request.correlation_id)?;
-    // Handlers of quotas, such as CreateTopics, tell it in their response.
+    // Handlers of quotas, such as CreateTopics, report it in their response.
     let throttle_ms = throttle_time_ms(request.api, context.version, &response);
     Ok(ThrottledResponse { response, throttle_ms })
 }

@@ -103,7 +103,7 @@ fn no_leader_error(index: i32, election: Election) -> PartitionResult {
     partition_error(
         index,
         error,
-        "no broker can serve the partition now; the log of the broker that should says why".to_owned(),
+        "no leader is available for the partition; see the log of the broker that it is assigned to".to_owned(),
     )
 }
 

@@ -250,7 +250,7 @@ impl<'a> FetchReader<'a> {
             partition.check_epoch(-1)?;
             return Err(LogError::Refused {
                 code: ResponseError::OffsetOutOfRange,
-                message: format!("where epoch {} ended is not known", position.last_fetched_epoch),
+                message: format!("the end offset of leader epoch {} is unknown", position.last_fetched_epoch),
             });
         };
         // Deleted records cannot be compared.

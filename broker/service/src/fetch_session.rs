@@ -16,7 +16,7 @@ use rand::Rng;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// SessionTable that were not used for this long may be evicted for a new one (Kafka's value).
+/// Sessions that were not used for this long may be evicted for a new one (Kafka's value).
 const MIN_EVICTION_AGE: Duration = Duration::from_secs(120);
 /// Epoch of requests without a session, or that end one.
 const FINAL_EPOCH: i32 = -1;

@@ -11,7 +11,7 @@ use crate::schemas::{SchemaLogRequest, SchemaLogResponse};
 
 /// The other brokers of the cluster.
 pub trait PeerBrokers: Send + Sync + 'static {
-    /// Has the leader of a partition write a transaction marker.
+    /// Sends a transaction marker to the leader of its partition.
     fn write_marker(&self, to: Address, marker_request: MarkerRequest) -> BoxFuture<'_, MarkerOutcome>;
     /// Asks the coordinator of a transactional id for the partitions that do not belong to the transaction.
     fn add_or_verify(
@@ -25,6 +25,6 @@ pub trait PeerBrokers: Send + Sync + 'static {
         to: Address,
         request: SchemaLogRequest,
     ) -> BoxFuture<'_, Result<SchemaLogResponse, String>>;
-    /// Has a broker answer a client's request. Returns the body of the response, or why there is none.
+    /// Relays a client's request to a broker. Returns the body of the response, or why there is none.
     fn answer(&self, to: Address, request: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>>;
 }

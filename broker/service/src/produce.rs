@@ -285,19 +285,19 @@ impl BatchAppender<'_> {
 
     fn try_append(&mut self, topic: &Topic, data: &PartitionProduceData) -> Result<LogAppendInfo, AppendError> {
         if !self.seen.insert((topic.id, data.index)) {
-            let message = "the request names this partition more than once";
+            let message = "duplicate partition in the request";
             return Err(refused(ResponseError::InvalidRequest, message).into());
         }
         let partition = self.services.cluster.partition(topic, data.index)?;
         let records =
             data.records.clone().filter(|records| !records.is_empty()).ok_or_else(|| {
-                refused(ResponseError::InvalidRecord, "the request holds no records for this partition")
+                refused(ResponseError::InvalidRecord, "the request has no records for this partition")
             })?;
         let bytes = records.len() as u64;
         if !self.has_transactional_id && is_transactional(&records) {
             return Err(refused(
                 ResponseError::TransactionalIdAuthorizationFailed,
-                "a transactional batch, and the request names no transactional id",
+                "a transactional batch requires a transactional id in the request",
             )
             .into());
         }
@@ -311,7 +311,7 @@ impl BatchAppender<'_> {
             if code.is_retriable() || code == ResponseError::ConcurrentTransactions {
                 partition.note_refusal(&records);
             }
-            refused(code, "the transaction's coordinator does not allow it")
+            refused(code, "verification by the transaction coordinator failed")
         })?;
         let appended = partition.append_verified(records, self.acks, guard).map_err(|error| {
             // Without a lease, the state that refused the batch may be out of date.

@@ -40,18 +40,18 @@ pub(super) fn relay_field(request: &DescribeClusterRequest) -> Option<Bytes> {
 }
 
 impl Services {
-    /// Has the broker in the field answer the request, which may be this one. Returns the body of its response.
+    /// Relays the request to the broker that the field names, which may be this one. Returns the body of its response.
     pub(super) async fn relay(&self, context: &RequestContext, mut field: Bytes) -> Result<Bytes, ControlError> {
-        let short = |_| invalid(format!("tagged field {TAG} is too short for a broker's id and a request"));
+        let short = |_| invalid(format!("tagged field {TAG} is too short for a broker id and a request"));
         let broker = field.try_get_i32().map_err(short)?;
         let api_key = field.try_get_i16().map_err(short)?;
         let version = field.try_get_i16().map_err(short)?;
         // The session needs room in the message, too.
         if field.len() > limits::PEER_REQUEST_BYTES / 2 {
-            return Err(invalid(format!("a request of {} bytes is too large for another broker", field.len())));
+            return Err(invalid(format!("a request of {} bytes is too large to relay to another broker", field.len())));
         }
         let Some((peers, address)) = self.cluster.peers.as_ref().zip(self.cluster.membership.address(broker)) else {
-            return Err(invalid(format!("there is no broker {broker} to ask")));
+            return Err(invalid(format!("cannot relay the request: broker {broker} not found")));
         };
         let request = RelayedRequest { session: Session::clone(&context.session), api_key, version, body: field };
         let response = peers.answer(address, request).await;
@@ -67,7 +67,7 @@ impl Services {
         let RelayedRequest { session, api_key, version, body } = request;
         let known = APIS.iter().find(|api| api.key as i16 == api_key && api.relay == Relay::Allowed);
         let Some(api) = known.filter(|api| api.supports(version)) else {
-            return Err(format!("requests {api_key} in version {version} are not answered for other brokers"));
+            return Err(format!("API key {api_key} version {version} cannot be relayed"));
         };
         let request = EncodedRequest { api, version, correlation_id: 0, client_id: None, body };
         let context = RequestContext {
@@ -80,7 +80,10 @@ impl Services {
         };
         let throttled = dispatch(self, context, request, None::<()>).await.map_err(|error| error.to_string())?;
         let header_version = api.key.response_header_version(version);
-        throttled.response.into_body(header_version).ok_or_else(|| "the answer is in files".to_owned())
+        throttled
+            .response
+            .into_body(header_version)
+            .ok_or_else(|| "a file-backed response cannot be relayed".to_owned())
     }
 }
 

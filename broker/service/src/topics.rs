@@ -46,13 +46,13 @@ pub struct NewTopic {
 pub enum TopicError {
     #[error(transparent)]
     Name(#[from] InvalidTopicName),
-    #[error("topic '{0}' exists already")]
+    #[error("topic '{0}' already exists")]
     Exists(TopicName),
     #[error("topic '{0}' collides with '{1}': names may not differ in '.' and '_' only")]
     Collides(TopicName, TopicName),
     #[error("{0}")]
     Partitions(String),
-    #[error("replication factor {0} is not possible: give -1 or at least 1")]
+    #[error("invalid replication factor {0}: must be -1 or at least 1")]
     ReplicationFactor(i16),
     #[error("{0}")]
     Config(String),
@@ -98,12 +98,12 @@ pub(super) fn check_replicas(brokers: &[BrokerId], known: &[i32]) -> Result<(), 
         return Err("a partition of a manual assignment has no replica".to_owned());
     }
     if let Some(unknown) = brokers.iter().find(|broker| !known.contains(&broker.0)) {
-        return Err(format!("a manual assignment names broker {}, which does not exist", unknown.0));
+        return Err(format!("a manual assignment lists broker {}, which does not exist", unknown.0));
     }
     let twice = brokers.iter().enumerate().find(|(at, broker)| brokers[..*at].contains(broker));
     match twice {
         Some((_, broker)) => {
-            Err(format!("a manual assignment names broker {} more than once for a partition", broker.0))
+            Err(format!("a manual assignment lists broker {} more than once for a partition", broker.0))
         }
         None => Ok(()),
     }
@@ -264,7 +264,7 @@ fn assign_shards(
     more: i32,
 ) -> Result<Vec<u32>, TopicError> {
     if image.data_shards == 0 && !services.cluster.membership.is_single_broker() {
-        let reason = "how many shards there are is not known yet".to_owned();
+        let reason = "the number of shards is not known yet".to_owned();
         return Err(TopicError::Catalog(CatalogError::NoController(reason)));
     }
     Ok(image.assign_shards(current, more))
@@ -303,7 +303,7 @@ fn check_topic_partitions(count: i32) -> Result<i32, TopicError> {
     match count {
         1..=limits::PARTITIONS_PER_TOPIC => Ok(count),
         count => Err(TopicError::Partitions(format!(
-            "{count} partitions are not possible: give 1 to {}",
+            "invalid partition count {count}: must be 1 to {}",
             limits::PARTITIONS_PER_TOPIC
         ))),
     }
@@ -316,7 +316,7 @@ fn check_partition_limit(image: &CatalogImage, more: i32, brokers: usize) -> Res
     match current + i64::from(more) <= most {
         true => Ok(()),
         false => Err(TopicError::Partitions(format!(
-            "{more} more partitions are not possible: there are {current}, and there may be {most}; delete topics first"
+            "partition limit reached: cannot add {more} to the existing {current} partitions, the limit is {most}; delete topics first"
         ))),
     }
 }
@@ -409,12 +409,12 @@ fn topic_with_partitions(
 
 fn check_partition_count(topic: &Topic, count: i32) -> Result<i32, TopicError> {
     if is_internal(topic.name.as_str()) {
-        return Err(TopicError::Reserved(format!("topic '{}' belongs to the broker", topic.name)));
+        return Err(TopicError::Reserved(format!("cannot change or delete internal topic '{}'", topic.name)));
     }
     let count = check_topic_partitions(count)?;
     if count <= topic.partitions {
         return Err(TopicError::Partitions(format!(
-            "topic '{}' has {} partitions; {count} would not be more",
+            "topic '{}' already has {} partitions; the new count {count} must be greater",
             topic.name, topic.partitions
         )));
     }
@@ -427,7 +427,7 @@ pub(super) async fn delete_topic(services: &Services, id: Uuid) -> Result<(), To
     let changed = services.cluster.catalog.change(|image| {
         let topic = image.topic_by_id(id).ok_or(TopicError::Unknown)?;
         if is_internal(topic.name.as_str()) {
-            return Err(TopicError::Reserved(format!("topic '{}' belongs to the broker", topic.name)));
+            return Err(TopicError::Reserved(format!("cannot change or delete internal topic '{}'", topic.name)));
         }
         Ok((vec![CatalogRecord::TopicDeleted { id }], topic.clone()))
     });

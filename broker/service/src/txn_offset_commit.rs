@@ -109,7 +109,7 @@ async fn verify_and_commit(
         .await
 }
 
-/// PRODUCER_FENCED is no error of TxnOffsetCommit.
+/// TxnOffsetCommit does not return PRODUCER_FENCED.
 fn client_error(error: ResponseError) -> ResponseError {
     match error {
         ResponseError::ProducerFenced => ResponseError::InvalidProducerEpoch,

@@ -50,7 +50,7 @@ impl<T> CoordinatorRuntime<T> {
         }
     }
 
-    /// Has an entry's partition unloaded and loaded again by a background task. The caller may hold the entry's lock.
+    /// Schedules a reload of an entry's partition. The caller may hold the entry's lock.
     pub fn schedule_reload(&self, entry: &CoordinatorEntry<T>) {
         self.add_failed(FailedPartition { index: entry.partition, load_epoch: Some(entry.load_epoch) });
     }
@@ -124,7 +124,7 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
         self.refuse_waiting(self.runtime().partitions.unassign(index));
     }
 
-    /// Unloads an entry's partition at once, and has it loaded again. [`Self::refuse_waiting`] runs within the call.
+    /// Unloads an entry's partition at once, and schedules a reload. [`Self::refuse_waiting`] runs within the call.
     fn reload_partition_of(&self, entry: &CoordinatorEntry<Self::State>) {
         let runtime = self.runtime();
         if let Some(partition) = runtime.partitions.get(entry.partition)
@@ -216,7 +216,7 @@ async fn load<C: Coordinator>(coordinator: Arc<C>, partition: Arc<CoordinatorPar
     }
 }
 
-/// Loads partitions again after a failed append.
+/// Reloads partitions after a failed append.
 async fn reload_failed<C: Coordinator>(coordinator: &Arc<C>) {
     let runtime = coordinator.runtime();
     loop {

@@ -14,9 +14,9 @@ use uuid::Uuid;
 /// Why stored bytes are not a valid record.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RecordError {
-    #[error("the record ends too early")]
+    #[error("truncated record")]
     TooShort,
-    #[error("{0} bytes follow the record")]
+    #[error("{0} trailing bytes after the record")]
     TrailingBytes(usize),
     #[error("invalid length {0}")]
     InvalidLength(i64),

@@ -106,10 +106,10 @@ fn broker_defaults_change_and_fixed_configs_do_not() {
     let replaced = vec![record("log.roll.ms", None), record("log.retention.ms", Some("5"))];
     assert_eq!(decide_change("", &edits, true), Ok(replaced));
     assert_eq!(
-        decide_change("1", &edits, false).expect_err("defaults belong to all brokers").0,
+        decide_change("1", &edits, false).expect_err("defaults are cluster-wide").0,
         ResponseError::InvalidRequest
     );
-    let refused = |name| decide_change("", &[(name, set("5"))], false).expect_err("it cannot change").0;
+    let refused = |name| decide_change("", &[(name, set("5"))], false).expect_err("the config is read-only").0;
     assert_eq!(refused("node.id"), ResponseError::InvalidRequest);
     assert_eq!(refused("no.such"), ResponseError::InvalidConfig);
 }
@@ -141,10 +141,10 @@ fn group_configs_need_no_members() {
     records.iter().for_each(|record| image.apply(record));
     let edits = [(INTERVAL, set("50000"))];
     assert_eq!(alter_group(&image, &edits, false), Ok(vec![record(INTERVAL, Some("50000"))]));
-    let error = alter_group(&image, &edits, true).expect_err("the session's own timeout goes with the replacement");
+    let error = alter_group(&image, &edits, true).expect_err("the replacement resets the session timeout");
     assert!(error.0 == ResponseError::InvalidConfig && error.1.contains("must be greater than"), "{error:?}");
     let removed = alter_group(&image, &[(SESSION, ConfigEdit::Delete)], false);
     assert_eq!(removed, Ok(vec![record(SESSION, None)]));
-    let unknown = alter_group(&image, &[("share.session.timeout.ms", set("1"))], false).expect_err("not a config here");
+    let unknown = alter_group(&image, &[("share.session.timeout.ms", set("1"))], false).expect_err("unknown config");
     assert_eq!(unknown.0, ResponseError::InvalidConfig);
 }

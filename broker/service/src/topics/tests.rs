@@ -57,7 +57,7 @@ fn topic_names_collide_with_cluster_and_request() {
     }
     let mut collision_keys = CollisionKeys::new(&image, ["other", "a_b"].into_iter());
     assert_eq!(collision_keys.colliding(&name("a_b")), Some(&name("a.b")));
-    assert_eq!(collision_keys.colliding(&name("a.b")), None, "the same name is no collision but the topic itself");
+    assert_eq!(collision_keys.colliding(&name("a.b")), None, "a topic does not collide with itself");
     assert_eq!(collision_keys.colliding(&name("c.d")), None);
     collision_keys.add(&name("c_d"));
     assert_eq!(collision_keys.colliding(&name("c.d")), Some(&name("c_d")));

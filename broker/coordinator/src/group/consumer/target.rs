@@ -28,7 +28,7 @@ pub(super) fn compile_regex(regex: &str) -> Result<Regex, GroupError> {
     if regex.len() > MAX_REGEX_BYTES {
         return Err(GroupError::new(
             ResponseError::InvalidRegularExpression,
-            format!("SubscribedTopicRegex has {} bytes; at most {MAX_REGEX_BYTES} are possible", regex.len()),
+            format!("SubscribedTopicRegex has {} bytes; the limit is {MAX_REGEX_BYTES}", regex.len()),
         ));
     }
     let build = |text: &str| RegexBuilder::new(text).size_limit(MAX_REGEX_PROGRAM_BYTES).build();

@@ -483,7 +483,7 @@ fn failed_assignment_write_rebalances() {
         assignments: vec![(Arc::clone(&joined.member), Bytes::from_static(b"all"))],
     };
     let mut receiver = fixture.sync_without_write(sync);
-    let write = fixture.classic_mut().metadata_writes.pop().expect("something to write");
+    let write = fixture.classic_mut().metadata_writes.pop().expect("a pending metadata write");
     GroupChange::MetadataWritten(write).fail(&mut fixture.group, ResponseError::CoordinatorNotAvailable, fixture.now);
     assert_eq!(ready(&mut receiver).expect("an answer"), Err(ResponseError::CoordinatorNotAvailable));
     assert_eq!(fixture.classic().state, GroupState::PreparingRebalance);

@@ -269,5 +269,5 @@ pub(super) fn settle(fixture: &mut ConsumerGroupFixture, clients: &mut [Client])
             return;
         }
     }
-    panic!("the group does not settle: {:?}", stored_state(&fixture.group));
+    panic!("the group does not converge: {:?}", stored_state(&fixture.group));
 }

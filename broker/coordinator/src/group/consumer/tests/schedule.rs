@@ -118,13 +118,13 @@ impl RandomSchedule {
         let (seed, group) = (self.seed, &self.fixture.group);
         self.fixture.check_log();
         assert_eq!(stored_state(&self.fixture.compacted()), stored_state(group), "seed {seed}");
-        assert!(group.epoch.epoch >= self.epoch, "seed {seed}: the group's epoch went back");
+        assert!(group.epoch.epoch >= self.epoch, "seed {seed}: the group's epoch decreased");
         assert!(group.target_assignment_epoch <= group.epoch.epoch, "seed {seed}");
         self.epoch = group.epoch.epoch;
         let mut owned = BTreeMap::new();
         for (id, member) in &group.members {
             let seen = self.epochs.entry(id.clone()).or_default();
-            assert!(member.current.epoch >= *seen, "seed {seed}: an epoch of {id} went back");
+            assert!(member.current.epoch >= *seen, "seed {seed}: an epoch of {id} decreased");
             *seen = member.current.epoch;
             let current = &member.current;
             for partition in current.assigned.partitions().chain(current.revoking.partitions()) {
