@@ -136,7 +136,7 @@ fn all_offsets(
     let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
     let mut last = None;
     for (name, index, value) in offsets.iter().filter(|(name, _, value)| value.is_current(image, name)) {
-        // GroupOffsets are sorted by topic, so each topic is authorized once.
+        // Offsets are sorted by topic, so each topic is authorized once.
         let visible = match last {
             Some((decided, visible)) if decided == name => visible,
             _ => {

@@ -375,3 +375,36 @@ impl DurabilityWait {
         result.map(drop).map_err(|_| ResponseError::NotCoordinator)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn consumer_group() -> (Group, CurrentTime) {
+        let now = CurrentTime { at: Instant::now(), wall_ms: 0 };
+        let mut group = Group::new("g".into(), Arc::default(), now);
+        group.become_consumer_group(Box::new(ConsumerGroup::new("g".into(), Arc::default())));
+        (group, now)
+    }
+
+    #[test]
+    fn deleted_consumer_group_stays_dead_as_classic_group() {
+        let (mut group, now) = consumer_group();
+        assert!(group.is_disposable() && group.was_stored());
+        group.mark_dead(now);
+        assert_eq!((group.state(), group.is_disposable()), (GroupState::Dead, false));
+        group.become_empty_classic_group(now);
+        assert!(matches!(&group.kind, GroupKind::Classic(classic) if classic.state == GroupState::Dead));
+    }
+
+    #[test]
+    fn classic_write_in_flight_is_answered_after_upgrade() {
+        let (mut group, now) = consumer_group();
+        let response = ClassicGroup::new("g".into(), Arc::default(), now).join_response(&"m".into(), false);
+        let (reply, mut receiver) = oneshot::channel();
+        let write = MetadataWrite::StaticMemberReplaced { reply, response };
+        let number = group.add_in_flight(GroupChange::MetadataWritten(write));
+        group.apply_durable(number, now);
+        assert!(matches!(receiver.try_recv(), Ok(Ok(response)) if &*response.member == "m"));
+    }
+}
