@@ -1,12 +1,13 @@
 //! The group coordinator. It owns members, assignments and committed offsets of groups.
 //!
-//! Each group is a state machine with a lock. In a classic group ([`state`], [`rebalance`], [`session`]) the leader
-//! assigns the partitions, in a consumer group ([`consumer`]) the coordinator does. Both have [`offsets`]. Changes are
+//! Each group ([`state`]) is a state machine with a lock, and is of one kind at a time. In a [`classic`] group the
+//! leader assigns the partitions, in a [`consumer`] group the coordinator does. Both have [`offsets`]. Changes are
 //! appended to a partition of `__consumer_offsets` under the group's lock, and take effect when they are durable
 //! ([`changes`]).
 
 mod background;
 mod changes;
+mod classic;
 mod consumer;
 mod coordinator;
 pub mod limits;
@@ -45,16 +46,8 @@ pub use series::{CommittedOffset, GroupSeries};
 pub use state::GroupState;
 pub use transactional::TransactionalOffsetCommit;
 
-use crate::runtime::StateTopic;
-
-/// The topic of groups and offsets, named as in Kafka.
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
-pub const OFFSETS_STATE_TOPIC: StateTopic =
-    StateTopic { name: OFFSETS_TOPIC, max_batch_bytes: limits::MAX_BATCH_BYTES };
 /// The protocol type of consumers. The coordinator can decode their subscriptions.
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
-/// Kafka's default of `offsets.topic.num.partitions`.
-pub const DEFAULT_PARTITIONS: i32 = 50;
 
 /// Settings with the names and defaults of Kafka's configs.
 #[derive(Clone, Debug, PartialEq)]

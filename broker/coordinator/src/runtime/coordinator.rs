@@ -1,5 +1,5 @@
-//! What both coordinators have in common: they own partitions of their topic, load them, load them again after a failed
-//! append, and refuse the requests that wait when a partition is lost.
+//! What all coordinators have in common: they own partitions of their topic, load them, reload them after a failed
+//! append, and refuse pending requests when a partition is lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +50,7 @@ impl<T> CoordinatorRuntime<T> {
         }
     }
 
-    /// Has an entry's partition unloaded and loaded again by a background task. The caller may hold the entry's lock.
+    /// Schedules a reload of an entry's partition. The caller may hold the entry's lock.
     pub fn schedule_reload(&self, entry: &CoordinatorEntry<T>) {
         self.add_failed(FailedPartition { index: entry.partition, load_epoch: Some(entry.load_epoch) });
     }
@@ -124,7 +124,7 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
         self.refuse_waiting(self.runtime().partitions.unassign(index));
     }
 
-    /// Unloads an entry's partition at once, and has it loaded again. [`Self::refuse_waiting`] runs within the call.
+    /// Unloads an entry's partition at once, and schedules a reload. [`Self::refuse_waiting`] runs within the call.
     fn reload_partition_of(&self, entry: &CoordinatorEntry<Self::State>) {
         let runtime = self.runtime();
         if let Some(partition) = runtime.partitions.get(entry.partition)
@@ -133,6 +133,32 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
             self.refuse_waiting(entries);
             runtime.add_failed(FailedPartition { index: entry.partition, load_epoch: None });
         }
+    }
+}
+
+/// The methods of [`Coordinator`] that do not depend on its state, for code that treats all coordinators alike.
+pub trait DynCoordinator: Send + Sync {
+    fn run(self: Arc<Self>, ownership: PartitionOwnership, stop: CancellationToken) -> BoxFuture<'static, ()>;
+    fn is_loading(&self) -> bool;
+    fn load_partition(self: Arc<Self>, index: i32);
+    fn unload_partition(&self, index: i32);
+}
+
+impl<C: Coordinator> DynCoordinator for C {
+    fn run(self: Arc<Self>, ownership: PartitionOwnership, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Coordinator::run(self, ownership, stop)
+    }
+
+    fn is_loading(&self) -> bool {
+        Coordinator::is_loading(self)
+    }
+
+    fn load_partition(self: Arc<Self>, index: i32) {
+        Coordinator::load_partition(&self, index);
+    }
+
+    fn unload_partition(&self, index: i32) {
+        Coordinator::unload_partition(self, index);
     }
 }
 
@@ -190,7 +216,7 @@ async fn load<C: Coordinator>(coordinator: Arc<C>, partition: Arc<CoordinatorPar
     }
 }
 
-/// Loads partitions again after a failed append.
+/// Reloads partitions after a failed append.
 async fn reload_failed<C: Coordinator>(coordinator: &Arc<C>) {
     let runtime = coordinator.runtime();
     loop {
