@@ -5,11 +5,13 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
-use kafka_protocol::protocol::{Request, VersionRange};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use kafka_protocol::protocol::{Decodable, Request, VersionRange};
 use lockgate_ssh::SshError;
 use tokio::sync::{Mutex, OnceCell};
 
-use crate::connection::{BrokerConnection, ConnectionError, ConnectionSettings};
+use crate::connection::{AnyRequest, BrokerConnection, ConnectionError, ConnectionSettings, decode};
 use crate::error::{Error, ErrorContext, Result};
 use crate::profile::Profile;
 use crate::settings::Settings;
@@ -38,8 +40,8 @@ impl Api {
     }
 
     /// The newest version that both sides speak.
-    pub(super) fn version_for<R: Request>(self, connection: &BrokerConnection) -> Result<i16> {
-        connection.negotiate_version(R::KEY, self.versions).ok_or_else(|| {
+    pub(super) fn version_for(self, key: i16, connection: &BrokerConnection) -> Result<i16> {
+        connection.negotiate_version(key, self.versions).ok_or_else(|| {
             let server = connection.server().to_owned();
             Error::Unsupported { what: self.name.to_owned(), server }
         })
@@ -57,6 +59,14 @@ impl BrokerAddress {
     pub(super) fn new(id: i32, host: &str, port: i32) -> Self {
         Self { id, server: format!("{host}:{port}") }
     }
+}
+
+/// A response that is not decoded yet.
+pub(super) struct RawResponse {
+    /// The connection that it arrived on, for errors.
+    pub(super) connection: Arc<BrokerConnection>,
+    pub(super) version: i16,
+    pub(super) body: Bytes,
 }
 
 /// A handle to a cluster; cheap to clone, shared by concurrent calls.
@@ -128,50 +138,74 @@ impl Admin {
     }
 
     /// Sends a request to a bootstrap server.
-    pub(super) async fn call<R: Request>(&self, api: Api, request: &R) -> Result<R::Response> {
-        let mut is_repeated = false;
-        loop {
-            let connection = self.connection().await?;
-            let version = api.version_for::<R>(&connection)?;
-            let error = match connection.send(version, request).await {
-                Ok(response) => return Ok(response),
-                Err(error) => error,
-            };
-            let may_repeat = match error {
-                ConnectionError::NotSent => true,
-                ConnectionError::Io(_) | ConnectionError::Tls(_) => api.is_repeatable,
-                _ => false,
-            };
-            if may_repeat && !is_repeated {
-                is_repeated = true;
-                self.forget(&connection).await;
-                continue;
-            }
-            return Err(match self.error_context(&connection, api).connection_error(error) {
-                Error::Connection { what, server, reason } if self.profile().username().is_none() => {
-                    let reason = format!("{reason}; the port may expect SASL, and no user is set");
-                    Error::Connection { what, server, reason }
+    pub(super) async fn call<R: Request + Sync>(&self, api: Api, request: &R) -> Result<R::Response> {
+        self.decode_response(api, self.call_raw(api, request).await?)
+    }
+
+    fn decode_response<T: Decodable>(&self, api: Api, response: RawResponse) -> Result<T> {
+        let RawResponse { connection, version, body } = response;
+        decode(version, body).map_err(|error| self.error_context(&connection, api).connection_error(error))
+    }
+
+    /// Boxed and not generic, so that retries and I/O are compiled once for all APIs and callers.
+    fn call_raw<'a>(&'a self, api: Api, request: &'a dyn AnyRequest) -> BoxFuture<'a, Result<RawResponse>> {
+        Box::pin(async move {
+            let mut is_repeated = false;
+            loop {
+                let connection = self.connection().await?;
+                let version = api.version_for(request.api_key(), &connection)?;
+                let error = match connection.send(version, request).await {
+                    Ok(body) => return Ok(RawResponse { connection, version, body }),
+                    Err(error) => error,
+                };
+                let may_repeat = match error {
+                    ConnectionError::NotSent => true,
+                    ConnectionError::Io(_) | ConnectionError::Tls(_) => api.is_repeatable,
+                    _ => false,
+                };
+                if may_repeat && !is_repeated {
+                    is_repeated = true;
+                    self.forget(&connection).await;
+                    continue;
                 }
-                other => other,
-            });
-        }
+                return Err(match self.error_context(&connection, api).connection_error(error) {
+                    Error::Connection { what, server, reason } if self.profile().username().is_none() => {
+                        let reason = format!("{reason}; the port may expect SASL, and no user is set");
+                        Error::Connection { what, server, reason }
+                    }
+                    other => other,
+                });
+            }
+        })
     }
 
     /// Sends a request to one broker. Lockgate's pass it on to each other, as only the bootstrap servers may be in reach; those of
     /// other clusters are asked where they say that they are.
-    pub(super) async fn call_broker<R: Request>(
+    pub(super) async fn call_broker<R: Request + Sync>(
         &self,
         broker: &BrokerAddress,
         api: Api,
         request: &R,
     ) -> Result<R::Response> {
-        if self.is_lockgate().await? {
-            return self.call_relayed(broker.id, api, request).await;
-        }
-        let connection = self.connection_to(&broker.server).await?;
-        let version = api.version_for::<R>(&connection)?;
-        let response = connection.send(version, request).await;
-        response.map_err(|error| self.error_context(&connection, api).connection_error(error))
+        self.decode_response(api, self.call_broker_raw(broker, api, request).await?)
+    }
+
+    fn call_broker_raw<'a>(
+        &'a self,
+        broker: &'a BrokerAddress,
+        api: Api,
+        request: &'a dyn AnyRequest,
+    ) -> BoxFuture<'a, Result<RawResponse>> {
+        Box::pin(async move {
+            if self.is_lockgate().await? {
+                return self.call_relayed(broker.id, api, request).await;
+            }
+            let connection = self.connection_to(&broker.server).await?;
+            let version = api.version_for(request.api_key(), &connection)?;
+            let response = connection.send(version, request).await;
+            let body = response.map_err(|error| self.error_context(&connection, api).connection_error(error))?;
+            Ok(RawResponse { connection, version, body })
+        })
     }
 
     async fn connection_to(&self, server: &str) -> Result<Arc<BrokerConnection>> {

@@ -53,7 +53,7 @@ impl Admin {
 
     /// The responses of all brokers, for APIs that each broker answers only for itself. `code` returns the error in a response. A
     /// single broker is reached at its bootstrap address.
-    pub(super) async fn call_all_brokers<R: Request>(
+    pub(super) async fn call_all_brokers<R: Request + Sync>(
         &self,
         api: Api,
         request: &R,

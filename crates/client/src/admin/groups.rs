@@ -167,7 +167,7 @@ impl Admin {
 
     /// Sends a request about one group to a bootstrap server, and where only the group's coordinator answers it, to that. `code`
     /// finds the error that says so.
-    pub(super) async fn call_for_group<R: Request>(
+    pub(super) async fn call_for_group<R: Request + Sync>(
         &self,
         group: &str,
         api: Api,
@@ -184,7 +184,7 @@ impl Admin {
     }
 
     /// Finds a coordinator and sends it a request. Finding one also makes a cluster create its internal topic, which takes a moment.
-    pub(super) async fn call_coordinator<R: Request>(
+    pub(super) async fn call_coordinator<R: Request + Sync>(
         &self,
         key: CoordinatorKey<'_>,
         api: Api,

@@ -6,13 +6,12 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{DescribeClusterRequest, ElectLeadersRequest};
-use kafka_protocol::protocol::Request;
 use lockgate_common::extensions::{CONSOLE_TAG, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, REGISTRY_TAG, RELAY_TAG};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::client::{Admin, Api};
-use crate::connection::decode;
+use super::client::{Admin, Api, RawResponse};
+use crate::connection::AnyRequest;
 use crate::error::{Error, Result, check_code};
 
 const DESCRIBE: Api = Api::read("the cluster's status", 0, 0);
@@ -54,19 +53,19 @@ impl Admin {
     }
 
     /// Has one broker of a Lockgate cluster respond, by way of the bootstrap server.
-    pub(super) async fn call_relayed<R: Request>(&self, broker: i32, api: Api, request: &R) -> Result<R::Response> {
+    pub(super) async fn call_relayed(&self, broker: i32, api: Api, request: &dyn AnyRequest) -> Result<RawResponse> {
         let connection = self.connection().await?;
-        let version = api.version_for::<R>(&connection)?;
+        let version = api.version_for(request.api_key(), &connection)?;
         let mut field = BytesMut::new();
         field.put_i32(broker);
-        field.put_i16(R::KEY);
+        field.put_i16(request.api_key());
         field.put_i16(version);
         request
-            .encode(&mut field, version)
+            .encode_body(&mut field, version)
             .map_err(|error| Error::Settings(format!("The request {} cannot be sent: {error}.", api.name)))?;
         let carrier = Api { versions: DESCRIBE.versions, ..api };
-        let response = self.send_query(carrier, RELAY_TAG, field.freeze()).await?;
-        decode(version, response).map_err(|error| self.error_context(&connection, api).connection_error(error))
+        let body = self.send_query(carrier, RELAY_TAG, field.freeze()).await?;
+        Ok(RawResponse { connection, version, body })
     }
 
     /// Sends a tagged field of DescribeCluster. Returns the field of the response.

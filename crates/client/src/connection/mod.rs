@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::time::Duration;
 
+use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::{Request, StrBytes, VersionRange};
@@ -19,7 +20,7 @@ use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub(crate) use decode::decode;
-pub(crate) use stream::CLIENT_ID;
+pub(crate) use stream::{AnyRequest, CLIENT_ID};
 use stream::{MessageStream, Socket};
 pub(crate) use tls::TlsCredentials;
 
@@ -163,14 +164,14 @@ impl BrokerConnection {
         is_valid && self.stream.try_lock().map_or(true, |mut stream| stream.is_open())
     }
 
-    /// Sends a request and waits for its response. Requests of several callers wait for each other.
-    pub(crate) async fn send<R: Request>(&self, version: i16, request: &R) -> Result<R::Response, ConnectionError> {
+    /// Sends a request and returns the body of its response. Requests of several callers wait for each other.
+    pub(crate) async fn send(&self, version: i16, request: &dyn AnyRequest) -> Result<Bytes, ConnectionError> {
         let mut stream = self.stream.lock().await;
         stream.wait_for_throttle().await;
         if !stream.is_open() {
             return Err(ConnectionError::NotSent);
         }
-        timeout(self.request_timeout, stream.exchange(version, request)).await?
+        timeout(self.request_timeout, stream.exchange_raw(version, request)).await?
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{HeaderVersion, Request, StrBytes, encode_request_header_into_buffer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -24,6 +25,27 @@ const MAX_THROTTLE: Duration = Duration::from_secs(300);
 pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+/// A request of any API. Code that takes it as `dyn` is compiled once, not once for each API.
+pub(crate) trait AnyRequest: Sync {
+    fn api_key(&self) -> i16;
+    fn encode_body(&self, frame: &mut BytesMut, version: i16) -> Result<(), String>;
+    fn response_header_version(&self, version: i16) -> i16;
+}
+
+impl<R: Request + Sync> AnyRequest for R {
+    fn api_key(&self) -> i16 {
+        R::KEY
+    }
+
+    fn encode_body(&self, frame: &mut BytesMut, version: i16) -> Result<(), String> {
+        self.encode(frame, version).map_err(|error| error.to_string())
+    }
+
+    fn response_header_version(&self, version: i16) -> i16 {
+        R::Response::header_version(version)
+    }
+}
 
 /// A stream that carries one request at a time.
 pub(super) struct MessageStream {
@@ -65,7 +87,7 @@ impl MessageStream {
         }
     }
 
-    pub(super) async fn exchange<R: Request>(
+    pub(super) async fn exchange<R: Request + Sync>(
         &mut self,
         version: i16,
         request: &R,
@@ -75,25 +97,27 @@ impl MessageStream {
     }
 
     /// The same without decoding the response's body.
-    pub(super) async fn exchange_raw<R: Request>(
-        &mut self,
+    pub(super) fn exchange_raw<'a>(
+        &'a mut self,
         version: i16,
-        request: &R,
-    ) -> Result<Bytes, ConnectionError> {
-        self.correlation_id = self.correlation_id.wrapping_add(1);
-        let frame = encode_frame(version, self.correlation_id, request)?;
-        self.in_exchange = true;
-        self.socket.write_all(&frame).await?;
-        self.socket.flush().await?;
-        let mut response = self.read_frame().await?;
-        let header_version = R::Response::header_version(version);
-        let header: ResponseHeader = decode_header(header_version, &mut response)?;
-        if header.correlation_id != self.correlation_id {
-            return Err(ConnectionError::Malformed("it belongs to another request".to_owned()));
-        }
-        self.in_exchange = false;
-        self.throttled_until = Instant::now() + throttle_time(R::KEY, version, &response);
-        Ok(response)
+        request: &'a dyn AnyRequest,
+    ) -> BoxFuture<'a, Result<Bytes, ConnectionError>> {
+        Box::pin(async move {
+            self.correlation_id = self.correlation_id.wrapping_add(1);
+            let frame = encode_frame(version, self.correlation_id, request)?;
+            self.in_exchange = true;
+            self.socket.write_all(&frame).await?;
+            self.socket.flush().await?;
+            let mut response = self.read_frame().await?;
+            let header_version = request.response_header_version(version);
+            let header: ResponseHeader = decode_header(header_version, &mut response)?;
+            if header.correlation_id != self.correlation_id {
+                return Err(ConnectionError::Malformed("it belongs to another request".to_owned()));
+            }
+            self.in_exchange = false;
+            self.throttled_until = Instant::now() + throttle_time(request.api_key(), version, &response);
+            Ok(response)
+        })
     }
 
     /// The next frame without its length. Memory grows with what arrives.
@@ -110,16 +134,17 @@ impl MessageStream {
     }
 }
 
-fn encode_frame<R: Request>(version: i16, correlation_id: i32, request: &R) -> Result<BytesMut, ConnectionError> {
+fn encode_frame(version: i16, correlation_id: i32, request: &dyn AnyRequest) -> Result<BytesMut, ConnectionError> {
     let header = RequestHeader::default()
-        .with_request_api_key(R::KEY)
+        .with_request_api_key(request.api_key())
         .with_request_api_version(version)
         .with_correlation_id(correlation_id)
         .with_client_id(Some(StrBytes::from_static_str(CLIENT_ID)));
     let mut frame = BytesMut::new();
     frame.put_i32(0);
     encode_request_header_into_buffer(&mut frame, &header)
-        .and_then(|()| request.encode(&mut frame, version))
+        .map_err(|error| error.to_string())
+        .and_then(|()| request.encode_body(&mut frame, version))
         .map_err(|error| ConnectionError::Settings(format!("The request cannot be sent: {error}.")))?;
     let length = i32::try_from(frame.len() - 4)
         .map_err(|_| ConnectionError::Settings("The request is too long to be sent.".to_owned()))?;
