@@ -1,4 +1,4 @@
-//! One request of a user, and the ways in which its page may ask the cluster.
+//! The context of a page: the request, the user's permissions, and access to the cluster as that user.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ const ROWS_PER_PAGE: usize = 100;
 const BUFFER_BYTES: usize = 64 << 10;
 const REQUEST_BYTES: usize = 8 << 20;
 
-pub(super) struct Visit {
+pub(super) struct PageContext {
     console: Arc<Console>,
     pub(super) services: Arc<Services>,
     pub(super) access: Access,
@@ -30,7 +30,7 @@ pub(super) struct Visit {
     pub(super) request: PageRequest,
 }
 
-impl Visit {
+impl PageContext {
     pub(super) fn new(
         console: Arc<Console>,
         services: Arc<Services>,

@@ -1,4 +1,4 @@
-//! What stands between a browser and the pages, at the broker and in `lockgate console`: checks of `Host` and `Origin`, session
+//! Protects the pages, at the broker and in `lockgate console`: checks of `Host` and `Origin`, session
 //! cookies, login links, and the headers that keep users' text from becoming code.
 
 use std::collections::VecDeque;
@@ -128,7 +128,7 @@ impl BrowserRequest {
     }
 }
 
-pub struct Gate<U> {
+pub struct BrowserGuard<U> {
     tls: bool,
     /// Names of this machine, besides `localhost`.
     hosts: Vec<String>,
@@ -136,7 +136,7 @@ pub struct Gate<U> {
     links: Secrets<U>,
 }
 
-impl<U: Clone + PartialEq> Gate<U> {
+impl<U: Clone + PartialEq> BrowserGuard<U> {
     pub fn new(tls: bool, hosts: Vec<String>) -> Self {
         let secrets = |lifetime| Secrets { lifetime, entries: Mutex::default() };
         Self { tls, hosts, sessions: secrets(SESSION_LIFETIME), links: secrets(LINK_LIFETIME) }
@@ -152,7 +152,7 @@ impl<U: Clone + PartialEq> Gate<U> {
         request.with_cookie(PageResponse::Redirect(ROOT.to_owned()).into(), "session", &self.sessions.issue(user))
     }
 
-    /// Answers what concerns the gate. `pages` gets all other requests, with the user who is logged in.
+    /// Handles the requests that need no page. `pages` gets all other requests, with the user who is logged in.
     pub async fn serve<F>(
         &self,
         request: Request<Incoming>,

@@ -6,13 +6,13 @@
 
 mod changes;
 mod chart;
-pub mod gate;
+mod context;
+pub mod guard;
 pub mod listener;
 mod oauth;
 mod pages;
 mod queries;
 pub(crate) mod render;
-mod visit;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};

@@ -15,7 +15,7 @@ use lockgate_service::Services;
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::gate::{BrowserRequest, Gate, HttpResponse};
+use super::guard::{BrowserGuard, BrowserRequest, HttpResponse};
 use super::{Console, PageError, oauth, pages, render};
 
 /// Failed logins within [`FAILURE_WINDOW`]: for one name from one address, from one address, and of all.
@@ -72,14 +72,14 @@ pub(super) fn login_link(console: &Console, services: &Services, principal: &Pri
     let user =
         User { principal: principal.clone(), proof: Proof::Password(credentials_of(services, principal.name())) };
     match user.is_valid(services) {
-        true => Ok(format!("{}{}", listener.origin, listener.gate.login_path(user))),
+        true => Ok(format!("{}{}", listener.origin, listener.guard.login_path(user))),
         false => Err(PageError::invalid("Only users with a password get such a link; leave out --link.")),
     }
 }
 
 pub struct ConsoleListener {
     pub origin: String,
-    gate: Gate<User>,
+    guard: BrowserGuard<User>,
     /// Logins that have failed or are being checked, oldest first.
     attempts: Mutex<VecDeque<(Instant, IpAddr, String)>>,
 }
@@ -88,7 +88,7 @@ impl ConsoleListener {
     pub fn new(tls: bool, address: &str, hosts: Vec<String>) -> Self {
         Self {
             origin: format!("{}://{address}", if tls { "https" } else { "http" }),
-            gate: Gate::new(tls, hosts),
+            guard: BrowserGuard::new(tls, hosts),
             attempts: Mutex::default(),
         }
     }
@@ -107,7 +107,7 @@ impl ConsoleListener {
                 // The request from the issuer's site has no cookies.
                 (false, "oauth", _) => Ok(render::repost(&request.page).into()),
                 (true, "login" | "oauth", _) => Ok(match self.log_in(services, &request, &peer).await {
-                    Ok(user) => request.with_cookie(self.gate.log_in(&request, user), oauth::COOKIE, ""),
+                    Ok(user) => request.with_cookie(self.guard.log_in(&request, user), oauth::COOKIE, ""),
                     Err(error) => login_page(&services.config, &error),
                 }),
                 (_, _, Some(User { principal, .. })) => {
@@ -118,7 +118,7 @@ impl ConsoleListener {
                 (_, _, None) => Ok(login_page(&services.config, &PageError::new(401, ""))),
             }
         };
-        self.gate.serve(request, pages).await
+        self.guard.serve(request, pages).await
     }
 
     async fn log_in(&self, services: &Services, request: &BrowserRequest, peer: &Session) -> Result<User, PageError> {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use url::Url;
 
-use super::gate::{BrowserRequest, HttpResponse, random_secret};
+use super::guard::{BrowserRequest, HttpResponse, random_secret};
 use super::{PageError, ROOT, render};
 
 pub(super) const COOKIE: &str = "verifier";

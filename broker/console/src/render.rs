@@ -7,11 +7,37 @@ use tera::{Context, Kwargs, State, Tera};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::{PageError, PageRequest, PageResponse, ROOT};
+use super::{PageError, PageRequest, PageResponse, ROOT, pages};
 
-macro_rules! templates {
-    ($($name:literal),*) => { [$((concat!($name, ".html"), include_str!(concat!("templates/", $name, ".html")))),*] };
+/// A file in `templates`, compiled into the program.
+#[derive(Clone, Copy)]
+pub(super) struct Template {
+    /// The file's name without `.html`.
+    pub(super) name: &'static str,
+    pub(super) source: &'static str,
 }
+
+macro_rules! template {
+    ($name:literal) => {
+        Template {
+            name: $name,
+            source: include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/src/templates/", $name, ".html")),
+        }
+    };
+}
+pub(super) use template;
+
+/// The layout, the parts that pages include, and the responses that have no row in the list of pages.
+const SHARED_TEMPLATES: &[Template] = &[
+    template!("base"),
+    template!("charts"),
+    template!("paging"),
+    template!("search"),
+    template!("topic_head"),
+    template!("error"),
+    template!("login"),
+    template!("continue"),
+];
 
 /// Parsed for the first page.
 static TERA: LazyLock<Tera> = LazyLock::new(|| {
@@ -22,33 +48,15 @@ static TERA: LazyLock<Tera> = LazyLock::new(|| {
     tera.register_filter("bytes", |value: f64, _: Kwargs, _: &State| bytes(value));
     tera.register_filter("count", |value: i64, _: Kwargs, _: &State| count(value));
     tera.register_filter("time", |value: i64, _: Kwargs, _: &State| time(value));
-    let templates = templates![
-        "base",
-        "charts",
-        "paging",
-        "search",
-        "topic_head",
-        "error",
-        "login",
-        "continue",
-        "overview",
-        "topics",
-        "topic",
-        "records",
-        "topic_access",
-        "groups",
-        "group",
-        "users",
-        "acls",
-        "quotas",
-        "change"
-    ];
+    let templates = SHARED_TEMPLATES.iter().copied().chain(pages::templates());
+    let templates = templates.map(|template| (format!("{}.html", template.name), template.source));
     tera.add_raw_templates(templates).expect("the templates are valid");
     tera
 });
 
 /// `values` has a `title`, and what the template needs.
-pub(super) fn page(template: &str, status: u16, values: Value) -> PageResponse {
+pub(super) fn page(template: &str, status: u16, mut values: Value) -> PageResponse {
+    values["navigation"] = pages::navigation();
     match Context::from_serialize(&values).and_then(|context| TERA.render(&format!("{template}.html"), &context)) {
         Ok(body) => PageResponse::Html { status, body },
         Err(error) => {

@@ -84,10 +84,12 @@ async fn respond(
             services,
             session,
             request: Arc::new(request?),
-            obstacle: "it did not answer in time".to_owned(),
+            retry_reason: "it did not answer in time".to_owned(),
         };
         let answer = services.stopping.run_until_cancelled(timeout(REQUEST_TIMEOUT, exchange.answer())).await;
-        answer.ok_or_else(|| ApiError::store("the broker stops"))?.map_err(|_| ApiError::store(&exchange.obstacle))?
+        answer
+            .ok_or_else(|| ApiError::store("the broker stops"))?
+            .map_err(|_| ApiError::store(&exchange.retry_reason))?
     };
     finish(services, answer.await)
 }
@@ -126,8 +128,8 @@ struct Exchange<'a> {
     services: &'a Services,
     session: &'a Arc<Session>,
     request: Arc<Request>,
-    /// What the request waited for last.
-    obstacle: String,
+    /// Why the last attempt failed; reported if the request times out.
+    retry_reason: String,
 }
 
 impl Exchange<'_> {
@@ -138,14 +140,14 @@ impl Exchange<'_> {
             let caught_up = match self.request.has_lasting_answer() && registry.replica.is_loaded() {
                 true => timeout(LEADER_TIMEOUT, registry.replica.catch_up(self.services))
                     .await
-                    .unwrap_or(Err(self.obstacle.clone())),
+                    .unwrap_or(Err(self.retry_reason.clone())),
                 false => registry.replica.catch_up(self.services).await,
             };
-            if let Err(obstacle) = caught_up {
+            if let Err(retry_reason) = caught_up {
                 if let Some(body) = self.answer_without_leader().await {
                     return Ok(body);
                 }
-                self.pause(obstacle).await;
+                self.pause(retry_reason).await;
                 continue;
             }
             let (response, position) = self.decide().await?;
@@ -166,8 +168,8 @@ impl Exchange<'_> {
         }
     }
 
-    async fn pause(&mut self, obstacle: String) {
-        self.obstacle = obstacle;
+    async fn pause(&mut self, retry_reason: String) {
+        self.retry_reason = retry_reason;
         sleep(RETRY_PAUSE).await;
     }
 
@@ -195,8 +197,8 @@ impl Exchange<'_> {
     /// Appends the records at `position`. False if the request has to be decided again.
     async fn store(&mut self, records: &[RegistryRecord], position: Position) -> Result<bool, ApiError> {
         let Some(topic) = position.topic else {
-            if let Err(obstacle) = log::create_topic(self.services).await {
-                self.pause(obstacle).await;
+            if let Err(retry_reason) = log::create_topic(self.services).await {
+                self.pause(retry_reason).await;
             }
             return Ok(false);
         };
@@ -214,7 +216,7 @@ impl Exchange<'_> {
         while log::check_topic(self.services, &request)? {
             match self.registry.replica.exchange(self.services, request.clone()).await {
                 Ok(outcome) => return Ok(outcome.is_stored),
-                Err(obstacle) => self.pause(obstacle).await,
+                Err(retry_reason) => self.pause(retry_reason).await,
             }
         }
         Ok(false)

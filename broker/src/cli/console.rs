@@ -14,7 +14,7 @@ use lockgate_cli::Output;
 use lockgate_cli::{CliError, CliResult};
 use lockgate_client::Admin;
 use lockgate_common::limits;
-use lockgate_console::gate::{BrowserRequest, Gate, HttpResponse};
+use lockgate_console::guard::{BrowserGuard, BrowserRequest, HttpResponse};
 use lockgate_console::{PageError, PageRequest, PageResponse, ProxyRequest};
 use lockgate_http as http;
 use serde_json::json;
@@ -37,7 +37,7 @@ pub(super) struct ConsoleArgs {
 
 struct Proxy {
     admin: Admin,
-    gate: Gate<()>,
+    guard: BrowserGuard<()>,
 }
 
 impl Proxy {
@@ -52,7 +52,7 @@ impl Proxy {
 }
 
 pub(super) async fn run(args: ConsoleArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
-    let proxy = Arc::new(Proxy { admin: connection.admin().await?, gate: Gate::new(false, Vec::new()) });
+    let proxy = Arc::new(Proxy { admin: connection.admin().await?, guard: BrowserGuard::new(false, Vec::new()) });
     // A cluster without a console is reported here, and not in the browser.
     let overview = ProxyRequest::Page(PageRequest { is_post: false, path: String::new(), fields: Default::default() });
     let first = proxy.ask(if args.link { &ProxyRequest::LoginLink } else { &overview }).await;
@@ -68,7 +68,7 @@ pub(super) async fn run(args: ConsoleArgs, connection: &ConnectionArgs, output: 
     }
     let host =
         if address.ip().is_unspecified() { format!("localhost:{}", address.port()) } else { address.to_string() };
-    let link = format!("http://{host}{}", proxy.gate.login_path(()));
+    let link = format!("http://{host}{}", proxy.guard.login_path(()));
     output.print_line(&json!({"link": link}), &link)?;
     eprintln!("The link works once. Ctrl-C closes the console.");
     let _page = if !args.no_browser && std::io::stdout().is_terminal() { open_browser(&link).ok() } else { None };
@@ -89,7 +89,7 @@ async fn serve(listener: TcpListener, proxy: Arc<Proxy>) -> CliResult {
         let (permit, (stream, _), proxy) =
             (connections.clone().acquire_owned().await, listener.accept().await?, proxy.clone());
         tokio::spawn(async move {
-            let respond = |request| proxy.gate.serve(request, |request, user| proxy.page(request, user));
+            let respond = |request| proxy.guard.serve(request, |request, user| proxy.page(request, user));
             http::serve_requests(
                 stream,
                 respond,

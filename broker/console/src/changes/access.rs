@@ -12,8 +12,8 @@ use serde_json::json;
 
 use super::{ChangeKind, Plan, bare, command, required, resource, text};
 use crate::PageError;
+use crate::context::{PageContext, all};
 use crate::render::link;
-use crate::visit::{Visit, all};
 
 /// The name of the default user, client id or address, as in Kafka and the provider.
 const DEFAULT_ENTITY: &str = "<default>";
@@ -39,25 +39,25 @@ pub(super) const KINDS: &[ChangeKind] = &[
         name: "set-password",
         title: "Create a user, or set a password",
         fields: &[("user", "Name", "")],
-        plan: |visit| set_password(visit).boxed(),
+        plan: |context| set_password(context).boxed(),
     },
     ChangeKind {
         name: "delete-user",
         title: "Delete a user",
         fields: &[("user", "Name", "")],
-        plan: |visit| delete_user(visit).boxed(),
+        plan: |context| delete_user(context).boxed(),
     },
     ChangeKind {
         name: "create-acl",
         title: "Create an ACL",
         fields: ACL_FIELDS,
-        plan: |visit| create_acl(visit).boxed(),
+        plan: |context| create_acl(context).boxed(),
     },
     ChangeKind {
         name: "delete-acl",
         title: "Delete an ACL",
         fields: ACL_FIELDS,
-        plan: |visit| delete_acl(visit).boxed(),
+        plan: |context| delete_acl(context).boxed(),
     },
     ChangeKind {
         name: "set-quota",
@@ -73,19 +73,19 @@ pub(super) const KINDS: &[ChangeKind] = &[
             ),
             ("value", "Value (empty: remove it)", ""),
         ],
-        plan: |visit| set_quota(visit).boxed(),
+        plan: |context| set_quota(context).boxed(),
     },
 ];
 
 /// The user's name, and the mechanisms for which it has a password.
-async fn changed_user(visit: &Visit) -> Result<(&str, Vec<ScramMechanism>), PageError> {
-    let user = required(visit, "user")?;
+async fn changed_user(context: &PageContext) -> Result<(&str, Vec<ScramMechanism>), PageError> {
+    let user = required(context, "user")?;
     if FIRST_USERS.contains(&user) {
         return Err(PageError::invalid(format!(
             "The cluster keeps the password of {user}. Change it with lockgate cluster rotate-password."
         )));
     }
-    let credentials = visit.admin.describe_users(Some(&[user])).await?.into_values().flatten().flatten();
+    let credentials = context.admin.describe_users(Some(&[user])).await?.into_values().flatten().flatten();
     Ok((user, credentials.map(|credential| credential.mechanism).collect()))
 }
 
@@ -97,8 +97,8 @@ fn user_resource(user: &str) -> String {
     )
 }
 
-async fn set_password(visit: &Visit) -> Result<Plan<'_>, PageError> {
-    let (user, known) = changed_user(visit).await?;
+async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
+    let (user, known) = changed_user(context).await?;
     let summary = if known.is_empty() {
         format!("Create the user {user}.")
     } else {
@@ -108,7 +108,7 @@ async fn set_password(visit: &Visit) -> Result<Plan<'_>, PageError> {
     let mut command = command("user create", &[], user);
     command.splice(2..2, mechanisms.iter().map(|mechanism| format!("--mechanism={mechanism}")));
     let apply = async move {
-        let password = Secret::new(required(visit, "password")?);
+        let password = Secret::new(required(context, "password")?);
         // A request may name a user only once.
         for mechanism in mechanisms {
             let upsert = ScramUpsert {
@@ -117,7 +117,7 @@ async fn set_password(visit: &Visit) -> Result<Plan<'_>, PageError> {
                 iterations: DEFAULT_ITERATIONS,
                 password: password.clone(),
             };
-            all(visit.admin.alter_users(vec![upsert], &[]).await?)?;
+            all(context.admin.alter_users(vec![upsert], &[]).await?)?;
         }
         Ok(())
     };
@@ -132,14 +132,14 @@ async fn set_password(visit: &Visit) -> Result<Plan<'_>, PageError> {
     })
 }
 
-async fn delete_user(visit: &Visit) -> Result<Plan<'_>, PageError> {
-    let (user, known) = changed_user(visit).await?;
+async fn delete_user(context: &PageContext) -> Result<Plan<'_>, PageError> {
+    let (user, known) = changed_user(context).await?;
     if known.is_empty() {
         return Err(PageError::new(404, format!("There is no user {user}.")));
     }
     let apply = async move {
         for mechanism in known {
-            all(visit.admin.alter_users(Vec::new(), &[(user, mechanism)]).await?)?;
+            all(context.admin.alter_users(Vec::new(), &[(user, mechanism)]).await?)?;
         }
         Ok(())
     };
@@ -169,17 +169,17 @@ pub(crate) fn acl_removal_link(acl: &Acl) -> String {
     )
 }
 
-fn acl_of(visit: &Visit) -> Result<Acl, PageError> {
-    let field = |name| visit.request.field(name);
+fn acl_of(context: &PageContext) -> Result<Acl, PageError> {
+    let field = |name| context.request.field(name);
     let resource_type = field("type").parse().map_err(PageError::invalid)?;
     let is_cluster = resource_type == AclResourceType::Cluster && field("name").is_empty();
     Ok(Acl {
         resource_type,
-        resource_name: if is_cluster { CLUSTER_NAME } else { required(visit, "name")? }.to_owned(),
+        resource_name: if is_cluster { CLUSTER_NAME } else { required(context, "name")? }.to_owned(),
         pattern_type: field("pattern").parse().map_err(PageError::invalid)?,
         principal: format!(
             "User:{}",
-            required(visit, "principal").map(|text| text.strip_prefix("User:").unwrap_or(text))?
+            required(context, "principal").map(|text| text.strip_prefix("User:").unwrap_or(text))?
         ),
         host: if field("host").is_empty() { "*" } else { field("host") }.to_owned(),
         operation: field("operation").parse().map_err(PageError::invalid)?,
@@ -213,18 +213,18 @@ fn describe_acl(acl: &Acl, words: &str) -> Result<(String, Vec<String>, String),
     Ok((words, command, resource("lockgate_acl", &format!("{principal}_{name}"), attributes)))
 }
 
-async fn create_acl(visit: &Visit) -> Result<Plan<'_>, PageError> {
-    let acl = acl_of(visit)?;
+async fn create_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
+    let acl = acl_of(context)?;
     let (words, mut command, terraform) = describe_acl(&acl, "acl create")?;
     command.extend((acl.pattern_type == AclPatternType::Prefixed).then(|| "--prefixed".to_owned()));
     command.extend((acl.permission == AclPermission::Deny).then(|| "--deny".to_owned()));
     let next = link("acls", [("search", acl.principal.as_str())]);
-    let apply = async move { all(visit.admin.create_acls(&[acl]).await?.into_iter().enumerate()).map(drop) }.boxed();
+    let apply = async move { all(context.admin.create_acls(&[acl]).await?.into_iter().enumerate()).map(drop) }.boxed();
     Ok(Plan { summary: format!("Create the ACL: {words}."), command, terraform, details: json!({}), next, apply })
 }
 
-async fn delete_acl(visit: &Visit) -> Result<Plan<'_>, PageError> {
-    let acl = acl_of(visit)?;
+async fn delete_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
+    let acl = acl_of(context)?;
     let (words, command, terraform) =
         describe_acl(&acl, &format!("acl delete --pattern-type={} --permission={}", acl.pattern_type, acl.permission))?;
     Ok(Plan {
@@ -234,7 +234,7 @@ async fn delete_acl(visit: &Visit) -> Result<Plan<'_>, PageError> {
         details: json!({}),
         next: link("acls", []),
         apply: async move {
-            all(visit.admin.delete_acls(&[AclFilter::exactly(&acl)]).await?.into_iter().enumerate()).map(drop)
+            all(context.admin.delete_acls(&[AclFilter::exactly(&acl)]).await?.into_iter().enumerate()).map(drop)
         }
         .boxed(),
     })
@@ -249,10 +249,10 @@ pub(crate) fn quota_link(entity: &QuotaEntity, key: &str, value: &str) -> String
     link("change", ENTITY_FIELDS.into_iter().zip(names).chain([("kind", "set-quota"), ("key", key), ("value", value)]))
 }
 
-async fn set_quota(visit: &Visit) -> Result<Plan<'_>, PageError> {
-    let (key, value) = (required(visit, "key")?, visit.request.number::<f64>("value")?);
+async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
+    let (key, value) = (required(context, "key")?, context.request.number::<f64>("value")?);
     let named =
-        ENTITY_FIELDS.map(|field| Some((field, visit.request.field(field))).filter(|(_, name)| !name.is_empty()));
+        ENTITY_FIELDS.map(|field| Some((field, context.request.field(field))).filter(|(_, name)| !name.is_empty()));
     let [user, client_id, ip] = named.map(|named| {
         named.map(
             |(_, name)| if name == DEFAULT_ENTITY { QuotaName::Default } else { QuotaName::Named(name.to_owned()) },
@@ -260,8 +260,9 @@ async fn set_quota(visit: &Visit) -> Result<Plan<'_>, PageError> {
     });
     let entity = QuotaEntity { user, client_id, ip };
     let alteration = [QuotaAlteration { entity: entity.clone(), changes: [(key.to_owned(), value)].into() }];
-    all(visit.admin.alter_quotas(&alteration, true).await?)?;
-    let mut values = visit.admin.list_quotas(&entity, true).await?.pop().map(|quota| quota.values).unwrap_or_default();
+    all(context.admin.alter_quotas(&alteration, true).await?)?;
+    let mut values =
+        context.admin.list_quotas(&entity, true).await?.pop().map(|quota| quota.values).unwrap_or_default();
     values.remove(key);
     values.extend(value.map(|value| (key.to_owned(), value)));
     let (summary, mut command) = match value {
@@ -291,6 +292,6 @@ async fn set_quota(visit: &Visit) -> Result<Plan<'_>, PageError> {
         terraform,
         details: json!({}),
         next: link("quotas", []),
-        apply: async move { all(visit.admin.alter_quotas(&alteration, false).await?).map(drop) }.boxed(),
+        apply: async move { all(context.admin.alter_quotas(&alteration, false).await?).map(drop) }.boxed(),
     })
 }

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::{ChangeKind, Plan, command, required};
 use crate::PageError;
+use crate::context::{PageContext, all};
 use crate::queries::require;
 use crate::render::{link, parse_time};
-use crate::visit::{Visit, all};
 
 const NO_RESOURCE: &str =
     "# Terraform has no resource for this: consumers change their groups and offsets all the time.";
@@ -26,31 +26,31 @@ pub(super) const KINDS: &[ChangeKind] = &[
             ("to", "Reset to", "earliest latest offset time"),
             ("at", "Offset, or time in UTC", ""),
         ],
-        plan: |visit| reset(visit).boxed(),
+        plan: |context| reset(context).boxed(),
     },
     ChangeKind {
         name: "delete-group",
         title: "Delete a group",
         fields: &[("group", "Group", "")],
-        plan: |visit| delete(visit).boxed(),
+        plan: |context| delete(context).boxed(),
     },
 ];
 
-async fn reset(visit: &Visit) -> Result<Plan<'_>, PageError> {
-    let (group, topic) = (required(visit, "group")?, visit.request.field("topic"));
-    require(&visit.access, Operation::Read, ResourceType::Group, group)?;
-    if visit.admin.describe_groups(&[group]).await?.into_values().flatten().any(|group| !group.members.is_empty()) {
+async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
+    let (group, topic) = (required(context, "group")?, context.request.field("topic"));
+    require(&context.access, Operation::Read, ResourceType::Group, group)?;
+    if context.admin.describe_groups(&[group]).await?.into_values().flatten().any(|group| !group.members.is_empty()) {
         return Err(PageError::invalid("The group has members. Stop its consumers first."));
     }
-    let before = BTreeMap::from_iter(all(visit.admin.committed_offsets(group).await?)?);
+    let before = BTreeMap::from_iter(all(context.admin.committed_offsets(group).await?)?);
     let partitions: Vec<_> = match topic {
         "" if before.is_empty() => return Err(PageError::invalid("The group has no offsets. Enter a topic.")),
         "" => before.keys().cloned().collect(),
-        _ => (0..visit.topic(Operation::Read)?.partitions)
+        _ => (0..context.topic(Operation::Read)?.partitions)
             .map(|partition| TopicPartition { topic: topic.to_owned(), partition })
             .collect(),
     };
-    let (option, after) = targets(visit, &partitions).await?;
+    let (option, after) = targets(context, &partitions).await?;
     let rows = after.iter().map(|(partition, after)| json!({"partition": partition, "before": before.get(partition).map(|before| before.offset), "after": after}));
     let previewed: Value =
         after.iter().map(|(partition, offset)| json!([partition.topic, partition.partition, offset])).collect();
@@ -64,18 +64,18 @@ async fn reset(visit: &Visit) -> Result<Plan<'_>, PageError> {
         terraform: NO_RESOURCE.to_owned(),
         details: json!({"resets": rows.collect::<Value>(), "offsets": previewed.to_string()}),
         next: link("group", [("group", group)]),
-        apply: commit_previewed(visit, group).boxed(),
+        apply: commit_previewed(context, group).boxed(),
     })
 }
 
 /// The end of the command's option, and the new offsets.
 async fn targets(
-    visit: &Visit,
+    context: &PageContext,
     partitions: &[TopicPartition],
 ) -> Result<(String, Vec<(TopicPartition, i64)>), PageError> {
-    let offsets = |spec| async move { all(visit.admin.list_offsets(partitions, spec).await?) };
-    let at = visit.request.field("at").trim();
-    Ok(match visit.request.field("to") {
+    let offsets = |spec| async move { all(context.admin.list_offsets(partitions, spec).await?) };
+    let at = context.request.field("at").trim();
+    Ok(match context.request.field("to") {
         "earliest" => ("earliest".to_owned(), offsets(OffsetSpec::Earliest).await?),
         "latest" => ("latest".to_owned(), offsets(OffsetSpec::Latest).await?),
         "time" => (format!("time={}", parse_time(at)?), offsets(OffsetSpec::AtTime(parse_time(at)?)).await?),
@@ -95,22 +95,22 @@ async fn targets(
 }
 
 /// The ends of partitions move, and the user has confirmed the offsets of the preview.
-async fn commit_previewed(visit: &Visit, group: &str) -> Result<(), PageError> {
-    let previewed: Vec<(String, i32, i64)> = serde_json::from_str(visit.request.field("offsets"))
+async fn commit_previewed(context: &PageContext, group: &str) -> Result<(), PageError> {
+    let previewed: Vec<(String, i32, i64)> = serde_json::from_str(context.request.field("offsets"))
         .map_err(|_| PageError::invalid("The preview is missing."))?;
     let offsets =
         previewed.into_iter().map(|(topic, partition, offset)| (TopicPartition { topic, partition }, offset)).collect();
-    all(visit.admin.commit_offsets(group, &offsets).await?).map(drop)
+    all(context.admin.commit_offsets(group, &offsets).await?).map(drop)
 }
 
-async fn delete(visit: &Visit) -> Result<Plan<'_>, PageError> {
-    let group = required(visit, "group")?;
+async fn delete(context: &PageContext) -> Result<Plan<'_>, PageError> {
+    let group = required(context, "group")?;
     Ok(Plan {
         summary: format!("Delete the group {group} with its offsets."),
         command: command("group delete", &[], group),
         terraform: NO_RESOURCE.to_owned(),
         details: json!({"is_final": true}),
         next: link("groups", []),
-        apply: async move { all(visit.admin.delete_groups(&[group]).await?).map(drop) }.boxed(),
+        apply: async move { all(context.admin.delete_groups(&[group]).await?).map(drop) }.boxed(),
     })
 }

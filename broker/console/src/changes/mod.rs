@@ -8,8 +8,8 @@ use futures_util::future::BoxFuture;
 use lockgate_common::hcl::{HclBlock, HclExpression, labels};
 use serde_json::{Value, json};
 
+use super::context::PageContext;
 use super::pages::Page;
-use super::visit::Visit;
 use super::{PageError, PageRequest, PageResponse};
 pub(super) use access::{acl_removal_link, quota_link};
 
@@ -19,7 +19,7 @@ struct ChangeKind {
     title: &'static str,
     /// Name, label, and choices separated by spaces.
     fields: &'static [(&'static str, &'static str, &'static str)],
-    plan: for<'a> fn(&'a Visit) -> BoxFuture<'a, Result<Plan<'a>, PageError>>,
+    plan: for<'a> fn(&'a PageContext) -> BoxFuture<'a, Result<Plan<'a>, PageError>>,
 }
 
 /// A change that has not happened yet.
@@ -43,17 +43,17 @@ fn kind_of(request: &PageRequest) -> Result<&'static ChangeKind, PageError> {
         .ok_or_else(|| PageError::new(404, "The console has no such change."))
 }
 
-pub(super) async fn form(visit: &Visit) -> Page {
-    let (request, kind) = (&visit.request, kind_of(&visit.request)?);
+pub(super) async fn form(context: &PageContext) -> Page {
+    let (request, kind) = (&context.request, kind_of(&context.request)?);
     let fields = kind.fields.iter().map(|(name, label, choices)| {
         json!({"name": name, "label": label, "choices": choices.split_whitespace().collect::<Vec<_>>(), "value": request.field(name)})
     });
     let mut page = json!({"title": kind.title, "kind": kind.name, "fields": fields.collect::<Value>()});
     if !request.field("preview").is_empty() {
-        match (kind.plan)(visit).await {
+        match (kind.plan)(context).await {
             Ok(Plan { summary, command, terraform, details, .. }) => {
                 let command = command.iter().fold("lockgate".to_owned(), |line, word| line + " " + &shell_word(word));
-                page["plan"] = json!({"summary": summary, "command": command, "terraform": terraform, "details": details, "back": visit.link_with("preview", "")});
+                page["plan"] = json!({"summary": summary, "command": command, "terraform": terraform, "details": details, "back": context.link_with("preview", "")});
             }
             Err(error) => page["problem"] = error.message.into(),
         }
@@ -61,16 +61,16 @@ pub(super) async fn form(visit: &Visit) -> Page {
     Ok(page)
 }
 
-pub(super) async fn apply(visit: &Visit) -> Result<PageResponse, PageError> {
-    let kind = kind_of(&visit.request)?;
-    let plan = (kind.plan)(visit).await?;
+pub(super) async fn apply(context: &PageContext) -> Result<PageResponse, PageError> {
+    let kind = kind_of(&context.request)?;
+    let plan = (kind.plan)(context).await?;
     plan.apply.await?;
-    visit.services.clients.authorizer.audit().log_change(visit.access.session(), kind.name, &plan.summary);
+    context.services.clients.authorizer.audit().log_change(context.access.session(), kind.name, &plan.summary);
     Ok(PageResponse::Redirect(format!("{}&done=1", plan.next)))
 }
 
-fn required<'a>(visit: &'a Visit, name: &str) -> Result<&'a str, PageError> {
-    Some(visit.request.field(name))
+fn required<'a>(context: &'a PageContext, name: &str) -> Result<&'a str, PageError> {
+    Some(context.request.field(name))
         .filter(|text| !text.is_empty())
         .ok_or_else(|| PageError::invalid(format!("The field {name} is empty.")))
 }

@@ -10,27 +10,27 @@ use serde_json::json;
 
 use super::{ChangeKind, Plan, bare, command, required, resource, text};
 use crate::PageError;
+use crate::context::{PageContext, all};
 use crate::render::link;
-use crate::visit::{Visit, all};
 
 pub(super) const KINDS: &[ChangeKind] = &[
     ChangeKind {
         name: "create-topic",
         title: "Create a topic",
         fields: &[("topic", "Name", ""), ("partitions", "Partitions (empty: the default)", "")],
-        plan: |visit| create(visit).boxed(),
+        plan: |context| create(context).boxed(),
     },
     ChangeKind {
         name: "configure-topic",
         title: "Configure a topic",
         fields: &[("topic", "Topic", ""), ("config", "Config", ""), ("value", "Value (empty: the default)", "")],
-        plan: |visit| configure(visit).boxed(),
+        plan: |context| configure(context).boxed(),
     },
     ChangeKind {
         name: "delete-topic",
         title: "Delete a topic",
         fields: &[("topic", "Topic", "")],
-        plan: |visit| delete(visit).boxed(),
+        plan: |context| delete(context).boxed(),
     },
 ];
 
@@ -42,17 +42,17 @@ fn topic_resource(name: &str, partitions: i32, more: Option<(&str, HclExpression
     )
 }
 
-async fn create(visit: &Visit) -> Result<Plan<'_>, PageError> {
-    let name = required(visit, "topic")?.trim();
+async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
+    let name = required(context, "topic")?.trim();
     let partitions =
-        visit.request.number::<u16>("partitions")?.map_or(visit.services.config.default_partitions, i32::from);
+        context.request.number::<u16>("partitions")?.map_or(context.services.config.default_partitions, i32::from);
     let topic = [NewTopic {
         name: name.to_owned(),
         partitions: Some(partitions),
         replication_factor: None,
         configs: BTreeMap::new(),
     }];
-    all(visit.admin.create_topics(&topic, true).await?)?;
+    all(context.admin.create_topics(&topic, true).await?)?;
     Ok(Plan {
         summary: format!(
             "Create the topic {name} with {partitions} partition{}.",
@@ -62,13 +62,16 @@ async fn create(visit: &Visit) -> Result<Plan<'_>, PageError> {
         terraform: topic_resource(name, partitions, None),
         details: json!({}),
         next: link("topics", [("search", name)]),
-        apply: async move { all(visit.admin.create_topics(&topic, false).await?).map(drop) }.boxed(),
+        apply: async move { all(context.admin.create_topics(&topic, false).await?).map(drop) }.boxed(),
     })
 }
 
-async fn configure(visit: &Visit) -> Result<Plan<'_>, PageError> {
-    let (topic, config, value) =
-        (visit.topic(Operation::AlterConfigs)?, required(visit, "config")?.trim(), visit.request.field("value").trim());
+async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
+    let (topic, config, value) = (
+        context.topic(Operation::AlterConfigs)?,
+        required(context, "config")?.trim(),
+        context.request.field("value").trim(),
+    );
     let (name, mut configs) = (topic.name.as_str(), topic.configs.clone());
     let (change, words, argument) = if value.is_empty() {
         configs.remove(config);
@@ -79,8 +82,8 @@ async fn configure(visit: &Visit) -> Result<Plan<'_>, PageError> {
     };
     let alteration =
         [Alteration { resource: ConfigResource::Topic(name.to_owned()), changes: vec![(config.to_owned(), change)] }];
-    all(visit.admin.alter_configs(&alteration, true).await?)?;
-    configs.retain(|other, _| other == config || visit.may_on_topic(Operation::DescribeConfigs, name));
+    all(context.admin.alter_configs(&alteration, true).await?)?;
+    configs.retain(|other, _| other == config || context.may_on_topic(Operation::DescribeConfigs, name));
     let object = HclExpression::Object(configs.iter().map(|(name, value)| (quoted(name), text(value))).collect());
     Ok(Plan {
         summary: format!(
@@ -91,12 +94,12 @@ async fn configure(visit: &Visit) -> Result<Plan<'_>, PageError> {
         terraform: topic_resource(name, topic.partitions, (!configs.is_empty()).then_some(("config", object))),
         details: json!({}),
         next: link("topic", [("topic", name)]),
-        apply: async move { all(visit.admin.alter_configs(&alteration, false).await?).map(drop) }.boxed(),
+        apply: async move { all(context.admin.alter_configs(&alteration, false).await?).map(drop) }.boxed(),
     })
 }
 
-async fn delete(visit: &Visit) -> Result<Plan<'_>, PageError> {
-    let (name, partitions) = (visit.request.field("topic"), visit.topic(Operation::Delete)?.partitions);
+async fn delete(context: &PageContext) -> Result<Plan<'_>, PageError> {
+    let (name, partitions) = (context.request.field("topic"), context.topic(Operation::Delete)?.partitions);
     Ok(Plan {
         summary: format!("Delete the topic {name} with all its records."),
         command: command("topic delete", &[], name),
@@ -106,6 +109,6 @@ async fn delete(visit: &Visit) -> Result<Plan<'_>, PageError> {
         ),
         details: json!({"is_final": true}),
         next: link("topics", []),
-        apply: async move { all(visit.admin.delete_topics(&[name]).await?).map(drop) }.boxed(),
+        apply: async move { all(context.admin.delete_topics(&[name]).await?).map(drop) }.boxed(),
     })
 }

@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use super::Page;
 use super::topics::rights;
 use crate::changes::{acl_removal_link, quota_link};
+use crate::context::{PageContext, all};
 use crate::queries::require;
-use crate::visit::{Visit, all};
 
 const TOPIC_OPERATIONS: [Operation; 7] = [
     Operation::Read,
@@ -27,50 +27,50 @@ const TOPIC_OPERATIONS: [Operation; 7] = [
     Operation::AlterConfigs,
 ];
 
-fn is_super_user(visit: &Visit, principal: &str) -> bool {
-    visit.services.config.super_users.iter().any(|user| user == principal)
+fn is_super_user(context: &PageContext, principal: &str) -> bool {
+    context.services.config.super_users.iter().any(|user| user == principal)
 }
 
-pub(super) async fn users(visit: &Visit) -> Page {
-    let mut users = all(visit.admin.describe_users(None).await?)?;
-    users.retain(|(name, _)| visit.matches(name));
-    let (users, paging) = visit.page_of(&users)?;
+pub(super) async fn users(context: &PageContext) -> Page {
+    let mut users = all(context.admin.describe_users(None).await?)?;
+    users.retain(|(name, _)| context.matches(name));
+    let (users, paging) = context.page_of(&users)?;
     let rows = users.iter().map(|(name, credentials)| {
         let mechanisms: Vec<_> = credentials.iter().map(|credential| credential.mechanism.to_string()).collect();
-        json!({"name": name, "mechanisms": mechanisms.join(", "), "is_super": is_super_user(visit, &format!("User:{name}")), "is_first": FIRST_USERS.contains(&name.as_str())})
+        json!({"name": name, "mechanisms": mechanisms.join(", "), "is_super": is_super_user(context, &format!("User:{name}")), "is_first": FIRST_USERS.contains(&name.as_str())})
     });
     Ok(
-        json!({"title": "Users", "users": rows.collect::<Value>(), "paging": paging, "may_change": visit.may_on_cluster(Operation::Alter)}),
+        json!({"title": "Users", "users": rows.collect::<Value>(), "paging": paging, "may_change": context.may_on_cluster(Operation::Alter)}),
     )
 }
 
-pub(super) async fn acls(visit: &Visit) -> Page {
-    let mut acls = visit.admin.list_acls(&AclFilter::default()).await?;
-    acls.retain(|acl| visit.matches(&acl.principal) || visit.matches(&acl.resource_name));
-    let (acls, paging) = visit.page_of(&acls)?;
+pub(super) async fn acls(context: &PageContext) -> Page {
+    let mut acls = context.admin.list_acls(&AclFilter::default()).await?;
+    acls.retain(|acl| context.matches(&acl.principal) || context.matches(&acl.resource_name));
+    let (acls, paging) = context.page_of(&acls)?;
     let rows: Value = acls.iter().map(|acl| json!({"acl": acl, "removal": acl_removal_link(acl)})).collect();
-    Ok(json!({"title": "ACLs", "rows": rows, "paging": paging, "may_change": visit.may_on_cluster(Operation::Alter)}))
+    Ok(json!({"title": "ACLs", "rows": rows, "paging": paging, "may_change": context.may_on_cluster(Operation::Alter)}))
 }
 
-pub(super) async fn quotas(visit: &Visit) -> Page {
-    let quotas = visit.admin.list_quotas(&QuotaEntity::default(), false).await?;
-    let matching = quotas.iter().filter(|quota| visit.matches(&quota.entity.to_string()));
+pub(super) async fn quotas(context: &PageContext) -> Page {
+    let quotas = context.admin.list_quotas(&QuotaEntity::default(), false).await?;
+    let matching = quotas.iter().filter(|quota| context.matches(&quota.entity.to_string()));
     let values: Vec<_> = matching
         .flat_map(|quota| quota.values.iter().map(|(key, value)| (&quota.entity, key, value.to_string())))
         .collect();
-    let (values, paging) = visit.page_of(&values)?;
+    let (values, paging) = context.page_of(&values)?;
     let rows = values.iter().map(|(entity, key, value)| json!({"entity": entity.to_string(), "key": key, "value": value, "change": quota_link(entity, key, value)}));
     Ok(
-        json!({"title": "Quotas", "rows": rows.collect::<Value>(), "paging": paging, "may_change": visit.may_on_cluster(Operation::AlterConfigs)}),
+        json!({"title": "Quotas", "rows": rows.collect::<Value>(), "paging": paging, "may_change": context.may_on_cluster(Operation::AlterConfigs)}),
     )
 }
 
 /// The authorizer decides for each principal and host that the topic's ACLs name.
-pub(super) fn of_topic(visit: &Visit) -> Page {
-    let topic = visit.topic(Operation::Describe)?;
-    require(&visit.access, Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
+pub(super) fn of_topic(context: &PageContext) -> Page {
+    let topic = context.topic(Operation::Describe)?;
+    require(&context.access, Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
     let name = topic.name.as_str();
-    let acls: Vec<_> = visit
+    let acls: Vec<_> = context
         .access
         .image()
         .acls
@@ -79,23 +79,23 @@ pub(super) fn of_topic(visit: &Visit) -> Page {
         .collect();
     let named = acls.iter().map(|acl| (acl.principal.as_str(), acl.host.as_str()));
     let others =
-        visit.services.config.super_users.iter().map(String::as_str).chain([ANY_USER]).map(|user| (user, WILDCARD));
+        context.services.config.super_users.iter().map(String::as_str).chain([ANY_USER]).map(|user| (user, WILDCARD));
     let mut clients = Vec::from_iter(named.chain(others).collect::<BTreeSet<_>>());
     clients.sort_by_key(|(principal, _)| *principal == ANY_USER);
-    let (clients, paging) = visit.page_of(&clients)?;
+    let (clients, paging) = context.page_of(&clients)?;
     let rows = clients.iter().map(|&(principal, host)| {
         let address = host.parse().unwrap_or(IpAddr::V4(Ipv4Addr::BROADCAST));
-        let access = visit.services.access(&Arc::new(Session { principal: Principal::parse(principal), host: address, listener: Arc::default() }));
+        let access = context.services.access(&Arc::new(Session { principal: Principal::parse(principal), host: address, listener: Arc::default() }));
         let applying = acls.iter().filter(|acl| [principal, ANY_USER].contains(&acl.principal.as_str()) && [host, WILDCARD].contains(&acl.host.as_str()));
         json!({
             "principal": principal, "host": host,
             "allowed": TOPIC_OPERATIONS.map(|operation| access.allows_unaudited(operation, ResourceType::Topic, name)),
-            "reasons": if is_super_user(visit, principal) { vec!["Super user".to_owned()] } else { applying.map(|acl| reason(acl)).collect() },
+            "reasons": if is_super_user(context, principal) { vec!["Super user".to_owned()] } else { applying.map(|acl| reason(acl)).collect() },
         })
     });
     let operations = TOPIC_OPERATIONS.map(|operation| format!("{operation:?}"));
     Ok(
-        json!({"title": name, "may": rights(visit, name), "operations": operations, "rows": rows.collect::<Value>(), "paging": paging}),
+        json!({"title": name, "may": rights(context, name), "operations": operations, "rows": rows.collect::<Value>(), "paging": paging}),
     )
 }
 

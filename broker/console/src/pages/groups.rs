@@ -8,17 +8,17 @@ use serde_json::{Value, json};
 use super::Page;
 use crate::PageError;
 use crate::chart::chart;
+use crate::context::{PageContext, all};
 use crate::queries::Query;
 use crate::render::count;
-use crate::visit::{Visit, all};
 
 const MAX_MEMBERS: usize = 500;
 
-pub(super) async fn list(visit: &Visit) -> Page {
-    let mut groups = visit.admin.list_groups().await?;
-    groups.retain(|listing| visit.matches(&listing.group));
-    let (answers, notes) = visit.ask_all::<HashMap<String, i64>>(&Query::Lags).await;
-    let (groups, paging) = visit.page_of(&groups)?;
+pub(super) async fn list(context: &PageContext) -> Page {
+    let mut groups = context.admin.list_groups().await?;
+    groups.retain(|listing| context.matches(&listing.group));
+    let (answers, notes) = context.ask_all::<HashMap<String, i64>>(&Query::Lags).await;
+    let (groups, paging) = context.page_of(&groups)?;
     let rows = groups.iter().map(|listing| {
         let lag = answers
             .iter()
@@ -29,17 +29,18 @@ pub(super) async fn list(visit: &Visit) -> Page {
     Ok(json!({"title": "Groups", "live": true, "notes": notes, "groups": rows.collect::<Value>(), "paging": paging}))
 }
 
-pub(super) async fn details(visit: &Visit) -> Page {
-    let name = visit.request.field("group");
-    let described = all(visit.admin.describe_groups(&[name]).await?)?.pop().filter(|(_, group)| group.state != "Dead");
+pub(super) async fn details(context: &PageContext) -> Page {
+    let name = context.request.field("group");
+    let described =
+        all(context.admin.describe_groups(&[name]).await?)?.pop().filter(|(_, group)| group.state != "Dead");
     let (_, group) = described.ok_or_else(|| PageError::new(404, format!("There is no group {name}.")))?;
-    let lags = visit.admin.group_lag(name).await?;
-    let (histories, notes) = visit.ask_all::<Vec<(i64, i64)>>(&Query::LagHistory { group: name.to_owned() }).await;
-    let now = (visit.services.clock.now_ms(), lags.iter().filter_map(|lag| lag.lag).sum());
+    let lags = context.admin.group_lag(name).await?;
+    let (histories, notes) = context.ask_all::<Vec<(i64, i64)>>(&Query::LagHistory { group: name.to_owned() }).await;
+    let now = (context.services.clock.now_ms(), lags.iter().filter_map(|lag| lag.lag).sum());
     let points: BTreeMap<_, _> =
         histories.into_iter().flat_map(|(_, points)| points).chain([now]).map(|(at, lag)| (at, lag as f64)).collect();
-    let (lags, paging) = visit.page_of(&lags)?;
-    let may = |operation| visit.access.allows_unaudited(operation, ResourceType::Group, name);
+    let (lags, paging) = context.page_of(&lags)?;
+    let may = |operation| context.access.allows_unaudited(operation, ResourceType::Group, name);
     Ok(json!({
         "title": name, "live": true, "notes": notes, "state": group.state, "kind": group.group_type, "lags": lags, "paging": paging,
         "members": group.members[..group.members.len().min(MAX_MEMBERS)], "member_count": group.members.len(),

@@ -7,17 +7,17 @@ use serde_json::{Value, json};
 
 use super::Page;
 use crate::chart::chart;
+use crate::context::PageContext;
 use crate::queries::{BrokerLoad, Query, SAMPLE_MS, Sample, runbook};
 use crate::render::{bytes, count};
-use crate::visit::Visit;
 
-pub(super) async fn overview(visit: &Visit) -> Page {
-    if !visit.may_on_cluster(Operation::Describe) {
+pub(super) async fn overview(context: &PageContext) -> Page {
+    if !context.may_on_cluster(Operation::Describe) {
         return Ok(json!({"title": "Overview", "allowed": false}));
     }
-    let minutes = visit.request.number::<u8>("minutes")?.unwrap_or(60);
+    let minutes = context.request.number::<u8>("minutes")?.unwrap_or(60);
     let query = Query::Load { samples: usize::from(minutes) * 60_000 / SAMPLE_MS as usize };
-    let (status, (loads, notes)) = tokio::join!(visit.admin.cluster_status(), visit.ask_all::<BrokerLoad>(&query));
+    let (status, (loads, notes)) = tokio::join!(context.admin.cluster_status(), context.ask_all::<BrokerLoad>(&query));
     let status = status?;
     let brokers = status.brokers.iter().map(|broker| {
         let load = loads.iter().find(|(id, _)| *id == broker.id).map(|(_, load)| {

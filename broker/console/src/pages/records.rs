@@ -7,15 +7,15 @@ use serde_json::{Value, json};
 
 use super::Page;
 use super::topics::rights;
+use crate::context::PageContext;
 use crate::queries::{Query, RECORDS_PER_PAGE, Scan, ScanResult, ScanStart};
 use crate::render::parse_time;
-use crate::visit::Visit;
 use crate::{PageError, PageRequest};
 
 const MAX_PARTITIONS: usize = 64;
 
-pub(super) async fn records(visit: &Visit) -> Page {
-    let (topic, request) = (visit.topic(Operation::Read)?, &visit.request);
+pub(super) async fn records(context: &PageContext) -> Page {
+    let (topic, request) = (context.topic(Operation::Read)?, &context.request);
     let is_backwards = matches!(request.field("start"), "" | "newest");
     let (mut starts, mut notes) = match starts(request, &topic, is_backwards) {
         Ok(starts) => (starts, Vec::new()),
@@ -28,7 +28,7 @@ pub(super) async fn records(visit: &Visit) -> Page {
         starts.truncate(MAX_PARTITIONS);
     }
     let answers =
-        join_all(starts.iter().map(|(index, start)| scan(visit, &topic, *index, *start, starts.len() as u16))).await;
+        join_all(starts.iter().map(|(index, start)| scan(context, &topic, *index, *start, starts.len() as u16))).await;
     let mut results = Vec::new();
     for ((index, _), answer) in starts.iter().zip(answers) {
         match answer {
@@ -48,8 +48,8 @@ pub(super) async fn records(visit: &Visit) -> Page {
         .map(|name| (name, request.field(name)))
         .collect();
     Ok(json!({
-        "title": topic.name.as_str(), "may": rights(visit, topic.name.as_str()), "notes": notes, "form": form, "records": records,
-        "is_stopped": is_stopped, "more": (!cursor.is_empty()).then(|| visit.link_with("cursor", &cursor.join("_"))),
+        "title": topic.name.as_str(), "may": rights(context, topic.name.as_str()), "notes": notes, "form": form, "records": records,
+        "is_stopped": is_stopped, "more": (!cursor.is_empty()).then(|| context.link_with("cursor", &cursor.join("_"))),
     }))
 }
 
@@ -83,15 +83,18 @@ fn starts(request: &PageRequest, topic: &Topic, is_backwards: bool) -> Result<Ve
 }
 
 async fn scan(
-    visit: &Visit,
+    context: &PageContext,
     topic: &Topic,
     partition: i32,
     start: ScanStart,
     shares: u16,
 ) -> Result<ScanResult, PageError> {
-    let leader =
-        visit.services.cluster.leader_of(topic, partition).ok_or_else(|| PageError::unavailable("it has no leader"))?;
-    let [key, text, committed] = ["key", "text", "committed"].map(|name| visit.request.field(name).to_owned());
+    let leader = context
+        .services
+        .cluster
+        .leader_of(topic, partition)
+        .ok_or_else(|| PageError::unavailable("it has no leader"))?;
+    let [key, text, committed] = ["key", "text", "committed"].map(|name| context.request.field(name).to_owned());
     let scan = Scan {
         topic: topic.name.to_string(),
         partition,
@@ -101,7 +104,7 @@ async fn scan(
         read_committed: !committed.is_empty(),
         shares,
     };
-    visit.ask(leader.id, &Query::Records(scan)).await
+    context.ask(leader.id, &Query::Records(scan)).await
 }
 
 /// Takes a page of records. Each partition keeps the order of its offsets.

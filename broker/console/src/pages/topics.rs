@@ -7,12 +7,12 @@ use lockgate_client::admin::{ConfigEntry, ConfigResource, ConfigSource, OffsetSp
 use serde_json::{Value, json};
 
 use super::Page;
+use crate::context::{PageContext, all};
 use crate::queries::{Query, TopicLoad, may_see_load};
-use crate::visit::{Visit, all};
 
 /// The sums of all brokers, and notes about missing ones.
-async fn loads(visit: &Visit, only: Option<String>) -> (HashMap<String, TopicLoad>, Vec<String>) {
-    let (answers, notes) = visit.ask_all::<HashMap<String, TopicLoad>>(&Query::Topics { only }).await;
+async fn loads(context: &PageContext, only: Option<String>) -> (HashMap<String, TopicLoad>, Vec<String>) {
+    let (answers, notes) = context.ask_all::<HashMap<String, TopicLoad>>(&Query::Topics { only }).await;
     let mut sums: HashMap<_, TopicLoad> = HashMap::new();
     for (topic, load) in answers.into_iter().flat_map(|(_, loads)| loads) {
         let sum = sums.entry(topic).or_default();
@@ -25,13 +25,13 @@ async fn loads(visit: &Visit, only: Option<String>) -> (HashMap<String, TopicLoa
     (sums, notes)
 }
 
-pub(super) async fn list(visit: &Visit) -> Page {
-    let (loads, notes) = loads(visit, None).await;
-    let topics = visit.access.image().topics.values().map(|topic| (topic.name.as_str(), topic.partitions));
-    let visible = topics.filter(|(name, _)| visit.matches(name) && visit.may_on_topic(Operation::Describe, name));
+pub(super) async fn list(context: &PageContext) -> Page {
+    let (loads, notes) = loads(context, None).await;
+    let topics = context.access.image().topics.values().map(|topic| (topic.name.as_str(), topic.partitions));
+    let visible = topics.filter(|(name, _)| context.matches(name) && context.may_on_topic(Operation::Describe, name));
     let mut topics: Vec<_> =
         visible.map(|(name, partitions)| (name, partitions, loads.get(name).copied().unwrap_or_default())).collect();
-    let sort = visit.request.field("sort");
+    let sort = context.request.field("sort");
     topics.sort_by_key(|(name, _, load)| match sort {
         "size" => -load.bytes as i64,
         "produced" => -load.produced as i64,
@@ -39,41 +39,41 @@ pub(super) async fn list(visit: &Visit) -> Page {
         // Internal topics come last.
         _ => i64::from(name.starts_with('_')),
     });
-    let (topics, paging) = visit.page_of(&topics)?;
+    let (topics, paging) = context.page_of(&topics)?;
     let rows = topics.iter().map(|(name, partitions, load)| {
-        json!({"name": name, "partitions": partitions, "load": may_see_load(&visit.access, name).then_some(load), "readable": visit.may_on_topic(Operation::Read, name)})
+        json!({"name": name, "partitions": partitions, "load": may_see_load(&context.access, name).then_some(load), "readable": context.may_on_topic(Operation::Read, name)})
     });
     let may_create =
-        visit.may_on_cluster(Operation::Create) || visit.access.allows_any(Operation::Create, ResourceType::Topic);
+        context.may_on_cluster(Operation::Create) || context.access.allows_any(Operation::Create, ResourceType::Topic);
     Ok(json!({
         "title": "Topics", "live": true, "notes": notes, "topics": rows.collect::<Value>(), "paging": paging, "sort": sort, "may_create": may_create,
     }))
 }
 
 /// Which tabs and buttons the pages of a topic show.
-pub(super) fn rights(visit: &Visit, topic: &str) -> Value {
-    let may = |operation| visit.may_on_topic(operation, topic);
+pub(super) fn rights(context: &PageContext, topic: &str) -> Value {
+    let may = |operation| context.may_on_topic(operation, topic);
     json!({
         "read": may(Operation::Read), "delete": may(Operation::Delete), "configure": may(Operation::AlterConfigs),
-        "see_acls": visit.may_on_cluster(Operation::Describe), "grant": visit.may_on_cluster(Operation::Alter),
+        "see_acls": context.may_on_cluster(Operation::Describe), "grant": context.may_on_cluster(Operation::Alter),
     })
 }
 
-pub(super) async fn details(visit: &Visit) -> Page {
-    let topic = visit.topic(Operation::Describe)?;
+pub(super) async fn details(context: &PageContext) -> Page {
+    let topic = context.topic(Operation::Describe)?;
     let name = topic.name.as_str();
-    let (loads, notes) = loads(visit, Some(name.to_owned())).await;
+    let (loads, notes) = loads(context, Some(name.to_owned())).await;
     let partitions: Vec<_> =
         (0..topic.partitions).map(|partition| TopicPartition { topic: name.to_owned(), partition }).collect();
-    let (partitions, paging) = visit.page_of(&partitions)?;
+    let (partitions, paging) = context.page_of(&partitions)?;
     let bounds = [
-        visit.admin.list_offsets(partitions, OffsetSpec::Earliest).await?,
-        visit.admin.list_offsets(partitions, OffsetSpec::Latest).await?,
+        context.admin.list_offsets(partitions, OffsetSpec::Earliest).await?,
+        context.admin.list_offsets(partitions, OffsetSpec::Latest).await?,
     ];
     let rows = partitions.iter().map(|partition| {
         let [start, end] =
             bounds.each_ref().map(|offsets| offsets.get(partition).and_then(|offset| offset.as_ref().ok()));
-        let leader = visit
+        let leader = context
             .services
             .cluster
             .leader_of(&topic, partition.partition)
@@ -82,17 +82,17 @@ pub(super) async fn details(visit: &Visit) -> Page {
     });
     let rows: Value = rows.collect();
     let mut configs = Vec::new();
-    if visit.may_on_topic(Operation::DescribeConfigs, name) {
+    if context.may_on_topic(Operation::DescribeConfigs, name) {
         configs.extend(
-            all(visit.admin.describe_configs(&[ConfigResource::Topic(name.to_owned())]).await?)?
+            all(context.admin.describe_configs(&[ConfigResource::Topic(name.to_owned())]).await?)?
                 .into_iter()
                 .flat_map(|(_, entries)| entries),
         );
         configs.sort_by_key(|entry| entry.source != ConfigSource::Topic);
     }
     Ok(json!({
-        "title": name, "live": true, "notes": notes, "may": rights(visit, name), "partitions": rows, "paging": paging,
-        "load": may_see_load(&visit.access, name).then(|| loads.get(name).copied().unwrap_or_default()),
+        "title": name, "live": true, "notes": notes, "may": rights(context, name), "partitions": rows, "paging": paging,
+        "load": may_see_load(&context.access, name).then(|| loads.get(name).copied().unwrap_or_default()),
         "configs": configs.iter().map(config_row).collect::<Value>(),
     }))
 }
