@@ -15,7 +15,7 @@ pub enum LoggingError {
     Filter { level: String, reason: String },
     #[error("a log is already set up in this process")]
     AlreadyStarted,
-    #[error("the log takes no other level any more")]
+    #[error("the log level can no longer be changed")]
     Closed,
 }
 

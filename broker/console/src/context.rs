@@ -86,7 +86,7 @@ impl PageContext {
         for (id, answer) in ids.iter().zip(join_all(ids.iter().map(|id| self.ask(*id, query))).await) {
             match answer {
                 Ok(answer) => answers.push((*id, answer)),
-                Err(error) => notes.push(format!("The figures of broker {id} are missing: {}", error.message)),
+                Err(error) => notes.push(format!("The metrics of broker {id} are missing: {}", error.message)),
             }
         }
         (answers, notes)

@@ -205,11 +205,11 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
                 let body = tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, MAX_FORM_BYTES).collect()).await;
                 body.ok()
                     .and_then(Result::ok)
-                    .ok_or_else(|| PageError::new(413, "The form is too large, or did not arrive."))?
+                    .ok_or_else(|| PageError::new(413, "The form is too large or incomplete."))?
                     .to_bytes()
             }
             Method::POST => return Err(PageError::new(403, "The form does not come from the console.")),
-            _ => return Err(PageError::new(405, "The console takes GET and POST.")),
+            _ => return Err(PageError::new(405, "The console accepts only GET and POST.")),
         };
         request.page.fields = url::form_urlencoded::parse(&form).into_owned().collect();
         Ok(request)

@@ -73,7 +73,10 @@ impl Console {
     }
 
     fn source(&self) -> Result<Arc<dyn ConsoleSource>, PageError> {
-        self.source.get().and_then(Weak::upgrade).ok_or_else(|| PageError::new(503, "The broker starts or stops."))
+        self.source
+            .get()
+            .and_then(Weak::upgrade)
+            .ok_or_else(|| PageError::new(503, "The broker is starting or stopping."))
     }
 }
 
@@ -94,7 +97,7 @@ impl PageRequest {
 
     fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, PageError> {
         let text = Some(self.field(name).trim()).filter(|text| !text.is_empty());
-        text.map(str::parse).transpose().map_err(|_| PageError::invalid(format!("The field {name} needs a number.")))
+        text.map(str::parse).transpose().map_err(|_| PageError::invalid(format!("The field {name} must be a number.")))
     }
 }
 

@@ -134,7 +134,7 @@ impl ConsoleListener {
                 let password = request.page.field("password").to_owned();
                 (HttpCredentials::Password { user: name.to_owned(), password }, "The name or the password is wrong.")
             }
-            _ => return Err(PageError::new(401, "This broker takes no passwords.")),
+            _ => return Err(PageError::new(401, "This broker does not accept passwords.")),
         };
         let verified =
             credentials.verify(&services.clients.authenticator, services.clients.authorizer.audit(), peer).await;

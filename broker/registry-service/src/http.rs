@@ -67,7 +67,7 @@ async fn answer(
     let _permit = BODY_BUDGET.acquire_many(length as u32).await;
     let body = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
     let body =
-        body.map_err(|_| ApiError::new(408, "The body did not arrive in time."))?.map_err(|_| body_too_large())?;
+        body.map_err(|_| ApiError::new(408, "Timed out reading the request body."))?.map_err(|_| body_too_large())?;
     let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
     Ok(super::respond(
         registry,

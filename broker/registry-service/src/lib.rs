@@ -84,11 +84,11 @@ async fn respond(
             services,
             session,
             request: Arc::new(request?),
-            retry_reason: "it did not answer in time".to_owned(),
+            retry_reason: "the request timed out".to_owned(),
         };
         let answer = services.stopping.run_until_cancelled(timeout(REQUEST_TIMEOUT, exchange.answer())).await;
         answer
-            .ok_or_else(|| ApiError::store("the broker stops"))?
+            .ok_or_else(|| ApiError::store("the broker is stopping"))?
             .map_err(|_| ApiError::store(&exchange.retry_reason))?
     };
     finish(services, answer.await)

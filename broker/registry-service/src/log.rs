@@ -129,7 +129,7 @@ pub(super) fn check_topic(services: &Services, request: &SchemaLogRequest) -> Re
     let (bytes, limit) = (sizes.sum::<usize>(), config.max_message_bytes.min(MAX_BATCH_BYTES));
     match bytes > limit {
         true => Err(ApiError::too_large(format!(
-            "the change has {bytes} bytes, and the topic {SCHEMAS_TOPIC} takes {limit} (max.message.bytes)"
+            "the change has {bytes} bytes, and the topic {SCHEMAS_TOPIC} allows at most {limit} (max.message.bytes)"
         ))),
         false => Ok(true),
     }

@@ -17,7 +17,7 @@ use super::log::SchemaLog;
 
 /// How often the replica catches up without requests, for metrics and the validation of records.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
-/// An older replica is read anew: compaction may have removed tombstones that it has not seen.
+/// An older replica is read again from the start: compaction may have removed tombstones that it has not seen.
 const MAX_AGE: Duration = Duration::from_secs(3_600);
 
 /// How far the topic is read.
@@ -94,7 +94,7 @@ impl Replica {
         }
         let began = Instant::now();
         if !services.cluster.membership.has_current_catalog() {
-            return Err("the cluster's controller does not answer".to_owned());
+            return Err("the cluster's controller is unreachable".to_owned());
         }
         let topic = services.cluster.catalog.image().topic(SCHEMAS_TOPIC).map(|topic| topic.id);
         if self.position().topic != topic || current_at.take_if(|at| at.elapsed() > MAX_AGE).is_some() {

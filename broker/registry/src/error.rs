@@ -31,7 +31,7 @@ impl ApiError {
 
     /// Clients repeat the request.
     pub fn store(reason: impl Display) -> Self {
-        Self::new(50001, format!("The topic of the schemas is not available: {reason}"))
+        Self::new(50001, format!("The schemas topic is not available: {reason}"))
     }
 
     pub(crate) fn no_route() -> Self {

@@ -71,7 +71,7 @@ fn check(args: &CheckConfigArgs) -> CliResult {
     let checked = super::block_on(async {
         let in_time = tokio::time::timeout(BUCKET_TIMEOUT, check_bucket(url)).await;
         Ok(in_time.unwrap_or_else(|_| {
-            Err(format!("{url}: no complete answer within {} s; is it the right address?", BUCKET_TIMEOUT.as_secs()))
+            Err(format!("{url}: timed out after {} s; check the address", BUCKET_TIMEOUT.as_secs()))
         }))
     })?;
     checked.map_err(|problem| CliError::Items(vec![problem]))
@@ -105,7 +105,7 @@ fn clock_problem(now_ms: i64, store_ms: i64) -> Option<String> {
     let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
     (ahead_ms.unsigned_abs() > limit_ms).then(|| {
         format!(
-            "this machine's clock is {} s {direction} the bucket's, and brokers need one that differs by {} s at most; set up time synchronization",
+            "this machine's clock is {} s {direction} the bucket's, but brokers allow a clock skew of at most {} s; set up time synchronization",
             ahead_ms.unsigned_abs() / 1000,
             limit_ms / 1000
         )

@@ -15,9 +15,7 @@ use lockgate_cli::{EXIT_USAGE, GlobalArgs, NO_CLUSTER, Output, block_on, report,
 /// A broker that speaks the Kafka protocol, and the tools to run it.
 #[derive(Debug, Parser)]
 #[command(name = "lockgate", version = lockgate_common::version::DESCRIPTION, propagate_version = true)]
-#[command(
-    after_help = "--help shows how to name a cluster; the settings of a connection have LOCKGATE_ variables too."
-)]
+#[command(after_help = "--help lists the connection options, which can also be set with LOCKGATE_ variables.")]
 pub struct Cli {
     #[command(flatten)]
     global: GlobalArgs,

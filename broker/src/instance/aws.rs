@@ -47,10 +47,12 @@ impl CloudInstance for Ec2Instance {
 
     async fn termination_reason(&self) -> anyhow::Result<Option<&'static str>> {
         if self.read_metadata("spot/instance-action").await?.is_some() {
-            return Ok(Some("EC2 takes the spot instance back"));
+            return Ok(Some("EC2 is reclaiming the spot instance"));
         }
         let target_state = self.read_metadata("autoscaling/target-lifecycle-state").await?;
-        Ok(target_state.filter(|state| state.trim() == "Terminated").map(|_| "its auto scaling group ends it"))
+        Ok(target_state
+            .filter(|state| state.trim() == "Terminated")
+            .map(|_| "its auto scaling group is terminating it"))
     }
 
     async fn report_ready(&self) -> anyhow::Result<()> {
@@ -66,14 +68,14 @@ impl Ec2Instance {
     async fn read_metadata(&self, name: &str) -> anyhow::Result<Option<String>> {
         let lifetime = ("X-aws-ec2-metadata-token-ttl-seconds", "60");
         let token = self.http.put(format!("{}/latest/api/token", self.service)).header(lifetime.0, lifetime.1);
-        let token = fetch_text(token).await?.context("the instance's metadata service gives no token")?;
+        let token = fetch_text(token).await?.context("the instance's metadata service returned no token")?;
         let request = self.http.get(format!("{}/latest/meta-data/{name}", self.service));
         fetch_text(request.header("X-aws-ec2-metadata-token", token)).await
     }
 
     async fn require_metadata(&self, name: &str) -> anyhow::Result<String> {
         let found = self.read_metadata(name).await?;
-        found.with_context(|| format!("the instance's metadata service does not know {name}"))
+        found.with_context(|| format!("the instance's metadata service has no value for {name}"))
     }
 
     /// Completes a lifecycle hook, as soon as the group waits for it.
@@ -113,7 +115,7 @@ impl Ec2Instance {
         let response = client.get(url).headers(request.headers().clone()).send().await?;
         let (status, text) = (response.status(), response.text().await?);
         let waits = !text.contains("No active Lifecycle Action");
-        ensure!(status.is_success() || !waits, "EC2 Auto Scaling answers {status}: {text}");
+        ensure!(status.is_success() || !waits, "EC2 Auto Scaling returned {status}: {text}");
         Ok(waits)
     }
 
@@ -123,7 +125,9 @@ impl Ec2Instance {
         let roles = self.require_metadata(ROLES).await?;
         let role = roles.lines().next().unwrap_or_default();
         let found: RoleCredentials = serde_json::from_str(&self.require_metadata(&format!("{ROLES}{role}")).await?)
-            .map_err(|error| anyhow::anyhow!("the credentials of the role {role} end at column {}", error.column()))?;
+            .map_err(|error| {
+                anyhow::anyhow!("the credentials of the role {role} are malformed at column {}", error.column())
+            })?;
         let RoleCredentials { access_key_id, secret_access_key, token } = found;
         Ok(AwsCredential { key_id: access_key_id, secret_key: secret_access_key, token: Some(token) })
     }

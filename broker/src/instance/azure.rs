@@ -62,8 +62,8 @@ impl CloudInstance for AzureInstance {
 
     async fn termination_reason(&self) -> anyhow::Result<Option<&'static str>> {
         Ok(self.termination_events().await?.first().map(|event| match event.event_type.as_str() {
-            "Preempt" => "Azure takes the spot machine back",
-            _ => "its scale set ends it",
+            "Preempt" => "Azure is evicting the spot machine",
+            _ => "its scale set is terminating it",
         }))
     }
 
@@ -88,7 +88,7 @@ impl AzureInstance {
 
     async fn get(&self, what: &str) -> anyhow::Result<String> {
         let found = fetch_text(self.with_header(self.http.get(format!("{}{what}", self.service)))).await?;
-        found.with_context(|| format!("the machine's metadata service does not know {what}"))
+        found.with_context(|| format!("the machine's metadata service has no value for {what}"))
     }
 
     async fn machine(&self) -> anyhow::Result<VirtualMachine> {

@@ -21,7 +21,7 @@ impl CloudInstance for GoogleInstance {
     }
 
     async fn termination_reason(&self) -> anyhow::Result<Option<&'static str>> {
-        Ok((self.get("preempted").await?.trim() == "TRUE").then_some("Google takes the spot instance back"))
+        Ok((self.get("preempted").await?.trim() == "TRUE").then_some("Google is preempting the spot instance"))
     }
 }
 
@@ -29,6 +29,6 @@ impl GoogleInstance {
     async fn get(&self, name: &str) -> anyhow::Result<String> {
         let request = self.http.get(format!("{}/computeMetadata/v1/instance/{name}", self.service));
         let found = fetch_text(request.header("Metadata-Flavor", "Google")).await?;
-        found.with_context(|| format!("the instance's metadata server does not know {name}"))
+        found.with_context(|| format!("the instance's metadata server has no value for {name}"))
     }
 }

@@ -86,7 +86,7 @@ fn instance_of(cluster: &ClusterSettings) -> anyhow::Result<Arc<dyn CloudInstanc
         }
         Some(("az", _)) => Arc::new(azure::AzureInstance { http, service: at("AZURE_POD_IDENTITY_AUTHORITY_HOST") }),
         Some(("gs", _)) => Arc::new(google::GoogleInstance { http, service: at("GCE_METADATA_HOST") }),
-        _ => bail!("no cloud runs a machine whose cluster is not in its bucket"),
+        _ => bail!("the cluster URL does not name a cloud bucket, so the cloud is unknown"),
     })
 }
 
@@ -98,7 +98,7 @@ fn endpoint(place: &str) -> String {
 
 fn resolve_address(advertised: &mut Option<String>, bind: SocketAddr) -> anyhow::Result<()> {
     if advertised.as_deref() == Some(AUTO) {
-        let address = own_address(bind).context("this machine has no way to other networks; name its address")?;
+        let address = own_address(bind).context("this machine has no route to other networks; set its address")?;
         *advertised = Some(SocketAddr::new(address, bind.port()).to_string());
     }
     Ok(())
@@ -171,6 +171,6 @@ async fn fetch_text(request: RequestBuilder) -> anyhow::Result<Option<String>> {
     if status == StatusCode::NOT_FOUND {
         return Ok(None);
     }
-    ensure!(status.is_success(), "{} answers {status}", response.url());
+    ensure!(status.is_success(), "{} returned {status}", response.url());
     Ok(Some(response.text().await?))
 }

@@ -197,7 +197,7 @@ async fn lifecycle_allows_termination_after_handover() {
     let ready = async { ending.reports.lock().push("is ready") };
     let hand_over = async { ending.reports.lock().push("handed over") };
     let attended = tokio::time::timeout(Duration::from_secs(60), run_lifecycle(&ending, ready, hand_over)).await;
-    assert!(attended.is_err(), "it goes on until it is dropped");
+    assert!(attended.is_err(), "it runs until it is dropped");
     assert_eq!(*ending.reports.lock(), ["is ready", "serves", "handed over", "may go"]);
 }
 

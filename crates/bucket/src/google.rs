@@ -21,7 +21,7 @@ pub(super) async fn open(
         builder = match key {
             GoogleConfigKey::ServiceAccountKey => builder.with_service_account_key(google::normalized_account(value)?),
             GoogleConfigKey::ServiceAccount => google::with_account_file(builder, Path::new(value))?,
-            // Looked at below.
+            // Checked below.
             GoogleConfigKey::ApplicationCredentials => builder,
             key => builder.with_config(key, value),
         };

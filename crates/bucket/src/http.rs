@@ -24,7 +24,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Requests that send less get their response within some tens of milliseconds (bytes). Size and times are what AWS recommends.
 const SMALL_REQUEST: usize = 512 << 10;
 /// How long the first attempts at a small request wait for the response to begin.
-const FIRST_WAITS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(4)];
+const FIRST_ATTEMPT_TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(4)];
 /// A response of which nothing more arrives for so long has failed; object_store then requests the rest.
 const BODY_TIMEOUT: Duration = Duration::from_secs(4);
 /// Some stores let an object change once a second (Google Cloud Storage, R2). object_store's own attempts follow each other
@@ -82,7 +82,7 @@ fn build_client(builder: ClientBuilder, roots: RootCertStore) -> Result<Client, 
         .redirect(redirect::Policy::none())
         .user_agent(concat!("lockgate/", env!("CARGO_PKG_VERSION")))
         .build()
-        .map_err(|error| format!("no HTTP client can be made: {error}"))
+        .map_err(|error| format!("the HTTP client cannot be created: {error}"))
 }
 
 #[derive(Debug)]
@@ -109,7 +109,7 @@ impl StoreHttpService {
     /// it has a condition, as when object_store repeats one after an error. So after a refused condition callers read what is there.
     async fn send_small(&self, unpooled: &Client, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let mut client = &self.client;
-        for wait in FIRST_WAITS {
+        for wait in FIRST_ATTEMPT_TIMEOUTS {
             if let Ok(response) = timeout(wait, send(client, request.clone())).await {
                 return response;
             }

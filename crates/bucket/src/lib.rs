@@ -23,7 +23,7 @@ pub use self::url::{ClusterUrl, UrlError};
 #[derive(Clone)]
 pub struct Bucket {
     pub store: Arc<dyn ObjectStore>,
-    /// Everything of the cluster lies below.
+    /// The prefix of all of the cluster's objects.
     pub prefix: Path,
     /// As the user wrote it; holds nothing secret.
     pub url: String,

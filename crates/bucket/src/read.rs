@@ -32,10 +32,10 @@ impl Bucket {
             Err(error) => return Err(self.read_error(name, &error).await),
         };
         if got.meta.size > MAX_TEXT {
-            return Err(ReadError::Unusable("it is far too large"));
+            return Err(ReadError::Unusable("it is too large"));
         }
         let bytes = got.bytes().await.map_err(|error| ReadError::Failed(reason(&error)))?;
-        String::from_utf8(bytes.into()).map_err(|_| ReadError::Unusable("it is no text"))
+        String::from_utf8(bytes.into()).map_err(|_| ReadError::Unusable("it is not UTF-8 text"))
     }
 
     async fn read_error(&self, name: &str, error: &Error) -> ReadError {
@@ -85,7 +85,7 @@ pub(super) fn reason(error: &(dyn StdError + 'static)) -> String {
     let reason = match text.split_once("status code: ") {
         Some((_, response)) => {
             let (status, body) = response.split_once(": ").unwrap_or((response, ""));
-            store_message(body).unwrap_or_else(|| format!("it answers {status}"))
+            store_message(body).unwrap_or_else(|| format!("it returned {status}"))
         }
         None => text,
     };
@@ -99,7 +99,7 @@ fn redacted_text(error: &(dyn StdError + 'static)) -> String {
         return "it is not PEM text".to_owned();
     }
     match error.downcast_ref::<serde_json::Error>().filter(|error| error.is_data()) {
-        Some(error) => format!("line {}, column {} is not what belongs there", error.line(), error.column()),
+        Some(error) => format!("unexpected content at line {}, column {}", error.line(), error.column()),
         None => error.to_string(),
     }
 }

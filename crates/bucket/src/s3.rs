@@ -52,7 +52,7 @@ pub(super) async fn open(
 /// The bucket's region, as reported by S3. `configured` is the region in the environment. The bucket may be in another one, but
 /// without internet access the configured region may be the only one that can be reached.
 async fn bucket_region(bucket: &str, configured: Option<String>) -> Result<String, OpenError> {
-    const HINT: &str = "name it in the URL with ?region=…";
+    const HINT: &str = "set it in the URL with ?region=…";
     if bucket.ends_with(DIRECTORY_BUCKET_SUFFIX) {
         return configured.ok_or_else(|| OpenError::Permanent(format!("a directory bucket needs its region; {HINT}")));
     }
@@ -68,14 +68,14 @@ async fn bucket_region(bucket: &str, configured: Option<String>) -> Result<Strin
     match (fetch_region(&address).await, configured) {
         (Ok(region), _) => Ok(region),
         (Err(RegionError::NoBucket), _) => {
-            Err(OpenError::Missing("there is no such bucket; make it, or correct its name".to_owned()))
+            Err(OpenError::Missing("the bucket does not exist; create it, or correct its name".to_owned()))
         }
         (Err(_), Some(configured)) => Ok(configured),
         (Err(RegionError::Unreachable(reason)), None) => {
-            Err(OpenError::Missing(format!("S3 cannot be asked for the region of the bucket ({reason}); {HINT}")))
+            Err(OpenError::Missing(format!("the bucket's region cannot be looked up in S3 ({reason}); {HINT}")))
         }
         (Err(RegionError::Missing), None) => {
-            Err(OpenError::Permanent(format!("S3 does not tell the region of the bucket; {HINT}")))
+            Err(OpenError::Permanent(format!("S3 did not return the bucket's region; {HINT}")))
         }
     }
 }

@@ -91,21 +91,18 @@ fn redact_secrets(text: &str) -> String {
     address + &query.unwrap_or_default()
 }
 
-const SCHEMES: &str = "a cluster URL begins with s3://, az://, gs:// or file://; write for instance s3://bucket/prefix";
+const SCHEMES: &str =
+    "a cluster URL must begin with s3://, az://, gs:// or file://; write for instance s3://bucket/prefix";
 const THREE_SLASHES: &str = "the path is missing, is relative or begins with a host name; write file:///path with three slashes and the whole path";
 
-/// Why `text` is no URL at all.
+/// Why `text` is not a URL.
 fn describe_malformed(text: &str) -> &'static str {
     let scheme = text.split_once(':').map(|(scheme, _)| scheme.to_ascii_lowercase());
     match scheme.as_deref() {
         Some("file") => THREE_SLASHES,
-        Some("s3" | "gs") => {
-            "the bucket's name has a character that no such name has; write for instance s3://bucket/prefix"
-        }
-        Some("az") => "the account's name has a character that no such name has; write az://account/container/prefix",
-        _ if text.starts_with(['/', '.', '~']) => {
-            "a folder is named by its whole path behind file://, as in file:///path"
-        }
+        Some("s3" | "gs") => "the bucket's name contains an invalid character; write for instance s3://bucket/prefix",
+        Some("az") => "the account's name contains an invalid character; write az://account/container/prefix",
+        _ if text.starts_with(['/', '.', '~']) => "a folder needs an absolute path after file://, as in file:///path",
         _ => SCHEMES,
     }
 }
@@ -118,7 +115,7 @@ fn parse(text: &str) -> Result<(StoreLocation, Path), &'static str> {
         );
     }
     if url.port().is_some() || url.fragment().is_some() {
-        return Err("a cluster URL has neither port nor #; name another address with ?endpoint=https://…");
+        return Err("a cluster URL must not have a port or #; set another address with ?endpoint=https://…");
     }
     let options = UrlOptions::parse(&url)?;
     let host = url.host_str().unwrap_or_default().to_owned();
@@ -143,7 +140,7 @@ fn parse(text: &str) -> Result<(StoreLocation, Path), &'static str> {
         }
         "file" if options.endpoint.is_some() => Err("file:// has no endpoint; leave it out"),
         "file" if host.is_empty() && !path.is_empty() => {
-            let path = url.to_file_path().map_err(|()| "this is no absolute path; write file:///path")?;
+            let path = url.to_file_path().map_err(|()| "the path is not absolute; write file:///path")?;
             Ok((StoreLocation::File { path }, Path::default()))
         }
         "file" => Err(THREE_SLASHES),
@@ -152,7 +149,7 @@ fn parse(text: &str) -> Result<(StoreLocation, Path), &'static str> {
 }
 
 fn parse_prefix(path: &str) -> Result<Path, &'static str> {
-    Path::from_url_path(path).map_err(|_| "the prefix has an empty part, or one that is . or ..; write it without")
+    Path::from_url_path(path).map_err(|_| "the prefix has an empty part, or one that is . or ..; remove that part")
 }
 
 #[derive(Default)]
@@ -168,14 +165,14 @@ impl UrlOptions {
             let option = match &*key {
                 "region" => &mut options.region,
                 "endpoint" => &mut options.endpoint,
-                _ => return Err("after the ? only region and endpoint are known"),
+                _ => return Err("the only supported query parameters are region and endpoint"),
             };
             if value.is_empty() || option.replace(value.into_owned()).is_some() {
-                return Err("an option after the ? is empty or there twice");
+                return Err("a query parameter is empty or repeated");
             }
         }
         if let Some(endpoint) = &options.endpoint {
-            let wrong = "the endpoint is no http:// or https:// address without user name, query and #";
+            let wrong = "the endpoint must be an http:// or https:// URL without user name, query or #";
             let endpoint = Url::parse(endpoint).map_err(|_| wrong)?;
             let plain = endpoint.username().is_empty() && endpoint.password().is_none();
             let bare = endpoint.query().is_none() && endpoint.fragment().is_none() && endpoint.has_host();
@@ -220,7 +217,7 @@ impl ClusterUrl {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             created => created,
         });
-        created.map_err(|error| self.error(format!("the folder cannot be made: {error}"), false))
+        created.map_err(|error| self.error(format!("the folder cannot be created: {error}"), false))
     }
 
     fn error(&self, reason: String, transient: bool) -> UrlError {
@@ -230,10 +227,10 @@ impl ClusterUrl {
 
 fn open_folder(path: &std::path::Path) -> Result<Arc<dyn ObjectStore>, OpenError> {
     if std::fs::metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-        return Err(OpenError::Missing("there is no such folder; a broker makes it at its first start".to_owned()));
+        return Err(OpenError::Missing("the folder does not exist; a broker creates it at its first start".to_owned()));
     }
     if std::fs::read_dir(path).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
-        return Err(OpenError::Permanent("only root and the broker's own user may look into it; try sudo".to_owned()));
+        return Err(OpenError::Permanent("only root and the broker's own user may read it; try sudo".to_owned()));
     }
     Ok(Arc::new(LocalFileSystem::new_with_prefix(path).map_err(setup_error)?.with_fsync(true)))
 }
@@ -271,8 +268,8 @@ mod tests {
     #[test]
     fn parse_error_names_the_mistake() {
         for (text, says) in [
-            ("logs", "begins with s3://"),
-            ("http://logs/a", "begins with s3://"),
+            ("logs", "must begin with s3://"),
+            ("http://logs/a", "must begin with s3://"),
             ("s3:///a", "bucket is missing"),
             ("gs:///a", "bucket is missing"),
             ("az://acc", "container is missing"),
@@ -283,15 +280,15 @@ mod tests {
             ("/var/lib/lockgate", "as in file:///path"),
             ("s3://my logs/a", "bucket's name"),
             ("az://my account/box", "account's name"),
-            ("s3://logs/a?zone=1", "only region and endpoint"),
+            ("s3://logs/a?zone=1", "parameters are region and endpoint"),
             ("s3://logs/a?region=", "empty"),
-            ("s3://logs/a?region=a&region=b", "twice"),
+            ("s3://logs/a?region=a&region=b", "repeated"),
             ("gs://logs/a?region=x", "leave it out"),
             ("file:///a?endpoint=http://b", "leave it out"),
-            ("s3://logs/a?endpoint=ftp://b", "no http://"),
-            ("s3://logs/a?endpoint=https://u:p@b", "no http://"),
-            ("s3://logs:80/a", "neither port"),
-            ("s3://logs/a#b", "neither port"),
+            ("s3://logs/a?endpoint=ftp://b", "must be an http://"),
+            ("s3://logs/a?endpoint=https://u:p@b", "must be an http://"),
+            ("s3://logs:80/a", "must not have a port or #"),
+            ("s3://logs/a#b", "must not have a port or #"),
             ("s3://logs/a//b", "empty part"),
         ] {
             let error = text.parse::<ClusterUrl>().expect_err(text).to_string();
@@ -304,10 +301,10 @@ mod tests {
         for (text, says) in [
             ("s3://key:secret@logs/a", "environment"),
             ("s3://key:p@secret@logs/a", "environment"),
-            ("key:secret@logs/a", "begins with s3://"),
-            ("https://acc.blob.core.windows.net/box?sv=2024&sig=secret", "only region and endpoint"),
-            ("az://acc/box?sig=secret", "only region and endpoint"),
-            ("s3://logs/a?endpoint=https://key:secret@b", "no http://"),
+            ("key:secret@logs/a", "must begin with s3://"),
+            ("https://acc.blob.core.windows.net/box?sv=2024&sig=secret", "parameters are region and endpoint"),
+            ("az://acc/box?sig=secret", "parameters are region and endpoint"),
+            ("s3://logs/a?endpoint=https://key:secret@b", "must be an http://"),
         ] {
             let error = text.parse::<ClusterUrl>().expect_err("refused").to_string();
             assert!(error.contains(says) && !error.contains("secret"), "{error}");

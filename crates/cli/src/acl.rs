@@ -138,7 +138,7 @@ pub(super) async fn run(command: AclCommand, connection: &ConnectionArgs, output
         AclCommand::Create { principal, resource, prefixed, operations, host, deny } => {
             let Some((resource_type, resource_name)) = resource.named() else {
                 let sentence =
-                    "name the resource with --topic, --group, --transactional-id, --subject or --cluster-resource";
+                    "specify the resource with --topic, --group, --transactional-id, --subject or --cluster-resource";
                 return Err(CliError::Usage(sentence.to_owned()));
             };
             let acls: Vec<Acl> = operations
@@ -158,7 +158,7 @@ pub(super) async fn run(command: AclCommand, connection: &ConnectionArgs, output
             }
             if principal.contains('*') && !principal.ends_with(":*") {
                 eprintln!(
-                    "lockgate: the * in {principal:?} stands for itself; a principal is one user, or User:* for all."
+                    "lockgate: the * in {principal:?} is not a wildcard; a principal is one user, or User:* for all."
                 );
             }
             create(&connection.admin().await?, acls, output).await
@@ -166,7 +166,7 @@ pub(super) async fn run(command: AclCommand, connection: &ConnectionArgs, output
         AclCommand::Delete { resource, filter, all, yes } => {
             let filter = filter.filter(&resource);
             if filter == AclFilter::default() && !all {
-                return Err(CliError::Usage("name what to delete, or say --all to delete every ACL".to_owned()));
+                return Err(CliError::Usage("specify a filter, or --all to delete every ACL".to_owned()));
             }
             delete(&connection.admin().await?, filter, yes, output).await
         }
@@ -187,16 +187,16 @@ fn literal_star_hint(acl: &Acl) -> Option<String> {
     if !resource_name.contains('*') || resource_name == "*" && !prefixed {
         return None;
     }
-    let explanation = format!("the * in {resource_name:?} stands for itself, not for other letters");
+    let explanation = format!("the * in {resource_name:?} is not a wildcard");
     let prefix = resource_name.trim_end_matches('*');
     if prefix.contains('*') {
-        return Some(format!("{explanation}; ACLs know whole names and, with --prefixed, beginnings of names."));
+        return Some(format!("{explanation}; ACLs match exact names or, with --prefixed, prefixes."));
     }
     let (name, pattern) = if prefix.is_empty() { ("*", "") } else { (prefix, " --prefixed") };
     let deny = if acl.permission == AclPermission::Deny { " --deny" } else { "" };
     let (principal, name) = (shell_quoted(principal), shell_quoted(name));
     Some(format!(
-        "{explanation}. This was probably meant: lockgate acl create --principal {principal} {flag} {name}{pattern} --operation \
+        "{explanation}. You probably meant: lockgate acl create --principal {principal} {flag} {name}{pattern} --operation \
          {operation}{deny}"
     ))
 }
@@ -283,7 +283,7 @@ mod tests {
             (Topic, "orders-*", Literal, r"--principal 'User:it'\''s' --topic orders- --prefixed --operation Read"),
             (Group, "orders-*", Prefixed, "--group orders- --prefixed"),
             (Topic, "*", Prefixed, "--topic '*' --operation Read"),
-            (TransactionalId, "*-orders", Literal, "beginnings of names"),
+            (TransactionalId, "*-orders", Literal, "with --prefixed, prefixes"),
         ] {
             let hint = hint(kind, name, pattern).expect("a hint");
             assert!(hint.contains(wanted), "{hint}");

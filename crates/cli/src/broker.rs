@@ -24,11 +24,11 @@ pub enum BrokerCommand {
         /// Wait until the broker has no shards; exit status 1 on timeout
         #[arg(long)]
         wait: bool,
-        /// Longest time to wait
+        /// Maximum time to wait
         #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "wait", value_parser = clap::value_parser!(u64).range(..=31_536_000))]
         timeout: u64,
     },
-    /// Declare a broker lost that cannot be reached, with the writes that only its memory had
+    /// Declare an unreachable broker lost, along with the writes that were only in its memory
     ///
     /// Needed only with cluster.acknowledge = "journal", if the owner of a shard and its journal members failed at the
     /// same time, and no machine with one of their addresses comes back. The log of the broker that waits for them names
@@ -67,7 +67,7 @@ pub(super) async fn run(command: BrokerCommand, connection: &ConnectionArgs, out
         }
         BrokerCommand::Drain { broker, wait: false, .. } => {
             admin.drain_broker(broker, true).await?;
-            (BrokerDrainState { broker, draining: true }, format!("Broker {broker} hands its shards over."))
+            (BrokerDrainState { broker, draining: true }, format!("Broker {broker} is handing its shards over."))
         }
         BrokerCommand::Drain { broker, timeout, .. } => {
             admin.drain_broker(broker, true).await?;
@@ -77,7 +77,7 @@ pub(super) async fn run(command: BrokerCommand, connection: &ConnectionArgs, out
         }
         BrokerCommand::Resume { broker } => {
             admin.drain_broker(broker, false).await?;
-            (BrokerDrainState { broker, draining: false }, format!("Broker {broker} takes shards again."))
+            (BrokerDrainState { broker, draining: false }, format!("Broker {broker} accepts shards again."))
         }
     };
     Ok(output.print_line(&state, &line)?)
@@ -90,6 +90,6 @@ fn remaining_shards(status: &ClusterStatus, broker: i32) -> Option<String> {
     match (draining, shards.is_empty()) {
         (true, true) => None,
         (true, false) => Some(format!("broker {broker} still serves shard {}.", join_list(&shards))),
-        (false, _) => Some(format!("broker {broker} takes shards again; was it resumed, or started anew?")),
+        (false, _) => Some(format!("broker {broker} accepts shards again; was it resumed or restarted?")),
     }
 }

@@ -52,7 +52,7 @@ pub struct StatusArgs {
     /// Also wait until at least this number of brokers accept shards
     #[arg(long, value_name = "COUNT", requires = "wait_balanced")]
     brokers: Option<usize>,
-    /// Longest time to wait
+    /// Maximum time to wait
     #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "wait_balanced", value_parser = clap::value_parser!(u64).range(..=31_536_000))]
     timeout: u64,
 }
@@ -74,13 +74,14 @@ async fn print_authorities(connection: &ConnectionArgs, output: Output) -> CliRe
         return Ok(output.print_line(&AuthorityBundle { ca_pem: &ca_pem }, ca_pem.trim_end())?);
     }
     let profile = connection.profile().await?;
-    let reason = "the connection names no certificate authority; the cluster's URL does (--cluster)";
+    let reason = "no CA is configured for this connection; use --cluster";
     let ca_pem = profile.ca_pem().ok_or_else(|| CliError::Usage(reason.to_owned()))?;
     Ok(output.print_line(&AuthorityBundle { ca_pem }, ca_pem.trim_end())?)
 }
 
 async fn print_metrics_token(connection: &ConnectionArgs, output: Output) -> CliResult {
-    let missing = || CliError::Usage("the token lies below the cluster's URL; name that (--cluster)".to_owned());
+    let missing =
+        || CliError::Usage("this command needs --cluster: the token is stored under the cluster URL".to_owned());
     let url = connection.resolved()?.cluster.ok_or_else(missing)?;
     let token = discovery::metrics_token(&url.parse().map_err(lockgate_client::Error::from)?).await?;
     Ok(output.print_line(&MetricsTokenView { token: token.expose() }, token.expose())?)
@@ -131,6 +132,7 @@ pub(super) async fn wait_for_status(
             Err(error) => return Err(error),
         };
         if began.elapsed() + POLL_INTERVAL > timeout {
+            // `lockgate fleet` of release 0.1 splits this message at "in vain: ".
             return Err(CliError::Text(format!("Waited {} s in vain: {reason}", timeout.as_secs())));
         }
         sleep(POLL_INTERVAL).await;
@@ -148,14 +150,14 @@ async fn fetch_status(connection: &ConnectionArgs, admin: &mut Option<Admin>) ->
 fn balance_problem(status: &ClusterStatus, wanted: usize) -> Option<String> {
     let taking = status.brokers.iter().filter(|broker| !broker.draining).count();
     if taking < wanted {
-        return Some(format!("{taking} brokers take shards, and {wanted} are waited for."));
+        return Some(format!("{taking} brokers accept shards, but {wanted} are required."));
     }
     let unserved: Vec<u32> =
         status.shards.iter().filter(|shard| shard.owner.is_none()).map(|shard| shard.shard).collect();
     match (status.balanced, unserved.is_empty()) {
         (true, _) => None,
         (false, false) => Some(format!("no broker serves shard {} now.", join_list(&unserved))),
-        (false, true) => Some("a broker is not heard, or shards are still to be moved.".to_owned()),
+        (false, true) => Some("a broker sends no heartbeats, or shard moves are pending.".to_owned()),
     }
 }
 
@@ -317,7 +319,9 @@ mod tests {
         );
         let unserved = |status: &mut ClusterStatus| (status.balanced, status.shards[3].owner) = (false, None);
         assert!(missing(unserved, 1).is_some_and(|reason| reason.contains("shard 3")));
-        assert!(missing(|status| status.balanced = false, 1).is_some_and(|reason| reason.contains("moved")));
+        assert!(
+            missing(|status| status.balanced = false, 1).is_some_and(|reason| reason.contains("moves are pending"))
+        );
     }
 
     #[test]

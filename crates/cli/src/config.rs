@@ -29,7 +29,7 @@ pub enum ConfigCommand {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Set configs back to their defaults
+    /// Reset configs to their defaults
     Delete {
         #[command(flatten)]
         resource: ResourceArgs,

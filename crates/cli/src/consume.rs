@@ -44,7 +44,7 @@ pub struct ConsumeArgs {
     /// Stop after this many records
     #[arg(long, short = 'n', value_name = "COUNT")]
     max_messages: Option<u64>,
-    /// Stop at the end that the topics had at the start
+    /// Stop at the end offsets that the topics had when the command started
     #[arg(long, short = 'e')]
     exit_at_end: bool,
     /// How to print a record: %t topic, %p partition, %o offset, %T timestamp, %k key, %v value, %h headers, \n \t \\
@@ -55,7 +55,7 @@ pub struct ConsumeArgs {
     #[arg(long, value_name = "TEXT", value_parser = unescape, default_value = "", hide_default_value = true)]
     null_marker: String,
     /// read_committed leaves out records of transactions that are open or were aborted; when not given, isolation.level
-    /// in the properties file counts, and read_uncommitted without one
+    /// in the properties file applies, or else read_uncommitted
     #[arg(long, value_enum, value_name = "LEVEL")]
     isolation_level: Option<Isolation>,
     /// Print keys and values that have a schema of the registry as JSON
@@ -219,7 +219,7 @@ async fn starts(
         *start = wanted.clamp(first, end);
         if offset >= 0 && *start != wanted {
             eprintln!(
-                "lockgate: {partition} has the offsets {first} to {end} and not {offset}; reading begins at {start}"
+                "lockgate: {partition} has the offsets {first} to {end}, so {offset} is out of range; starting at {start}"
             );
         }
     }
@@ -260,7 +260,7 @@ impl ConsumeSession {
             left -= keep as u64;
             print(args, &records, self.output)?;
             let rewound = rewind(&self.consumer, &unwanted).await;
-            rewound.map_err(|error| self.admin.krafka_error("going back to the last record", &error))?;
+            rewound.map_err(|error| self.admin.krafka_error("seeking to the last record", &error))?;
             decoded?;
         }
         Ok(())
@@ -281,11 +281,9 @@ impl ConsumeSession {
         let partitions: Vec<_> =
             partitions.into_iter().map(|(topic, partition)| TopicPartition { topic, partition }).collect();
         for (partition, first) in offsets(&self.admin, &partitions, OffsetSpec::Earliest).await? {
-            eprintln!(
-                "lockgate: records of {partition} were deleted before they were read; reading goes on at {first}"
-            );
+            eprintln!("lockgate: records of {partition} were deleted before they were read; continuing at {first}");
             let sought = self.consumer.seek(&partition.topic, partition.partition, first).await;
-            sought.map_err(|error| self.admin.krafka_error("going on behind deleted records", &error))?;
+            sought.map_err(|error| self.admin.krafka_error("skipping deleted records", &error))?;
         }
         Ok(())
     }

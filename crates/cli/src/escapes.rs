@@ -8,7 +8,7 @@ pub(super) fn unescape_char(name: char) -> Result<char, String> {
         'r' => '\r',
         '0' => '\0',
         '\\' => '\\',
-        other => return Err(format!("\\{other} is unknown; known are \\n \\t \\r \\0 \\\\")),
+        other => return Err(format!("\\{other} is unknown; expected one of \\n \\t \\r \\0 \\\\")),
     })
 }
 
@@ -18,7 +18,7 @@ pub(super) fn unescape(text: &str) -> Result<String, String> {
     let mut letters = text.chars();
     while let Some(letter) = letters.next() {
         plain.push(match letter {
-            '\\' => unescape_char(letters.next().ok_or("\\ at the end stands for nothing; write \\\\")?)?,
+            '\\' => unescape_char(letters.next().ok_or("\\ at the end is incomplete; write \\\\")?)?,
             other => other,
         });
     }

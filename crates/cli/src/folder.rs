@@ -73,7 +73,7 @@ impl OutputFolder {
         let failed = |error| CliError::File(format!("The file {} cannot be written", path.display()), error);
         let folder = path.parent().unwrap_or(&self.path);
         std::fs::create_dir_all(folder)
-            .map_err(|error| CliError::File(format!("The folder {} cannot be made", folder.display()), error))?;
+            .map_err(|error| CliError::File(format!("The folder {} cannot be created", folder.display()), error))?;
         let mut options = OpenOptions::new();
         options.write(true).mode(file.mode);
         let options = if self.force { options.create(true).truncate(true) } else { options.create_new(true) };
@@ -86,7 +86,7 @@ impl OutputFolder {
 
     fn exists(&self, files: &str) -> CliError {
         let (folder, alternative) = (self.path.display(), self.alternative);
-        CliError::Text(format!("{folder} holds {files} already. Name another folder, or {alternative}."))
+        CliError::Text(format!("{folder} already contains {files}. Choose another folder, or {alternative}."))
     }
 }
 
@@ -102,7 +102,7 @@ mod tests {
         folder(false).write("acls.tf", "first").expect("written");
         for refusal in [folder(false).check(&["acls.tf"]), folder(false).write("acls.tf", "second")] {
             let sentence = refusal.expect_err("it is there").to_string();
-            assert!(sentence.contains("holds acls.tf already") && sentence.contains("--force"), "{sentence}");
+            assert!(sentence.contains("already contains acls.tf") && sentence.contains("--force"), "{sentence}");
         }
         let read = || std::fs::read_to_string(path.join("acls.tf")).expect("readable");
         assert_eq!(read(), "first");

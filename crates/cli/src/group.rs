@@ -216,7 +216,7 @@ async fn reset(
     failures.into_result()?;
     if targets.is_empty() {
         return Err(CliError::Text(format!(
-            "The group {group} has committed no offsets; name the topics with --topic."
+            "The group {group} has committed no offsets; specify the topics with --topic."
         )));
     }
     let mut failures = ItemErrors::default();
@@ -296,7 +296,9 @@ async fn within_bounds(
         let first = firsts.get(&partition).and_then(|first| first.as_ref().ok()).map_or(0, |first| (*first).min(end));
         let target = wanted.clamp(first, end);
         if target != wanted {
-            eprintln!("lockgate: {partition} has the offsets {first} to {end} and not {wanted}; it is set to {target}");
+            eprintln!(
+                "lockgate: {partition} has the offsets {first} to {end}, so {wanted} is out of range; using {target}"
+            );
         }
         targets.insert(partition, target);
     }

@@ -13,7 +13,7 @@ use super::failure::{CliError, CliResult};
 /// Longest line (bytes). The default limit of brokers is 1 MiB.
 const MAX_LINE_BYTES: u64 = 64 << 20;
 /// Lines that are read in advance.
-const LINES_AHEAD: usize = 1024;
+const READ_AHEAD_LINES: usize = 1024;
 
 /// Asks for confirmation of a deletion. Without a terminal the command itself is the confirmation.
 pub(super) fn confirm(question: &str, yes: bool) -> CliResult {
@@ -35,7 +35,7 @@ pub(super) type Lines = mpsc::Receiver<io::Result<Bytes>>;
 
 /// Reads lines on a separate thread, since reading a terminal cannot be cancelled. Also returns the size of a file.
 pub(super) fn read_lines(file: Option<&Path>) -> CliResult<(Lines, Option<u64>)> {
-    let (sender, receiver) = mpsc::channel(LINES_AHEAD);
+    let (sender, receiver) = mpsc::channel(READ_AHEAD_LINES);
     let (input, size): (Box<dyn Read + Send>, _) = match file {
         Some(path) => {
             let failed = |error| CliError::File(format!("The file {} cannot be read", path.display()), error);

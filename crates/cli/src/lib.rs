@@ -53,10 +53,10 @@ pub struct GlobalArgs {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// The cluster as a whole: status, ca, rotate-ca, rotate-password
+    /// The cluster as a whole: status, ca, metrics-token, rotate-ca, rotate-password
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Single brokers: drain, resume
+    /// Brokers of a cluster: drain, resume, forget
     #[command(subcommand)]
     Broker(broker::BrokerCommand),
     /// Topics: list, describe, create, delete, alter
@@ -108,9 +108,8 @@ const EXIT_INTERRUPTED: u8 = 130;
 const EXIT_TERMINATED: i32 = 143;
 
 /// Why a command takes no connection settings.
-pub const NO_CLUSTER: &str = "this command connects to no cluster, so it takes no connection settings";
-const IN_FILE: &str =
-    "the file of the fleet names the cluster and its hosts, so this command takes no connection settings";
+pub const NO_CLUSTER: &str = "this command does not connect to a cluster, so it takes no connection settings";
+const IN_FILE: &str = "the fleet file names the cluster and its hosts, so this command takes no connection settings";
 
 /// Runs the command, and returns the exit status.
 pub fn run(global: GlobalArgs, command: Command) -> ExitCode {

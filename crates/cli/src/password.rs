@@ -18,7 +18,7 @@ pub(super) fn read_password(user: &str, file: Option<&PathBuf>) -> CliResult<Sec
         None if io::stdin().is_terminal() => {
             let first = prompt_password(&format!("Password for {user}: "))?;
             if prompt_password("Once more: ")? != first {
-                return Err(CliError::Text("The two passwords differ; nothing was done.".to_owned()));
+                return Err(CliError::Text("The passwords do not match; nothing was done.".to_owned()));
             }
             first
         }

@@ -45,10 +45,10 @@ pub struct ProduceArgs {
     /// Stop at a line without a key; by default it becomes a record without a key
     #[arg(long, requires = "keyed")]
     require_key: bool,
-    /// A key or value of this text is null; a null value deletes the key from a compacted topic
+    /// Treat a key or value with this text as null; a null value deletes the key from a compacted topic
     #[arg(long, value_name = "TEXT", value_parser = unescape, conflicts_with = "json_lines")]
     null_marker: Option<String>,
-    /// Lines are JSON objects as consume --json prints them; key, value, headers and timestamp count
+    /// Lines are JSON objects as consume --json prints them; key, value, headers and timestamp are used
     #[arg(long)]
     json_lines: bool,
     /// Header for every record, repeatable
@@ -225,7 +225,7 @@ async fn send_all(
             let content = format.parse(&line).and_then(|content| encoder.encode(content));
             let content = content.map_err(|reason| CliError::Text(format!("Line {number}: {reason}.")))?;
             if args.require_key && content.key.is_none() {
-                return Err(CliError::Text(format!("Line {number} has no key, and --require-key wants one.")));
+                return Err(CliError::Text(format!("Line {number} has no key, but --require-key is set.")));
             }
             let sent = SentLine { line: number, bytes: line.len() as u64, unseparated: content.unseparated };
             let handle = match producer.enqueue(record(args, content)).await {

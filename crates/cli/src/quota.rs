@@ -85,7 +85,7 @@ impl EntityArgs {
         let entity = self.entity();
         if entity == QuotaEntity::default() {
             let sentence =
-                "name whom it is for: --user, --client-id, --ip, or --default-user, --default-client-id, --default-ip";
+                "specify the entity: --user, --client-id, --ip, or --default-user, --default-client-id, --default-ip";
             return Err(CliError::Usage(sentence.to_owned()));
         }
         Ok(entity)
@@ -102,7 +102,7 @@ fn parse_rate(text: &str) -> Result<(String, f64), String> {
     let (key, value) = key_value(text)?;
     match value.parse::<f64>() {
         Ok(rate) if rate.is_finite() && rate > 0.0 => Ok((key, rate)),
-        _ => Err(format!("{value:?} is not a number above zero")),
+        _ => Err(format!("{value:?} is not a positive number")),
     }
 }
 
@@ -119,7 +119,7 @@ pub(super) async fn run(command: QuotaCommand, connection: &ConnectionArgs, outp
                     && name.contains('*')
                 {
                     eprintln!(
-                        "lockgate: the * in {name:?} stands for itself; {flag} is for all without a quota of their own."
+                        "lockgate: the * in {name:?} is not a wildcard; use {flag} for all without their own quota."
                     );
                 }
             }

@@ -36,7 +36,7 @@ impl std::str::FromStr for RecordFormat {
         while let Some(letter) = letters.next() {
             let piece = match (letter, letters.clone().next()) {
                 ('%' | '\\', None) => {
-                    return Err(format!("{letter} at the end stands for nothing; write {letter}{letter}"));
+                    return Err(format!("{letter} at the end is incomplete; write {letter}{letter}"));
                 }
                 ('%', Some(name)) => piece(name)?,
                 ('\\', Some(name)) => FormatPiece::Text(unescape_char(name)?.to_string()),
@@ -73,7 +73,7 @@ fn piece(name: char) -> Result<FormatPiece, String> {
         's' | 'v' => FormatPiece::Value,
         'h' => FormatPiece::Headers,
         '%' => FormatPiece::Text("%".to_owned()),
-        other => return Err(format!("%{other} is unknown; known are %t %p %o %T %k %v %h %%")),
+        other => return Err(format!("%{other} is unknown; expected one of %t %p %o %T %k %v %h %%")),
     })
 }
 

@@ -22,7 +22,7 @@ pub(super) struct RecordContent {
 pub(super) enum LineFormat {
     Text {
         separator: Option<String>,
-        /// A key or value of this text is null.
+        /// Treat a key or value with this text as null.
         null: Option<String>,
     },
     /// The output of `lockgate consume --json`.
@@ -58,7 +58,7 @@ fn split(line: &Bytes, separator: Option<&str>) -> (Option<Bytes>, Bytes) {
 
 fn parse_json(line: &Bytes) -> Result<RecordContent, String> {
     let mut fields: Map<String, Value> = serde_json::from_slice(line).map_err(|error| {
-        format!("it is no JSON object: {}", error.to_string().replace("at line 1 column", "at column"))
+        format!("it is not a JSON object: {}", error.to_string().replace("at line 1 column", "at column"))
     })?;
     // The record's former position does not matter.
     for place in ["topic", "partition", "offset"] {
@@ -71,11 +71,11 @@ fn parse_json(line: &Bytes) -> Result<RecordContent, String> {
     let headers = match fields.remove("headers") {
         None | Some(Value::Null) => Vec::new(),
         Some(Value::Array(headers)) => headers.into_iter().map(parse_header).collect::<Result<_, _>>()?,
-        Some(_) => return Err("headers is no list".to_owned()),
+        Some(_) => return Err("headers must be an array".to_owned()),
     };
     let timestamp = match fields.remove("timestamp") {
         None | Some(Value::Null) => None,
-        Some(time) => Some(time.as_i64().ok_or("timestamp is no whole number of milliseconds")?),
+        Some(time) => Some(time.as_i64().ok_or("timestamp must be an integer (milliseconds)")?),
     };
     refuse_unknown_fields(&fields)?;
     // Kafka's -1 means that a record has no timestamp.
@@ -84,7 +84,9 @@ fn parse_json(line: &Bytes) -> Result<RecordContent, String> {
 }
 
 fn parse_header(header: Value) -> Result<(String, Option<Bytes>), String> {
-    let Value::Object(mut fields) = header else { return Err("a header is no object with key and value".to_owned()) };
+    let Value::Object(mut fields) = header else {
+        return Err("a header must be an object with key and value".to_owned());
+    };
     let Some(Value::String(key)) = fields.remove("key") else { return Err("a header has no key".to_owned()) };
     let value = take_bytes(&mut fields, "value")?.flatten();
     refuse_unknown_fields(&fields)?;
@@ -104,12 +106,12 @@ fn take_bytes(fields: &mut Map<String, Value>, name: &str) -> Result<Option<Opti
         (None, None) => Ok(None),
         (Some(Value::Null), None) => Ok(Some(None)),
         (Some(Value::String(text)), None) => Ok(Some(Some(text.into()))),
-        (Some(_), None) => Err(format!("{name} is neither a string nor null; other JSON goes into a string")),
+        (Some(_), None) => Err(format!("{name} must be a string or null; encode other JSON as a string")),
         (None, Some(Value::String(text))) => match STANDARD.decode(text) {
             Ok(bytes) => Ok(Some(Some(bytes.into()))),
             Err(error) => Err(format!("{name}_base64 is not base64: {error}")),
         },
-        (None, Some(_)) => Err(format!("{name}_base64 is no string")),
+        (None, Some(_)) => Err(format!("{name}_base64 must be a string")),
         (Some(_), Some(_)) => Err(format!("it has both {name} and {name}_base64")),
     }
 }
@@ -200,16 +202,16 @@ mod tests {
     #[test]
     fn parse_refuses_invalid_json_lines() {
         for (line, reason) in [
-            ("plain", "no JSON object"),
-            ("[1]", "no JSON object"),
+            ("plain", "not a JSON object"),
+            ("[1]", "not a JSON object"),
             (r#"{"key":"a"}"#, "no value"),
             (r#"{"key":"a","vlaue":"b"}"#, "no value"),
-            (r#"{"value":{"a":1}}"#, "neither a string nor null"),
+            (r#"{"value":{"a":1}}"#, "must be a string or null"),
             (r#"{"value":"a","value_base64":"YQ=="}"#, "both value and value_base64"),
             (r#"{"value_base64":"?"}"#, "not base64"),
             (r#"{"value":"a","tiemstamp":5}"#, "tiemstamp"),
-            (r#"{"value":"a","timestamp":"now"}"#, "whole number"),
-            (r#"{"value":"a","headers":{"a":"b"}}"#, "no list"),
+            (r#"{"value":"a","timestamp":"now"}"#, "must be an integer"),
+            (r#"{"value":"a","headers":{"a":"b"}}"#, "must be an array"),
             (r#"{"value":"a","headers":[{"value":"b"}]}"#, "has no key"),
         ] {
             let error = LineFormat::Json.parse(&line.into()).expect_err(line);

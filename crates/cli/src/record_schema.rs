@@ -59,10 +59,11 @@ impl RecordEncoder<'_> {
         ];
         for (part, data, schema, message) in parts {
             let (Some(data), Some((id, schema))) = (data, schema) else { continue };
-            let json = serde_json::from_slice(data).map_err(|error| format!("the {part} is no JSON: {error}"))?;
+            let json =
+                serde_json::from_slice(data).map_err(|error| format!("the {part} is not valid JSON: {error}"))?;
             let encoded = schema
                 .encode(&json, message.as_deref())
-                .map_err(|error| format!("the {part} does not fit its schema: {error}"))?;
+                .map_err(|error| format!("the {part} does not match its schema: {error}"))?;
             *data = framing::frame(*id, &encoded).into();
         }
         Ok(content)
@@ -95,7 +96,7 @@ impl RecordDecoder {
                     Err(error) => {
                         let place = format!("offset {} of {}-{}", record.offset, record.topic, record.partition);
                         eprintln!(
-                            "lockgate: the {part} at {place} does not fit its schema, and is printed as it is: {error}"
+                            "lockgate: the {part} at {place} does not match its schema, and is printed as it is: {error}"
                         );
                     }
                 }

@@ -42,11 +42,10 @@ fn too_large(topic: &str, record: &str, bytes: u64, allowed: Option<u64>) -> Str
     let raise = format!("`lockgate config set --topic {topic} max.message.bytes={needed}`");
     match allowed {
         Some(allowed) if allowed >= needed => format!(
-            "MESSAGE_TOO_LARGE: {record} has {bytes} bytes. The topic {topic} takes that, but the broker takes no request of that \
-             size: raise its setting limits.request_bytes (Apache Kafka: socket.request.max.bytes)."
+            "MESSAGE_TOO_LARGE: {record} has {bytes} bytes. The topic {topic} allows that, but it exceeds the broker's request size limit: raise its setting limits.request_bytes (Apache Kafka: socket.request.max.bytes)."
         ),
         Some(allowed) => format!(
-            "MESSAGE_TOO_LARGE: {record} has {bytes} bytes, and the topic {topic} takes {allowed} at most (max.message.bytes). \
+            "MESSAGE_TOO_LARGE: {record} has {bytes} bytes, and the topic {topic} allows at most {allowed} (max.message.bytes). \
              Raise that with {raise}, or try --compression zstd."
         ),
         None => format!(
@@ -70,7 +69,7 @@ mod tests {
     #[test]
     fn too_large_names_exceeded_limit() {
         for (allowed, wanted) in [
-            (Some(1_048_588), "takes 1048588 at most (max.message.bytes). Raise that with `lockgate config set"),
+            (Some(1_048_588), "allows at most 1048588 (max.message.bytes). Raise that with `lockgate config set"),
             (Some(60_000_000), "limits.request_bytes"),
             (None, "more than max.message.bytes"),
         ] {

@@ -31,7 +31,7 @@ pub enum RotateCaCommand {
 
 #[derive(Debug, Args)]
 pub struct BeginArgs {
-    /// PEM file with the certificate that your PKI has made for the request, followed by its issuers up to the root
+    /// PEM file with the certificate that your PKI issued for the request, followed by its issuers up to the root
     ///
     /// Without it, the new authority signs its own certificate.
     #[arg(long, value_name = "FILE")]
@@ -80,7 +80,7 @@ pub(super) async fn rotate_authority(
         if progress.wait_seconds == 0 {
             return Ok(output.print_line(&progress, describe_progress(progress))?);
         }
-        eprintln!("Waiting {} s, until every broker has heard of the step before.", progress.wait_seconds);
+        eprintln!("Waiting {} s, until the previous step has reached every broker.", progress.wait_seconds);
         sleep(Duration::from_secs(progress.wait_seconds)).await;
     }
 }
@@ -99,7 +99,7 @@ fn describe_signed(progress: AuthorityProgress) -> &'static str {
             "The certificate is accepted. Give all clients the root of your PKI or public/ca.pem, and then switch to the next \
              authority."
         }
-        AuthorityStage::Settled | AuthorityStage::Switched => "The authority with this certificate signs already.",
+        AuthorityStage::Settled | AuthorityStage::Switched => "The authority with this certificate is already signing.",
     }
 }
 

@@ -50,7 +50,7 @@ pub enum SchemaCommand {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Let the cluster write to a topic _schemas that another registry has written
+    /// Take over a _schemas topic that another registry has written to
     TakeOver {
         /// Do not ask for confirmation
         #[arg(long, short)]
@@ -63,7 +63,7 @@ pub struct SchemaArgs {
     subject: String,
     /// File with the schema
     file: PathBuf,
-    /// AVRO, JSON or PROTOBUF; by default as the file's name ends: .avsc, .json or .proto
+    /// AVRO, JSON or PROTOBUF; by default from the file extension: .avsc, .json or .proto
     #[arg(long = "type", short = 't', value_name = "TYPE")]
     kind: Option<SchemaType>,
     /// A schema that this one uses, repeatable; without a version the latest one
@@ -82,7 +82,7 @@ pub(super) fn subject_and_version(text: &str) -> (&str, Option<i32>) {
 }
 
 fn parse_reference(text: &str) -> Result<SchemaReference, String> {
-    let (name, target) = text.split_once('=').ok_or("it has the form NAME=SUBJECT or NAME=SUBJECT@VERSION")?;
+    let (name, target) = text.split_once('=').ok_or("it must be written as NAME=SUBJECT or NAME=SUBJECT@VERSION")?;
     let (subject, version) = subject_and_version(target);
     Ok(SchemaReference { name: name.to_owned(), subject: subject.to_owned(), version: version.unwrap_or(-1) })
 }
@@ -93,7 +93,8 @@ impl SchemaArgs {
         let has_extension =
             |kind: &SchemaType| self.file.extension().is_some_and(|own| own.eq_ignore_ascii_case(kind.extension()));
         let schema_type = self.kind.or(SchemaType::ALL.into_iter().find(has_extension));
-        let schema_type = schema_type.ok_or_else(|| CliError::Usage(format!("name the type of {path} with --type")))?;
+        let schema_type =
+            schema_type.ok_or_else(|| CliError::Usage(format!("specify the type of {path} with --type")))?;
         let schema = lockgate_common::text::read(&self.file)
             .map_err(|error| CliError::File(format!("{path} cannot be read"), error))?;
         Ok(SchemaDefinition { schema_type, schema, references: self.references.clone() })

@@ -61,7 +61,7 @@ pub enum TopicCommand {
         /// Config to set, repeatable
         #[arg(long = "config", short, group = "change", value_name = "KEY=VALUE", value_parser = key_value)]
         configs: Vec<(String, String)>,
-        /// Config to set back to its default, repeatable
+        /// Config to reset to its default, repeatable
         #[arg(long, group = "change", value_name = "KEY")]
         delete_config: Vec<String>,
         /// Check only, change nothing

@@ -91,7 +91,7 @@ pub(super) async fn run(command: UserCommand, connection: &ConnectionArgs, outpu
             let admin = connection.admin().await?;
             if let Some(user) = first_user(&admin, &users).await?.filter(|_| !first_users) {
                 return Err(CliError::Text(format!(
-                    "{user} is one of the users that the cluster made for its administration, and whose passwords it keeps. \
+                    "{user} is one of the users that the cluster created for its administration, and whose passwords it keeps. \
                      `lockgate cluster rotate-password {user}` replaces the password; --first-users deletes the user."
                 )));
             }

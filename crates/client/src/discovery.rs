@@ -19,8 +19,9 @@ const ADMIN_ROLE: &str = "only operators and brokers may read what is under admi
 const NOT_STARTED: &str =
     "the broker writes it at its first start; check the cluster URL, and that the broker has started once";
 
-const METRICS_ROLE: &str = "operators, brokers and who has this one object's right may read it; run as one of them";
-const NO_TOKEN: &str = "brokers make one where http.bind is beyond loopback and http.token_file is not set";
+const METRICS_ROLE: &str =
+    "only operators, brokers and those granted access to this object may read it; run as one of them";
+const NO_TOKEN: &str = "brokers create one if http.bind is not a loopback address and http.token_file is not set";
 
 /// The contents of `public/` and `admin/`.
 #[derive(Debug)]

@@ -56,10 +56,10 @@ pub enum Error {
     /// The connection broke while a request was under way.
     #[error("The connection to {server} broke during {what}: {reason}.")]
     Connection { what: String, server: String, reason: String },
-    #[error("{server} does not offer the request {what} in a version that this client speaks.")]
+    #[error("{server} does not support the request {what} in any version that this client supports.")]
     Unsupported { what: String, server: String },
     /// The broker answered something that makes no sense.
-    #[error("The answer of {server} to {what} cannot be understood: {reason}.")]
+    #[error("The response of {server} to {what} is malformed: {reason}.")]
     Answer { what: String, server: String, reason: String },
     /// Producing or consuming cannot go on.
     #[error("Stopped while {what}: {reason}.")]
@@ -280,7 +280,7 @@ fn tls_error(server: String, message: &str) -> Error {
     let hint = if reason.contains("UnknownIssuer") || reason.contains("BadSignature") {
         "The server's certificate is not signed by the CA in use: check the CA file, and that the address belongs to this cluster."
     } else if reason.contains("not valid for name") || reason.contains("NotValidForName") {
-        "The server's certificate is for another name: dial that name, or set the TLS server name."
+        "The server's certificate is for another name: connect to that name, or set the TLS server name."
     } else if reason.contains("xpired") {
         "The certificate has expired: renew it, and check this machine's clock."
     } else if reason.contains("CertificateRequired") || reason.contains("alert: HandshakeFailure") {

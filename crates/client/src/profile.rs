@@ -124,7 +124,7 @@ impl Profile {
         let servers = settings.bootstrap_servers.clone().unwrap_or_default();
         if servers.is_empty() {
             return Err(Error::Settings(
-                "No cluster is named: give a cluster URL (LOCKGATE_CLUSTER), or bootstrap servers \
+                "No cluster is configured: give a cluster URL (LOCKGATE_CLUSTER), or bootstrap servers \
                  (LOCKGATE_BOOTSTRAP_SERVERS) with TLS and SASL."
                     .to_owned(),
             ));
@@ -254,10 +254,10 @@ fn load_tls(settings: &TlsSettings) -> Result<TlsCredentials> {
         (Some(cert), Some(key)) => Some((cert, Secret::new(key))),
         (None, None) => None,
         (Some(_), None) => {
-            return Err(Error::Settings("The client certificate has no client key beside it.".into()));
+            return Err(Error::Settings("The client certificate is set without a client key.".into()));
         }
         (None, Some(_)) => {
-            return Err(Error::Settings("The client key has no client certificate beside it.".into()));
+            return Err(Error::Settings("The client key is set without a client certificate.".into()));
         }
     };
     Ok(TlsCredentials { ca_pem: ca, client, server_name: settings.server_name.clone() })
@@ -304,8 +304,7 @@ fn read_pem(
         // Every other message would name the path, and so show the key.
         (None, Some(path)) if path.to_string_lossy().contains("-----BEGIN") => {
             return Err(Error::Settings(format!(
-                "The setting for the file of the {what} holds PEM text: put the file's path there, or the text into the setting for \
-                 that."
+                "The setting for the file of the {what} holds PEM text: put the file's path there, or use the setting that takes the text."
             )));
         }
         (None, Some(path)) => {

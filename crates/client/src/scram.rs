@@ -78,7 +78,7 @@ impl FromStr for ScramMechanism {
         [Self::Sha256, Self::Sha512]
             .into_iter()
             .find(|mechanism| mechanism.name().eq_ignore_ascii_case(text))
-            .ok_or_else(|| format!("{text:?} is not a SCRAM mechanism; it is one of SCRAM-SHA-256, SCRAM-SHA-512"))
+            .ok_or_else(|| format!("{text:?} is not a SCRAM mechanism; expected one of SCRAM-SHA-256, SCRAM-SHA-512"))
     }
 }
 
@@ -126,7 +126,7 @@ impl ScramClient {
         let Challenge { nonce, salt, iterations } = Challenge::parse(text)?;
         // Without a part of its own a server could repeat an earlier login.
         if nonce.strip_prefix(&self.nonce).is_none_or(str::is_empty) {
-            return Err("the server's nonce does not continue the client's".to_owned());
+            return Err("the server's nonce does not start with the client's nonce".to_owned());
         }
         if !ITERATIONS.contains(&iterations) {
             let (min, max) = (ITERATIONS.start(), ITERATIONS.end());

@@ -157,8 +157,7 @@ impl Settings {
         self.bootstrap_servers = self.bootstrap_servers.or(env.bootstrap_servers);
         if self.bootstrap_servers.is_none() && env.cluster.is_some() {
             return Err(Error::Settings(
-                "LOCKGATE_CLUSTER brings its own CA and credential, and is not used beside TLS or SASL settings: name \
-                 bootstrap servers with these."
+                "LOCKGATE_CLUSTER brings its own CA and credential, and cannot be combined with TLS or SASL settings: use bootstrap servers with those."
                     .to_owned(),
             ));
         }
@@ -195,8 +194,8 @@ impl Settings {
             return Ok(());
         };
         Err(Error::Settings(format!(
-            "In {source}, cluster and {beside} exclude each other: the cluster URL brings its own CA and credential. Keep \
-             cluster (bootstrap_servers and the TLS server name may stand beside it), or name bootstrap_servers, tls and \
+            "In {source}, cluster and {beside} are mutually exclusive: the cluster URL brings its own CA and credential. Keep \
+             cluster (bootstrap_servers and the TLS server name may be set with it), or set bootstrap_servers, tls and \
              sasl instead."
         )))
     }
@@ -276,7 +275,7 @@ mod tests {
         let user = SaslSettings { username: Some("alice".into()), ..SaslSettings::default() };
         let alone = Settings { sasl: Some(user), ..Settings::default() };
         let error = alone.or(env(&[("LOCKGATE_CLUSTER", "file:///e")])).expect_err("no servers").to_string();
-        assert!(error.contains("name bootstrap servers"), "{error}");
+        assert!(error.contains("use bootstrap servers"), "{error}");
     }
 
     #[test]
@@ -310,7 +309,7 @@ mod tests {
             ..Settings::default()
         };
         let error = refused.or(Settings::default()).expect_err("conflict").to_string();
-        assert!(error.contains("cluster and sasl exclude each other"), "{error}");
+        assert!(error.contains("cluster and sasl are mutually exclusive"), "{error}");
         let tunnel = Settings {
             cluster: Some("file:///c".into()),
             tls: Some(TlsSettings { server_name: Some("broker".into()), ..TlsSettings::default() }),

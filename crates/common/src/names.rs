@@ -17,7 +17,7 @@ pub const REGISTRY_MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 /// Why a topic name is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum InvalidTopicName {
-    #[error("a topic name is not empty")]
+    #[error("a topic name must not be empty")]
     Empty,
     #[error("topic name {0:?} is not allowed")]
     Dots(String),

@@ -21,9 +21,7 @@ pub enum PemError {
     Damaged,
     #[error("it holds no certificate (-----BEGIN CERTIFICATE-----)")]
     NoCertificate,
-    #[error(
-        "it holds no private key (-----BEGIN PRIVATE KEY-----); an SSH key is of another format, and a certificate is no key"
-    )]
+    #[error("it holds no private key (-----BEGIN PRIVATE KEY-----); SSH keys and certificates cannot be used here")]
     NoKey,
     #[error(
         "the private key has a password, which is not supported: write the key without one with `openssl pkey -in \
@@ -32,7 +30,7 @@ pub enum PemError {
     Encrypted,
     #[error(
         "the private key is of a kind that is not supported here: make one with `openssl genpkey -algorithm EC -pkeyopt \
-         ec_paramgen_curve:P-256 -out KEY`, and a certificate for it (P-384, Ed25519 and RSA from 2048 bits do as well)"
+         ec_paramgen_curve:P-256 -out KEY`, and a certificate for it (P-384, Ed25519 and RSA from 2048 bits also work)"
     )]
     UnsupportedKey,
 }

@@ -147,7 +147,8 @@ impl<R: Read> Utf8Reader<R> {
             return Err(invalid("it begins like UTF-16, and its last character is incomplete"));
         }
         let text: Result<String, _> = char::decode_utf16(self.raw[..complete].chunks_exact(2).map(unit)).collect();
-        let text = text.map_err(|_| invalid("it begins like UTF-16, and is none; save it as UTF-8"))?;
+        let text =
+            text.map_err(|_| invalid("it has a UTF-16 byte order mark but is not valid UTF-16; save it as UTF-8"))?;
         self.raw.drain(..complete);
         (self.ready, self.at) = (text.into_bytes(), 0);
         Ok(())

@@ -76,7 +76,10 @@ impl FromStr for CompatibilityLevel {
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(text));
         found.ok_or_else(|| {
-            format!("{text:?} is no compatibility level; there are {}", Self::ALL.map(Self::name).join(", "))
+            format!(
+                "{text:?} is not a valid compatibility level; expected one of {}",
+                Self::ALL.map(Self::name).join(", ")
+            )
         })
     }
 }

@@ -64,7 +64,7 @@ impl FromStr for SchemaType {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(text));
-        found.ok_or_else(|| format!("{text:?} is no schema type; there are AVRO, JSON and PROTOBUF"))
+        found.ok_or_else(|| format!("{text:?} is not a valid schema type; expected AVRO, JSON or PROTOBUF"))
     }
 }
 

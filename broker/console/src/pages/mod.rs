@@ -137,7 +137,7 @@ pub(super) async fn respond(
         // The user may have been deleted at another broker.
         if !services.cluster.membership.has_current_catalog() {
             return Err(PageError::unavailable(
-                "This broker does not reach the cluster's controller. See LockgateCatalogUntrusted in the alerts' runbooks.",
+                "This broker cannot reach the cluster's controller. See LockgateCatalogUntrusted in the alerts' runbooks.",
             ));
         }
         let context = PageContext::new(console.clone(), console.source()?.services(), session, request);
@@ -151,7 +151,7 @@ pub(super) async fn respond(
     };
     let page = tokio::time::timeout(PAGE_TIMEOUT, page)
         .await
-        .unwrap_or_else(|_| Err(PageError::unavailable("The cluster did not answer in time.")));
+        .unwrap_or_else(|_| Err(PageError::unavailable("The request to the cluster timed out.")));
     page.unwrap_or_else(|error| render::error(&error, &user))
 }
 

@@ -137,7 +137,8 @@ impl Handler<'_> {
             )));
         }
         let latest = self.state.versions(subject, true).next_back().map_or(0, |entry| entry.version);
-        let next = latest.checked_add(1).ok_or_else(|| ApiError::not_permitted("The subject's versions are used up."));
+        let next =
+            latest.checked_add(1).ok_or_else(|| ApiError::not_permitted("The subject has run out of version numbers."));
         let version = new.version.map_or(next.clone(), Ok)?;
         let value = match (self.state.effective_mode(subject), new.id) {
             (Mode::Import, Some(id)) => self.imported(subject, version, id, &new)?,
@@ -171,7 +172,7 @@ impl Handler<'_> {
             other.value.schema == new.stored && subject::context_of(other.subject) == subject::context_of(subject)
         });
         let id = same.map(|same| same.value.id).or(self.state.max_id().checked_add(1));
-        let id = id.ok_or_else(|| ApiError::not_permitted("The registry's ids are used up."))?;
+        let id = id.ok_or_else(|| ApiError::not_permitted("The registry has run out of schema ids."))?;
         Ok(SubjectVersion { id, deleted: false, schema: new.stored.clone() })
     }
 

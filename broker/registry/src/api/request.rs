@@ -95,7 +95,7 @@ impl Request {
     /// The items that the parameters `offset` and `limit` select. A negative limit means all.
     pub(super) fn select<I: Iterator>(&self, items: I) -> Result<impl Iterator<Item = I::Item> + use<I>, ApiError> {
         let number = |name: &str| match self.parameter(name).map(str::parse::<i64>) {
-            Some(Err(_)) => Err(ApiError::new(400, format!("The parameter {name} is no number."))),
+            Some(Err(_)) => Err(ApiError::new(400, format!("The parameter {name} must be a number."))),
             number => Ok(number.and_then(|number| usize::try_from(number.ok()?).ok())),
         };
         Ok(items.skip(number("offset")?.unwrap_or(0)).take(number("limit")?.unwrap_or(usize::MAX)))

@@ -42,7 +42,7 @@ pub(crate) async fn with_credentials(
     match Profile::read(variables)? {
         Some(profile) => match profile_credentials(&profile, variables, &search).await? {
             Some(provider) => return Ok(builder.with_credentials(provider)),
-            None => search.skip(&format!("the profile {:?}", profile.name), "it says nothing about credentials"),
+            None => search.skip(&format!("the profile {:?}", profile.name), "it has no credential settings"),
         },
         None => search.skip("~/.aws/config and ~/.aws/credentials", "no default profile"),
     }
@@ -65,7 +65,7 @@ async fn with_instance_credentials(
 ) -> Result<AmazonS3Builder, String> {
     let off = "AWS_EC2_METADATA_DISABLED";
     if variables.get(off).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-        search.skip(metadata::PLACE, "switched off by AWS_EC2_METADATA_DISABLED");
+        search.skip(metadata::PLACE, "disabled by AWS_EC2_METADATA_DISABLED");
         return Err(search.exhausted(ADVICE));
     }
     let configured = builder.get_config_value(&AmazonS3ConfigKey::MetadataEndpoint);
@@ -108,11 +108,11 @@ async fn fetch_by_process(line: &str, variables: &Variables) -> Result<Provider,
             let output = command::run_shell(&variables, &line).await.map_err(|error| match error {
                 CommandError::NotInstalled => "there is no sh to run its credential_process".to_owned(),
                 CommandError::Failed(reason) => {
-                    format!("its credential_process gives none: {reason}; run it to see why")
+                    format!("its credential_process failed: {reason}; run it to see why")
                 }
             })?;
             parse_printed(&output)
-                .map_err(|reason| format!("what its credential_process prints cannot be used: {reason}"))
+                .map_err(|reason| format!("the output of its credential_process is invalid: {reason}"))
         }
         .boxed()
     };
@@ -134,7 +134,7 @@ async fn fetch_by_command(profile: Option<&str>, variables: &Variables) -> Resul
                 }
                 CommandError::Failed(reason) => format!("`aws {}` says: {reason}", args.join(" ")),
             })?;
-            parse_printed(&output).map_err(|reason| format!("what the aws command prints cannot be used: {reason}"))
+            parse_printed(&output).map_err(|reason| format!("the output of the aws command is invalid: {reason}"))
         }
         .boxed()
     };
@@ -156,15 +156,15 @@ struct PrintedCredential {
 /// No error repeats the text.
 fn parse_printed(output: &str) -> Result<NewCredential<AwsCredential>, String> {
     let printed: PrintedCredential = serde_json::from_str(output)
-        .map_err(|error| format!("line {}, column {} is not what belongs there", error.line(), error.column()))?;
+        .map_err(|error| format!("unexpected content at line {}, column {}", error.line(), error.column()))?;
     if printed.version != 1 {
-        return Err(format!("its version is {}, and 1 is known", printed.version));
+        return Err(format!("its version is {}, but only 1 is supported", printed.version));
     }
     let lifetime = match printed.expiration.as_deref().filter(|text| !text.is_empty()).map(DateTime::parse_from_rfc3339)
     {
         None => None,
         Some(Ok(end)) => Some(lifetime_until(end.into())),
-        Some(Err(_)) => return Err("its Expiration is no time as in 2026-01-31T12:00:00Z".to_owned()),
+        Some(Err(_)) => return Err("its Expiration is not a timestamp such as 2026-01-31T12:00:00Z".to_owned()),
     };
     if lifetime == Some(Duration::ZERO) {
         return Err("they have expired; log in again".to_owned());

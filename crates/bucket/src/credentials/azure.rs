@@ -79,7 +79,7 @@ async fn fetch_by_command(variables: &Variables) -> Result<NewCredential<AzureCr
         CommandError::Failed(reason) => reason,
     })?;
     let printed: PrintedCredential = serde_json::from_str(&output).map_err(|error| {
-        format!("line {}, column {} of its answer is not what belongs there", error.line(), error.column())
+        format!("unexpected content at line {}, column {} of its output", error.line(), error.column())
     })?;
     let lifetime =
         printed.expires_on.map(|seconds| lifetime_until(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)));

@@ -43,12 +43,14 @@ async fn output(variables: &Variables, mut command: Command) -> Result<String, C
     })?;
     let failed = |reason: String| Err(CommandError::Failed(reason));
     match tokio::time::timeout(TIMEOUT, running.wait_with_output()).await {
-        Err(_) => failed(format!("it did not answer within {} s", TIMEOUT.as_secs())),
+        Err(_) => failed(format!("it timed out after {} s", TIMEOUT.as_secs())),
         Ok(Err(error)) => failed(error.to_string()),
         Ok(Ok(ended)) if ended.status.success() => {
-            String::from_utf8(ended.stdout).or_else(|_| failed("it answers something that is no text".to_owned()))
+            String::from_utf8(ended.stdout).or_else(|_| failed("its output is not UTF-8".to_owned()))
         }
-        Ok(Ok(ended)) => failed(error_line(&ended.stderr).unwrap_or_else(|| format!("it ended with {}", ended.status))),
+        Ok(Ok(ended)) => {
+            failed(error_line(&ended.stderr).unwrap_or_else(|| format!("it failed with {}", ended.status)))
+        }
     }
 }
 

@@ -64,7 +64,7 @@ pub(crate) fn with_account_file(
 pub(crate) fn normalized_account(json: &str) -> Result<String, String> {
     let unusable = |reason: String| format!("the key of the Google service account cannot be used: {reason}");
     let mut account: serde_json::Map<String, serde_json::Value> = serde_json::from_str(json)
-        .map_err(|error| unusable(format!("it is not the JSON that Google gives out (line {})", error.line())))?;
+        .map_err(|error| unusable(format!("it is not a valid JSON key file (line {})", error.line())))?;
     // Emulators take any key, also none.
     let unsigned = account.get("disable_oauth").and_then(serde_json::Value::as_bool) == Some(true);
     if let (false, Some(serde_json::Value::String(key))) = (unsigned, account.get_mut("private_key")) {
@@ -86,7 +86,7 @@ async fn with_credentials_file(
     let place = format!("the application-default credentials in {}", path.display());
     let text = text::read(path).map_err(|error| format!("{place} cannot be read: {error}"))?;
     let CredentialType { r#type: kind } = serde_json::from_str(&text)
-        .map_err(|error| format!("{place} cannot be used: line {} is not what belongs there", error.line()))?;
+        .map_err(|error| format!("{place} cannot be used: unexpected content at line {}", error.line()))?;
     match &*kind {
         "service_account" => return Ok(builder.with_service_account_key(normalized_account(&text)?)),
         "authorized_user" => return Ok(builder.with_application_credentials(path.display().to_string())),

@@ -78,13 +78,15 @@ impl CredentialSearch {
     /// The error for a place that has credentials which do not work.
     fn failed_at(&self, place: &str, reason: &str) -> String {
         match self.0.is_empty() {
-            true => format!("the credentials of {place} cannot be had: {reason}"),
-            false => format!("the credentials of {place} cannot be had: {reason}; tried before: {}", self.0.join(", ")),
+            true => format!("the credentials of {place} cannot be obtained: {reason}"),
+            false => {
+                format!("the credentials of {place} cannot be obtained: {reason}; tried before: {}", self.0.join(", "))
+            }
         }
     }
 
     /// The error when there are no more places.
     fn exhausted(&self, advice: &str) -> String {
-        format!("there are no credentials for the bucket; tried: {}; {advice}", self.0.join(", "))
+        format!("no credentials found for the bucket; tried: {}; {advice}", self.0.join(", "))
     }
 }

@@ -159,9 +159,9 @@ async fn s3_uses_instance_identity_or_fails() {
     let without = MockServer::start(|_| ("403 Forbidden".to_owned(), String::new())).await;
     let none = [("AWS_EC2_METADATA_SERVICE_ENDPOINT", &*without.address)];
     let none = open_error("s3://b/p", &home.variables(&none)).await;
-    assert!(none.contains("metadata service (it answers 403 Forbidden)"), "{none}");
+    assert!(none.contains("metadata service (it returned 403 Forbidden)"), "{none}");
     let off = open_error("s3://b/p", &home.variables(&[endpoint, ("AWS_EC2_METADATA_DISABLED", "true")])).await;
-    assert!(off.contains("switched off"), "{off}");
+    assert!(off.contains("disabled by"), "{off}");
 }
 
 #[tokio::test]

@@ -32,7 +32,8 @@ pub(super) async fn export_acls(admin: &Admin) -> CliResult<ExportFile> {
     let mut page = ExportFile::new(FILE, "the ACLs");
     let listed = admin.list_acls_of_all_kinds(&AclFilter::default()).await;
     let Some((acls, unknown)) = page.value_or_note("the ACLs", listed)? else { return Ok(page) };
-    page.left_out.extend(unknown.iter().map(|acl| format!("an ACL of a kind that the provider does not know: {acl}.")));
+    page.left_out
+        .extend(unknown.iter().map(|acl| format!("an ACL of a kind that the provider does not support: {acl}.")));
     fill(&mut page, acls);
     Ok(page)
 }
@@ -67,7 +68,7 @@ fn export_problem(scope: &AclScope) -> Option<&'static str> {
     } else if resource_name.is_empty() || host.is_empty() {
         Some("the name or the host is empty")
     } else if scope.resource_type == AclResourceType::Cluster && resource_name != CLUSTER {
-        Some("the provider knows the cluster only as kafka-cluster")
+        Some("the provider requires the cluster name kafka-cluster")
     } else if ![principal, resource_name, host].into_iter().all(|text| is_nfc(text)) {
         Some("Terraform would change the name (NFC)")
     } else {

@@ -43,7 +43,7 @@ pub struct TerraformArgs {
     /// Overwrite the files of an earlier export
     #[arg(long)]
     force: bool,
-    /// Read the schemas from another registry than the cluster's own; LOCKGATE_SCHEMA_REGISTRY_USER_INFO has its
+    /// Read the schemas from an external registry; LOCKGATE_SCHEMA_REGISTRY_USER_INFO has its
     /// USER:PASSWORD, and SSL_CERT_FILE its CA
     #[arg(long, value_name = "URL")]
     schema_registry_url: Option<String>,

@@ -72,8 +72,8 @@ impl fmt::Display for ExportFile {
 /// The import blocks of all pages.
 pub(super) fn imports(pages: &[ExportFile]) -> String {
     let mut text = format!(
-        "# {HEADING}. With this file a plan takes over what the cluster has; it can go after the apply.\n\
-         # To make the same in another cluster, delete this file and name the other cluster in provider.tf.\n"
+        "# {HEADING}. This file imports the cluster's existing objects; you can delete it after the apply.\n\
+         # To create them in another cluster, delete this file and point provider.tf at that cluster.\n"
     );
     for ExportedResource { kind, label, id, .. } in pages.iter().flat_map(|page| &page.blocks) {
         let _ = write!(text, "\nimport {{\n  to = {kind}.{label}\n  id = {}\n}}\n", quoted(id));

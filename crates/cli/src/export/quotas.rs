@@ -64,13 +64,13 @@ fn is_supported(quota: &Quota, left_out: &mut Vec<String>) -> bool {
     });
     for (attribute, name) in named {
         let problem = if name == DEFAULT {
-            "the provider takes that name for the default"
+            "the provider reserves that name for the default"
         } else if name.is_empty() {
             "the name is empty"
         } else if !is_nfc(name) {
             "Terraform would change the name (NFC)"
         } else if attribute == "ip" && name.parse::<IpAddr>().is_err() {
-            "the name is no address"
+            "the name is not an IP address"
         } else {
             continue;
         };
@@ -79,10 +79,10 @@ fn is_supported(quota: &Quota, left_out: &mut Vec<String>) -> bool {
     }
     for (key, rate) in &quota.values {
         let problem = match RATES.iter().find(|(name, _)| name == key) {
-            None => "the provider has no such rate",
+            None => "the provider does not support this quota",
             // An import includes all rates that the provider supports, so an invalid value prevents it.
             Some((_, most)) if !is_valid_rate(*rate, *most) => {
-                left_out.push(format!("the quota of {entity}: the provider does not take {key} = {rate}."));
+                left_out.push(format!("the quota of {entity}: the provider does not accept {key} = {rate}."));
                 return false;
             }
             Some(_) => continue,
@@ -174,11 +174,11 @@ mod tests {
         let ids: Vec<_> = page.blocks.iter().map(|exported| exported.id.as_str()).collect();
         assert_eq!(ids, ["user=b"]);
         let wanted = [
-            "controller_mutation_rate = 5 of the quota of user=a: the provider has no such rate.",
-            "controller_mutation_rate = 5 of the quota of user=b: the provider has no such rate.",
-            "the quota of user=c: the provider does not take consumer_byte_rate = 9223372036854775807.",
-            "the quota of user=<default>: the provider takes that name for the default.",
-            "the quota of ip=host.example: the name is no address.",
+            "controller_mutation_rate = 5 of the quota of user=a: the provider does not support this quota.",
+            "controller_mutation_rate = 5 of the quota of user=b: the provider does not support this quota.",
+            "the quota of user=c: the provider does not accept consumer_byte_rate = 9223372036854775807.",
+            "the quota of user=<default>: the provider reserves that name for the default.",
+            "the quota of ip=host.example: the name is not an IP address.",
         ];
         assert_eq!(page.left_out.len(), wanted.len());
         for (note, wanted) in page.left_out.iter().zip(wanted) {

@@ -14,7 +14,7 @@ pub(super) const FILE: &str = "topics.tf";
 const KIND: &str = "lockgate_topic";
 
 /// Topics per DescribeConfigs request. The response has about 3 KiB per topic.
-const DESCRIBED_AT_ONCE: usize = 200;
+const DESCRIBE_BATCH_SIZE: usize = 200;
 
 /// Configs by topic name.
 type Configs = BTreeMap<String, Vec<ConfigEntry>>;
@@ -27,7 +27,7 @@ pub(super) async fn export_topics(admin: &Admin) -> CliResult<ExportFile> {
     let (internal, topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| topic.internal);
     if !internal.is_empty() {
         let names: Vec<_> = internal.into_iter().map(|topic| topic.name).collect();
-        page.left_out.push(format!("internal topics, which every cluster makes itself: {}.", names.join(", ")));
+        page.left_out.push(format!("internal topics, which every cluster creates itself: {}.", names.join(", ")));
     }
     let configs = describe_configs(admin, &topics, &mut page).await?;
     fill(&mut page, topics, configs);
@@ -36,7 +36,7 @@ pub(super) async fn export_topics(admin: &Admin) -> CliResult<ExportFile> {
 
 async fn describe_configs(admin: &Admin, topics: &[Topic], page: &mut ExportFile) -> CliResult<Configs> {
     let mut configs = Configs::new();
-    for some in topics.chunks(DESCRIBED_AT_ONCE) {
+    for some in topics.chunks(DESCRIBE_BATCH_SIZE) {
         let resources: Vec<_> = some.iter().map(|topic| ConfigResource::Topic(topic.name.clone())).collect();
         for (resource, described) in admin.describe_config_values(&resources).await? {
             let ConfigResource::Topic(name) = &resource else { continue };
@@ -80,7 +80,7 @@ fn own_configs(topic: &str, entries: Vec<ConfigEntry>, left_out: &mut Vec<String
         match value {
             Some(value) if is_nfc(&value) => settings.push((quoted(&name), HclExpression::Text(value))),
             Some(_) => left_out.push(format!("{name} of topic {topic}: Terraform would change the value (NFC).")),
-            None => left_out.push(format!("{name} of topic {topic}: the broker does not tell the value.")),
+            None => left_out.push(format!("{name} of topic {topic}: the broker does not return the value.")),
         }
     }
     settings
@@ -145,6 +145,6 @@ resource "lockgate_topic" "a_b" {
 }
 "#;
         assert_eq!(text, wanted);
-        assert_eq!(page.left_out, ["secret of topic a.b: the broker does not tell the value."]);
+        assert_eq!(page.left_out, ["secret of topic a.b: the broker does not return the value."]);
     }
 }

@@ -45,7 +45,7 @@ pub(super) async fn export_users(admin: &Admin) -> CliResult<ExportFile> {
     if !first.is_empty() {
         let names = first.into_iter().map(|(user, _)| user).collect::<Vec<_>>().join(" and ");
         page.left_out.push(format!(
-            "{names}: the cluster makes and needs these users itself, and Terraform would delete them along with this file."
+            "{names}: the cluster creates and needs these users itself, and Terraform would delete them along with this file."
         ));
     }
     let mut known = Vec::new();

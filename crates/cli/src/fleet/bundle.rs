@@ -56,7 +56,7 @@ fn create(path: &Path, content: &[u8]) -> CliResult {
 }
 
 fn exists(path: &Path) -> CliError {
-    CliError::Text(format!("{} exists already. Name another file.", path.display()))
+    CliError::Text(format!("{} already exists. Choose another file.", path.display()))
 }
 
 #[cfg(test)]
@@ -75,7 +75,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let path = folder.path().join("bundle.tar.gz");
         create(&path, b"first").expect("written");
-        assert!(create(&path, b"second").is_err_and(|error| error.to_string().contains("exists already")));
+        assert!(create(&path, b"second").is_err_and(|error| error.to_string().contains("already exists")));
         assert_eq!(std::fs::read(&path).expect("readable"), b"first");
         assert_eq!(std::fs::metadata(&path).expect("there").permissions().mode() & 0o777, 0o600);
     }

@@ -43,9 +43,9 @@ enum FleetCommand {
     /// Install, configure and start the brokers as the file describes them
     ///
     /// Shows the changes and asks before it makes them. Nothing is changed if any host has a problem. Running brokers
-    /// are restarted one after the other, so that clients can go on. An interrupted run is continued by the next one.
+    /// are restarted one after the other, so that clients keep working. An interrupted run is continued by the next one.
     Apply {
-        /// Do not ask; needed without a terminal
+        /// Do not ask for confirmation; required without a terminal
         #[arg(long)]
         yes: bool,
     },

@@ -10,10 +10,8 @@ pub(super) fn text(plan: &FleetPlan) -> String {
     let _ = writeln!(text, "{}", summary(plan));
     if !plan.unlisted_brokers.is_empty() {
         let brokers = plan.unlisted_brokers.join(", ");
-        let _ = writeln!(
-            text,
-            "The cluster also has brokers that the file does not name. They stay as they are: {brokers}"
-        );
+        let _ =
+            writeln!(text, "The cluster also has brokers that are not in the file. They are left unchanged: {brokers}");
     }
     text
 }

@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn print_fails_with_unreachable_hosts() {
         let mut hosts = hosts();
-        assert!(print(&hosts, Output::new(true)).is_ok(), "a broker that starts is no error");
+        assert!(print(&hosts, Output::new(true)).is_ok(), "a starting broker is not an error");
         let lost = hosts.get_mut("kafka-2").expect("there");
         lost.problem = Some("no answer".to_owned());
         assert_eq!(view(&hosts).hosts["kafka-2"].state, None);

@@ -54,7 +54,7 @@ fn plan_text_names_every_kind_of_change() {
     plan.unlisted_brokers = vec!["10.0.0.14:9094".to_owned()];
     let text = plan::text(&plan);
     let expected = "b: start\n    version: 0.1.0 -> 0.2.0\n    log.level: \"debug\" -> (default)\n    /etc/lockgate/environment: new content\n\n1 of 2 hosts will change. No running broker will be restarted.\n";
-    assert!(text.starts_with(expected) && text.ends_with("as they are: 10.0.0.14:9094\n"), "{text}");
+    assert!(text.starts_with(expected) && text.ends_with("left unchanged: 10.0.0.14:9094\n"), "{text}");
 }
 
 #[test]

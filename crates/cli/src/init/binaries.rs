@@ -18,7 +18,7 @@ pub(super) fn package(path: Option<&Path>, program: &Path) -> CliResult<BrokerPa
         Some(path) => BrokerPackage::read(path),
         None => BrokerPackage::of_program(program)
             .inspect(|_| crate::warn_of_development_build())
-            .map_err(|reason| format!("{reason}. Name a .deb of Lockgate for Linux with --package")),
+            .map_err(|reason| format!("{reason}. Pass a Lockgate .deb for Linux with --package")),
     };
     package.map_err(|reason| CliError::Text(format!("{reason}.")))
 }

@@ -50,7 +50,7 @@ pub struct InitArgs {
     /// Ids of subnets in that network, on AWS one in each zone
     #[arg(long = "subnet", value_name = "ID", value_delimiter = ',', requires = "network", value_parser = parse_id)]
     subnets: Vec<String>,
-    /// Package of the broker (.deb) that the machines install; by default one that is made of this program
+    /// Package of the broker (.deb) that the machines install; by default one built from this program
     #[arg(long, value_name = "FILE")]
     package: Option<PathBuf>,
     /// Folder with the Terraform modules, which are copied, instead of those of this program
@@ -74,7 +74,7 @@ fn parse_cluster_name(text: &str) -> Result<String, String> {
     if (2..=20).contains(&text.len()) && allowed && ends {
         return Ok(text.to_owned());
     }
-    Err("the name is 2 to 20 lower-case letters, digits and hyphens, begins with a letter, and ends without a hyphen"
+    Err("the name must be 2 to 20 lower-case letters, digits and hyphens, begin with a letter, and not end with a hyphen"
         .into())
 }
 
@@ -84,7 +84,7 @@ fn parse_id(text: &str) -> Result<String, String> {
     if !text.is_empty() && text.bytes().all(allowed) {
         return Ok(text.to_owned());
     }
-    Err("it consists of letters, digits and the characters - _ . : /".into())
+    Err("it may contain only letters, digits and the characters - _ . : /".into())
 }
 
 pub(super) fn run(args: InitArgs, output: Output) -> CliResult {
@@ -94,13 +94,13 @@ pub(super) fn run(args: InitArgs, output: Output) -> CliResult {
 /// `program` becomes the provider, and the package if the user names none.
 fn write(args: InitArgs, program: &Path, output: Output) -> CliResult {
     if args.project.is_some() && args.cloud != Cloud::Gcp {
-        return Err(CliError::Usage("only gcp has a --project".to_owned()));
+        return Err(CliError::Usage("--project applies only to gcp".to_owned()));
     }
     let modules = ModuleFiles::read(&args.modules, args.cloud)?;
     let line = if args.update {
-        "Replaced what comes from Lockgate in FOLDER. `terraform init -upgrade` and `terraform plan` show what that changes."
+        "Updated Lockgate's files in FOLDER. `terraform init -upgrade` and `terraform plan` show what that changes."
     } else {
-        "Wrote a cluster for Terraform to FOLDER. FOLDER/README.md says how to go on."
+        "Wrote a Terraform configuration to FOLDER. See FOLDER/README.md for the next steps."
     };
     let files = if args.update { updated_files(&args, modules, program)? } else { new_files(&args, modules, program)? };
     let folder = OutputFolder::new(args.output, false, "update it with --update");
@@ -182,7 +182,7 @@ fn render_templates(args: &InitArgs, is_arm: bool) -> CliResult<Vec<NewFile>> {
     let wanted = TEMPLATES.iter().filter_map(|(template, text)| Some((args.cloud.file_of(template)?, text)));
     let render = |(file, template): (&str, &&str)| match Tera::one_off(template, &context, false) {
         Ok(text) => Ok(NewFile::new(file, text)),
-        Err(error) => Err(CliError::Text(format!("The template of {file} is wrong: {error:?}."))),
+        Err(error) => Err(CliError::Text(format!("The template of {file} is invalid: {error:?}."))),
     };
     wanted.map(render).collect()
 }

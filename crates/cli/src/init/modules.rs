@@ -66,7 +66,7 @@ pub(super) fn remove(output: &Path, cloud: Cloud) -> CliResult {
 fn read_folder(modules: &Path, folder: &Path, files: &mut Vec<(String, String)>) -> CliResult {
     let place = modules.join(folder);
     let unreadable = |error| {
-        let hint = "--modules names the folder that has them, terraform/modules in the sources";
+        let hint = "--modules must be the folder that contains them, terraform/modules in the sources";
         CliError::File(format!("The Terraform modules cannot be read at {}; {hint}", place.display()), error)
     };
     let mut entries = std::fs::read_dir(&place).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(unreadable)?;

@@ -83,7 +83,7 @@ fn init_writes_nothing_if_file_exists_or_modules_are_missing() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     std::fs::write(folder.path().join("variables.tf"), "mine").expect("written");
     let refusal = init(args(Cloud::Aws, folder.path())).expect_err("it is there").to_string();
-    assert!(refusal.contains("holds variables.tf already"), "{refusal}");
+    assert!(refusal.contains("already contains variables.tf"), "{refusal}");
     let nowhere = InitArgs { modules: "/nowhere".into(), ..args(Cloud::Aws, folder.path()) };
     let refusal = init(nowhere).expect_err("no modules").to_string();
     assert!(refusal.contains("/nowhere/aws") && refusal.contains("--modules"), "{refusal}");

@@ -51,7 +51,7 @@ macro_rules! protocol_enum {
                 let plain: String = text.chars().filter(|letter| !matches!(letter, '_' | '-' | ' ')).collect();
                 Self::ALL.iter().copied().find(|value| value.name().eq_ignore_ascii_case(&plain)).ok_or_else(|| {
                     let known: Vec<_> = Self::ALL.iter().map(|value| value.name()).collect();
-                    format!("{text:?} is not {}; it is one of {}", $what, known.join(", "))
+                    format!("{text:?} is not {}; expected one of {}", $what, known.join(", "))
                 })
             }
         }

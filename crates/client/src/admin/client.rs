@@ -301,7 +301,7 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
             Error::Timeout { .. } => {
                 tried.push((server.clone(), format!("no answer within {:?}", profile.connect_timeout)))
             }
-            // What a TLS port says to a client without TLS, and the other way round, is no Kafka response.
+            // What a TLS port says to a client without TLS, and the other way round, is not a Kafka response.
             Error::Answer { .. } => tried.push((server.clone(), OTHER_PROTOCOL.to_owned())),
             other => refused = refused.or(Some(other)),
         }
@@ -309,7 +309,7 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
     Err(refused.unwrap_or(Error::Unreachable { tried }))
 }
 
-const OTHER_PROTOCOL: &str = "it hung up; the port may expect TLS, or SASL, or neither of them";
+const OTHER_PROTOCOL: &str = "connection closed; the port may expect TLS, or SASL, or neither of them";
 
 /// The reason of an operating system's error, in the words of every system.
 fn short_reason(reason: &str) -> String {
@@ -320,7 +320,7 @@ fn short_reason(reason: &str) -> String {
         }
     }
     if lower.contains("lookup") || lower.contains("name or service not known") || lower.contains("resolve") {
-        return "the host name is not known".to_owned();
+        return "host name not found".to_owned();
     }
     if lower.contains("closed") {
         return OTHER_PROTOCOL.to_owned();

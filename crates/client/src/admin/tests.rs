@@ -80,7 +80,7 @@ async fn connect_to_server_of_other_protocol_is_unreachable() {
     // A TLS alert, the longest length there is, and a response that ends in the middle.
     for bytes in [&b"\x15\x03\x03\0\x02\x02\x46"[..], b"\x7f\xff\xff\xff\0\0\0\x01", b"\0\0\x10\0\0\0\0\x01\0"] {
         let error = connect_error(|_, _| Some(Reply::Raw(bytes.to_vec()))).await;
-        assert!(error.to_string().contains("it hung up; the port may expect TLS"), "{error}");
+        assert!(error.to_string().contains("connection closed; the port may expect TLS"), "{error}");
         assert!(error.is_transient());
     }
 }

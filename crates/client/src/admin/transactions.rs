@@ -93,7 +93,10 @@ impl Admin {
         let responses = self.call_all_brokers(api, &request, |response| response.error_code).await?;
         if let Some(response) = responses.iter().find(|response| !response.unknown_state_filters.is_empty()) {
             let unknown: Vec<_> = response.unknown_state_filters.iter().map(|state| state.as_str()).collect();
-            return Err(Error::Settings(format!("The broker knows no transaction state {}.", unknown.join(", "))));
+            return Err(Error::Settings(format!(
+                "The broker does not know the transaction state {}.",
+                unknown.join(", ")
+            )));
         }
         let entries = responses.into_iter().flat_map(|response| response.transaction_states);
         let listing = entries.map(|entry| TransactionListing {
@@ -155,7 +158,7 @@ impl Admin {
     pub async fn abort_transaction(&self, partition: &TopicPartition, producer: &PartitionProducer) -> Result<()> {
         let request = abort_request(partition, producer)?;
         let mut code = marker_code(&self.call(WRITE_MARKERS, &request).await?);
-        // The first broker wrote nothing, so asking the leader is no second write.
+        // The first broker wrote nothing, so asking the leader is not a second write.
         if ErrorCode::from_i16(code) == ErrorCode::NotLeaderForPartition {
             for leader in self.leaders(std::slice::from_ref(partition)).await?.into_keys() {
                 code = marker_code(&self.call_broker(&leader, WRITE_MARKERS, &request).await?);
@@ -167,7 +170,7 @@ impl Admin {
 
 fn abort_request(partition: &TopicPartition, producer: &PartitionProducer) -> Result<WriteTxnMarkersRequest> {
     let producer_epoch = i16::try_from(producer.producer_epoch)
-        .map_err(|_| Error::Settings(format!("There is no producer epoch {}.", producer.producer_epoch)))?;
+        .map_err(|_| Error::Settings(format!("{} is not a valid producer epoch.", producer.producer_epoch)))?;
     let topic = WritableTxnMarkerTopic::default()
         .with_name(topic_name(&partition.topic))
         .with_partition_indexes(vec![partition.partition]);
@@ -266,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn marker_code_without_partition_is_no_success() {
+    fn marker_code_without_partition_is_an_error() {
         let code = marker_code(&WriteTxnMarkersResponse::default());
         assert_eq!(ErrorCode::from_i16(code), ErrorCode::UnknownTopicOrPartition);
     }

@@ -45,7 +45,7 @@ pub(crate) enum ConnectionError {
     Malformed(String),
     /// A sentence about settings that cannot be used.
     Settings(String),
-    /// There is no way to the server through the SSH host.
+    /// The server is unreachable through the SSH host.
     Tunnel(TunnelError),
 }
 

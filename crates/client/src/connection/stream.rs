@@ -112,7 +112,7 @@ impl MessageStream {
             let header_version = request.response_header_version(version);
             let header: ResponseHeader = decode_header(header_version, &mut response)?;
             if header.correlation_id != self.correlation_id {
-                return Err(ConnectionError::Malformed("it belongs to another request".to_owned()));
+                return Err(ConnectionError::Malformed("its correlation id does not match the request".to_owned()));
             }
             self.in_exchange = false;
             self.throttled_until = Instant::now() + throttle_time(request.api_key(), version, &response);
@@ -124,7 +124,7 @@ impl MessageStream {
     async fn read_frame(&mut self) -> Result<Bytes, ConnectionError> {
         let length = self.socket.read_i32().await?;
         let length = usize::try_from(length).ok().filter(|length| *length <= self.max_response);
-        let length = length.ok_or_else(|| ConnectionError::Malformed("its length is not allowed".to_owned()))?;
+        let length = length.ok_or_else(|| ConnectionError::Malformed("its length is invalid".to_owned()))?;
         let mut frame = Vec::new();
         (&mut self.socket).take(length as u64).read_to_end(&mut frame).await?;
         match frame.len() == length {

@@ -54,7 +54,7 @@ impl TlsCredentials {
         let server_name = ServerName::try_from(name.to_owned())
             // The name may be set with a port, too.
             .or_else(|_| ServerName::try_from(host(name).to_owned()))
-            .map_err(|_| ConnectionError::Settings(format!("{name:?} cannot be the TLS server name.")))?;
+            .map_err(|_| ConnectionError::Settings(format!("{name:?} is not a valid TLS server name.")))?;
         Ok(self.connector()?.connect(server_name, socket).await?)
     }
 }

@@ -14,7 +14,7 @@ pub(super) fn parse_options(jaas: &str) -> Result<BTreeMap<&str, String>, &'stat
         let Some(value) = after.strip_prefix('=') else {
             // The module's class and `required` come first.
             if !options.is_empty() || name.is_empty() {
-                return Err("has a value with a blank or quote in it: put the value between double quotes");
+                return Err("has a value that contains a space or quote: put the value between double quotes");
             }
             rest = after;
             continue;

@@ -147,12 +147,12 @@ impl Registry {
         level: Option<CompatibilityLevel>,
     ) -> Result<Vec<String>> {
         #[derive(Deserialize)]
-        struct Tested {
+        struct CompatibilityResponse {
             messages: Vec<String>,
         }
         let level = level.map(|level| format!("&compatibility={}", level.name())).unwrap_or_default();
         let target = format!("{}/versions?verbose=true{level}", path("/compatibility/subjects", subject)?);
-        self.call::<Tested>("POST", &target, Some(schema.body())).await.map(|tested| tested.messages)
+        self.call::<CompatibilityResponse>("POST", &target, Some(schema.body())).await.map(|tested| tested.messages)
     }
 
     /// Deletes one version or all, and returns their numbers.

@@ -23,7 +23,7 @@ impl Transport {
         };
         if !Url::parse(url).is_ok_and(is_plain) {
             return Err(Error::Settings(
-                "The URL of the schema registry begins with https:// or http://, and has no user or password."
+                "The URL of the schema registry must begin with https:// or http://, and must not contain a user or password."
                     .to_owned(),
             ));
         }

@@ -48,7 +48,7 @@ impl SharedSshSession {
         let SshTunnel { address, settings } = tunnel;
         let address = address.ok_or_else(|| {
             Error::Settings(
-                "There are settings for SSH, but no SSH host: name it, too, as user@host (LOCKGATE_SSH).".to_owned(),
+                "SSH settings are given without an SSH host: set it as user@host (LOCKGATE_SSH).".to_owned(),
             )
         })?;
         Ok(Self { shared: Arc::new(SessionState { address, settings, cluster, current: Mutex::default() }) })
@@ -76,7 +76,7 @@ impl SharedSshSession {
                     is_repeated = true;
                 }
                 SshError::TargetUnreachable(_) => {
-                    let reason = format!("{} cannot connect to it, or does not know its name", self.shared.address);
+                    let reason = format!("{} cannot connect to it, or cannot resolve its name", self.shared.address);
                     return Err(TunnelError::Broker(reason));
                 }
                 error => return Err(TunnelError::Host(error)),

@@ -67,7 +67,7 @@ impl SocksServer {
 
     /// Why the last connection failed, unless one has succeeded since. SOCKS has only a number for that.
     pub(crate) fn last_failure(&self) -> Option<Error> {
-        self.failure.lock().expect("nothing panics while it holds the lock").clone()
+        self.failure.lock().expect("the lock is not poisoned").clone()
     }
 }
 
@@ -120,7 +120,7 @@ impl SocksTunnel {
                 (Some(Error::Unreachable { tried: vec![(server, reason)] }), Err(SocksReply::HostUnreachable))
             }
         };
-        *self.failure.lock().expect("nothing panics while it holds the lock") = failure;
+        *self.failure.lock().expect("the lock is not poisoned") = failure;
         match connected {
             Ok(mut broker) => {
                 reply(&mut client, SocksReply::Succeeded).await?;

@@ -13,7 +13,7 @@ pub enum Rotation {
     /// The certificate authority: its first step, with the certificate that another PKI has made for the request. PEM text,
     /// with the issuers behind it.
     AuthorityCertificate(String),
-    /// The password of a user whose credential lies below the cluster's URL.
+    /// The password of a user whose credential is stored under the cluster URL.
     Password(String),
 }
 

@@ -145,7 +145,7 @@ impl<'a> Printer<'a> {
             Value::String(name) => self.name(name, namespace),
             Value::Array(branches) => list(branches.iter().map(|branch| self.schema(branch, namespace))),
             Value::Object(object) => self.object(object, namespace),
-            other => Err(SchemaError::new(format!("{other} is no type"))),
+            other => Err(SchemaError::new(format!("{other} is not a valid type"))),
         };
         self.depth -= 1;
         printed

@@ -94,7 +94,7 @@ impl<'a> NamedTypes<'a> {
             (Schema::Union(union), _) => Some(self.branch(union, json, path)?),
             _ => None,
         };
-        datum.ok_or_else(|| SchemaError::new(format!("{path} is no valid {}", type_name(schema))))
+        datum.ok_or_else(|| SchemaError::new(format!("{path} is not a valid {}", type_name(schema))))
     }
 
     fn record(&self, record: &'a RecordSchema, given: &Map<String, Value>, path: &str) -> Result<Datum, SchemaError> {

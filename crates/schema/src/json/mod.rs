@@ -27,7 +27,7 @@ impl JsonSchema {
     pub(crate) fn parse(text: &str, references: &[ReferencedText]) -> Result<Self, SchemaError> {
         let root = parse_json(text)?;
         if !root.is_object() && !root.is_boolean() {
-            return Err(SchemaError::new("a JSON Schema is an object, true or false"));
+            return Err(SchemaError::new("a JSON Schema must be an object, true or false"));
         }
         let normalized = root.to_string();
         let documents = Arc::new(Documents::new(root, references)?);
@@ -75,7 +75,7 @@ struct ReferenceRetriever(Arc<Documents>);
 
 impl Retrieve for ReferenceRetriever {
     fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn Error + Send + Sync>> {
-        Ok(self.0.resource(uri.as_str()).ok_or("it is none of the schema's references")?.value.clone())
+        Ok(self.0.resource(uri.as_str()).ok_or("it is not among the schema's references")?.value.clone())
     }
 }
 

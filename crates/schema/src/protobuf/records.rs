@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::ProtobufSchema;
 use crate::SchemaError;
 
-/// Nested messages of a record. The decoder's own limit starts anew in each `Any`.
+/// Nested messages of a record. The decoder's own limit restarts in each `Any`.
 const MAX_DEPTH: usize = 64;
 
 impl ProtobufSchema {
