@@ -42,7 +42,8 @@ fn too_large(topic: &str, record: &str, bytes: u64, allowed: Option<u64>) -> Str
     let raise = format!("`lockgate config set --topic {topic} max.message.bytes={needed}`");
     match allowed {
         Some(allowed) if allowed >= needed => format!(
-            "MESSAGE_TOO_LARGE: {record} has {bytes} bytes. The topic {topic} allows that, but it exceeds the broker's request size limit: raise its setting limits.request_bytes (Apache Kafka: socket.request.max.bytes)."
+            "MESSAGE_TOO_LARGE: {record} has {bytes} bytes. The topic {topic} allows that, but it exceeds the \
+             broker's request size limit: raise its setting limits.request_bytes (Apache Kafka: socket.request.max.bytes)."
         ),
         Some(allowed) => format!(
             "MESSAGE_TOO_LARGE: {record} has {bytes} bytes, and the topic {topic} allows at most {allowed} (max.message.bytes). \

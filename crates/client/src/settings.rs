@@ -157,7 +157,8 @@ impl Settings {
         self.bootstrap_servers = self.bootstrap_servers.or(env.bootstrap_servers);
         if self.bootstrap_servers.is_none() && env.cluster.is_some() {
             return Err(Error::Settings(
-                "LOCKGATE_CLUSTER brings its own CA and credential, and cannot be combined with TLS or SASL settings: use bootstrap servers with those."
+                "LOCKGATE_CLUSTER brings its own CA and credential, and cannot be combined with TLS or SASL \
+                 settings: use bootstrap servers with those."
                     .to_owned(),
             ));
         }

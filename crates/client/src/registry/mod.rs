@@ -152,7 +152,7 @@ impl Registry {
         }
         let level = level.map(|level| format!("&compatibility={}", level.name())).unwrap_or_default();
         let target = format!("{}/versions?verbose=true{level}", path("/compatibility/subjects", subject)?);
-        self.call::<CompatibilityResponse>("POST", &target, Some(schema.body())).await.map(|tested| tested.messages)
+        self.call::<CompatibilityResponse>("POST", &target, Some(schema.body())).await.map(|response| response.messages)
     }
 
     /// Deletes one version or all, and returns their numbers.

@@ -68,7 +68,8 @@ impl SshTunnel {
             "The SSH private key is given both as text and as a file; keep one."
         } else if file.is_some_and(|file| file.to_string_lossy().contains("-----BEGIN")) {
             // Messages name the path, and would show the key.
-            "The setting for the file of the SSH private key holds the key itself: put the file's path there, or use the setting that takes the text."
+            "The setting for the file of the SSH private key holds the key itself: put the file's path there, or use \
+             the setting that takes the text."
         } else {
             return Ok(self);
         };
