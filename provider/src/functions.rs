@@ -251,7 +251,7 @@ mod tests {
         let bad = [
             (0, "alice".into(), "no type before its name"),
             (1, "".into(), "host must not be empty"),
-            (2, Value::string_set(["Reed"]), "\"Reed\" is not an operation; it is one of All, Read"),
+            (2, Value::string_set(["Reed"]), "\"Reed\" is not an operation; expected one of All, Read"),
             (2, Value::set(vec![]), "at least one"),
             (3, "Maybe".into(), "one of Deny, Allow"),
             (4, "Table".into(), "one of Topic"),

@@ -72,7 +72,7 @@ const fn config(
 const INT: i64 = i32::MAX as i64;
 const LONG: i64 = i64::MAX;
 const LONG_MAX: &str = "9223372036854775807";
-const THROTTLED: &str = "No effect; there is no replication between brokers.";
+const THROTTLED: &str = "No effect; partitions have no replicas.";
 const ONE_WRITER: &str = "No effect; records are durable without replicas.";
 const OWN_FLUSH: &str = "No effect; records are flushed when producers wait for acknowledgements.";
 const GZIP_LEVEL: &str = "Level for compressing batches when `compression.type` is `gzip`; -1 is the codec's default.";

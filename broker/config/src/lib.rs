@@ -219,7 +219,7 @@ pub struct LimitSettings {
     pub in_flight_bytes: usize,
     /// A connection without a request for this long is closed (seconds).
     pub idle_seconds: u64,
-    /// Time for a graceful stop (seconds).
+    /// Timeout of each step of a graceful shutdown (seconds).
     pub stop_seconds: u64,
 }
 

@@ -28,8 +28,8 @@ const GENERAL: &[Setting] = &[
     setting(
         "durability",
         "When a record counts as stored: `fsync` (on stable storage) or `page-cache` (handed to the kernel, as Apache \
-         Kafka does by default; a power cut may lose the last seconds). In a cluster, a record is stored when it is \
-         in the bucket.",
+         Kafka does by default; a power cut may lose the last seconds). For single brokers; a cluster has \
+         `cluster.acknowledge`.",
     ),
     setting(
         "reserve_bytes",
@@ -303,7 +303,10 @@ const LIMITS: &[Setting] = &[
     setting("request_bytes", "Largest request after authentication (bytes). Before it, 64 KiB is the limit."),
     setting("in_flight_bytes", "Requests held in memory at once, over all connections (bytes)."),
     setting("idle_seconds", "A connection without a request for this long is closed (seconds)."),
-    setting("stop_seconds", "Time for a graceful stop (seconds)."),
+    setting(
+        "stop_seconds",
+        "Timeout of each of the four steps of a [graceful shutdown](running.md#graceful-shutdown) (seconds).",
+    ),
 ];
 
 /// Sections of the file with their titles and settings.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use kafka_protocol::messages::*;
 use lockgate_auth::authorize;
 use lockgate_protocol::api::{Handler, for_each_api};
@@ -45,28 +46,35 @@ pub async fn dispatch<M: Send>(
     Ok(ThrottledResponse { response: response.encode(context.version, correlation_id), throttle_ms })
 }
 
+type ResponseFuture<'a> = BoxFuture<'a, Result<ThrottledResponse, ProtocolError>>;
+
+fn unknown_api(key: ApiKey) -> ResponseFuture<'static> {
+    Box::pin(std::future::ready(Err(ProtocolError::UnknownApi(key as i16))))
+}
+
 /// The handler of one row: a request type with `Service` has to implement [`RequestHandler`].
 macro_rules! call_handler {
     (Service $request_type:ident, $services:ident, $context:ident, $request:ident) => {
-        handle::<$request_type>($services, $context, $request).await
+        Box::pin(handle::<$request_type>($services, $context, $request))
     };
     ($other:ident $request_type:ident, $services:ident, $context:ident, $request:ident) => {
-        Err(ProtocolError::UnknownApi($request.api.key as i16))
+        unknown_api($request.api.key)
     };
 }
 
 macro_rules! define_handle_request {
     ($([$key:ident $min:literal..=$max:literal $handler:ident $throttle_time:ident $pipelining:ident
         $on_disconnect:ident $relay:ident $request_type:ident])*) => {
-        async fn handle_request(
-            services: &Services,
-            context: &RequestContext,
-            request: &EncodedRequest,
-        ) -> Result<ThrottledResponse, ProtocolError> {
+        /// Boxed, so that the handlers are compiled once, and not in every crate that dispatches requests.
+        fn handle_request<'a>(
+            services: &'a Services,
+            context: &'a RequestContext,
+            request: &'a EncodedRequest,
+        ) -> ResponseFuture<'a> {
             match request.api.key {
                 $(ApiKey::$key => call_handler!($handler $request_type, services, context, request),)*
                 // kafka-protocol has more APIs than the table.
-                key => Err(ProtocolError::UnknownApi(key as i16)),
+                key => unknown_api(key),
             }
         }
     };

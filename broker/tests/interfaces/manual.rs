@@ -64,7 +64,8 @@ fn kafka_apis_page_is_current() {
     for key in ApiKey::iter() {
         match APIS.iter().find(|api| api.key == key) {
             Some(api) => {
-                let versions = if api.min == api.max { api.min.to_string() } else { format!("{} to {}", api.min, api.max) };
+                let versions =
+                    if api.min == api.max { api.min.to_string() } else { format!("{} to {}", api.min, api.max) };
                 let relayed = if api.relay == Relay::Allowed { "yes" } else { "" };
                 writeln!(page, "| {} | {key:?} | {versions} | {relayed} |", key as i16).expect("a string");
             }
@@ -157,5 +158,6 @@ fn has_anchor(page: &str, anchor: &str) -> bool {
     let slug = |heading: &str| {
         heading.to_lowercase().replace(' ', "-").replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
     };
-    page.contains(&format!("id=\"{anchor}\"")) || captures(r"(?m)^#+ (.+)$", page).into_iter().any(|heading| slug(heading) == anchor)
+    page.contains(&format!("id=\"{anchor}\""))
+        || captures(r"(?m)^#+ (.+)$", page).into_iter().any(|heading| slug(heading) == anchor)
 }

@@ -132,8 +132,8 @@ pub(super) async fn wait_for_status(
             Err(error) => return Err(error),
         };
         if began.elapsed() + POLL_INTERVAL > timeout {
-            // `lockgate fleet` of release 0.1 splits this message at "in vain: ".
-            return Err(CliError::Text(format!("Waited {} s in vain: {reason}", timeout.as_secs())));
+            // `lockgate fleet` shows what follows the colon.
+            return Err(CliError::Text(format!("Timed out after {} s: {reason}", timeout.as_secs())));
         }
         sleep(POLL_INTERVAL).await;
     }

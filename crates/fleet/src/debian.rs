@@ -64,7 +64,9 @@ struct Archive {
 
 impl Default for Archive {
     fn default() -> Self {
-        let tar = Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
+        // A development build is several times as large, and compresses slowly.
+        let level = if cfg!(debug_assertions) { Compression::fast() } else { Compression::default() };
+        let tar = Builder::new(GzEncoder::new(Vec::new(), level));
         Self { tar, folders: BTreeSet::new() }
     }
 }

@@ -376,11 +376,11 @@ impl Host for SimulatedHost {
                     process.ready_in = 0;
                     state.served.insert(name.to_owned());
                     state.unbalanced_for = POLLS_UNTIL_READY;
-                    Ok(Readiness::Waiting("consumer groups are still being read from their log".to_owned()))
+                    Ok(Readiness::Waiting("consumer groups are still loading".to_owned()))
                 }
                 _ => {
                     process.ready_in -= 1;
-                    Ok(Readiness::Waiting("clients are not served yet".to_owned()))
+                    Ok(Readiness::Waiting("the broker is starting".to_owned()))
                 }
             }
         })

@@ -10,7 +10,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lockgate_catalog::Topic;
 use lockgate_cluster_state::Feature;
-use lockgate_coordinator::txn::{OpenTransactionAction, TRANSACTION_STATE_TOPIC, Transaction};
+use lockgate_coordinator::CoordinatorKind;
+use lockgate_coordinator::txn::{OpenTransactionAction, Transaction};
 use lockgate_service::Services;
 use lockgate_storage::log::{ActiveProducer, EndMarker};
 use tokio_util::sync::CancellationToken;
@@ -99,7 +100,7 @@ impl HangingTransactionCheck {
     /// `None` unless all coordinators have answered.
     async fn ask_coordinators(&self, producer_ids: Vec<i64>) -> Option<Vec<Transaction>> {
         let cluster = &self.services.cluster;
-        let partitions = cluster.catalog.image().topic(TRANSACTION_STATE_TOPIC.name)?.partitions;
+        let partitions = cluster.catalog.image().topic(CoordinatorKind::Transaction.topic().name)?.partitions;
         let view = cluster.membership.view()?;
         let peers = view.brokers.iter().filter(|(id, _)| **id != cluster.membership.id());
         let mut answers =

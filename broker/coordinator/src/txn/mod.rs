@@ -30,11 +30,6 @@ pub use records::fuzz as fuzz_records;
 pub use records::{decode_value as decode_transaction, encode_value as encode_transaction};
 pub use state::{ProducerIdAndEpoch, TRANSACTION_VERSION_2, Transaction, TransactionPartitions, TransactionStatus};
 
-use crate::CoordinatorKind;
-use crate::runtime::StateTopic;
-
-pub const TRANSACTION_STATE_TOPIC: StateTopic = CoordinatorKind::Transaction.topic();
-
 /// Settings with the names and defaults of Kafka's configs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TransactionCoordinatorSettings {
