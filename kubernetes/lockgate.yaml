@@ -101,7 +101,7 @@ spec:
       volumes: []
       containers:
         - name: broker
-          image: localhost/lockgate:0.1.0
+          image: localhost/lockgate:0.2.0
           env:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
