@@ -93,7 +93,7 @@ lint-python: $(SERIALIZERS)/python.done ## Lint the Python programs of the tests
 .PHONY: interfaces
 interfaces: requirements-dist ## Add new interfaces to the lists of released ones, see CONTRIBUTING.md
 	$(BUILD)
-	LOCKGATE_WRITE_INTERFACES=1 $(NEXTEST) -E 'binary(interfaces) | (binary(e2e) & test(/^released::interfaces::|^deployment::package::/))'
+	LOCKGATE_WRITE_INTERFACES=1 $(NEXTEST) -E 'binary(interfaces) | (binary(provider) & test(/^interfaces::/)) | (binary(e2e) & test(/^released::interfaces::|^deployment::package::/))'
 
 # Factor for the duration of tests with faults, compared with `make test`; at most 255.
 LONGER ?= 10

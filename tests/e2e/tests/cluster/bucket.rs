@@ -51,7 +51,7 @@ fn cluster_reports_missing_bucket_and_recovers() -> Result<()> {
 
     set(Faults { refuses_writes: true, ..Faults::default() });
     // This broker still has unflushed records from the time when its requests failed.
-    until_ready(&cluster.brokers[1], 503, "writes wait for the bucket")?;
+    until_ready(&cluster.brokers[1], 503, "writes to the bucket are slow or failing")?;
     // By then the broker has discarded what it could not write, but the bucket is still unreachable.
     std::thread::sleep(Duration::from_secs(30));
     let (status, why) = cluster.brokers[1].health("/readyz")?;

@@ -137,7 +137,7 @@ fn single_broker_reports_its_status() -> Result<()> {
     ensure!(status.shards.is_empty() && status.active_versions.is_none(), "{status:?}");
     let id = status.brokers[0].id.to_string();
     let sentence = refused(&broker, &admin_login(&broker)?, &["broker", "drain", &id])?;
-    ensure!(sentence.contains("whole cluster"), "{sentence}");
+    ensure!(sentence.contains("cannot drain a single broker"), "{sentence}");
     Ok(())
 }
 

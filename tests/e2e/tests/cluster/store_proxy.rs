@@ -93,6 +93,6 @@ fn brokers_refuse_store_without_conditional_writes() -> Result<()> {
         ..Options::default()
     });
     let output = refused.err().context("the broker starts")?;
-    ensure!(format!("{output:#}").contains("overwrites an object that was to be made only if absent"), "{output:#}");
+    ensure!(format!("{output:#}").contains("overwrites an object despite a create-if-absent condition"), "{output:#}");
     Ok(())
 }

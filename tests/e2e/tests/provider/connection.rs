@@ -78,7 +78,7 @@ resource "lockgate_acl" "a" {{
     let terraform = Terraform::new(&config)?;
     let tried = format!("tried 127.0.0.1:{port} (connection refused)");
     let output = terraform.run(&["plan"])?.succeeded()?;
-    output.includes(&format!("Warning: There was no way to the cluster 127.0.0.1:{port}"))?;
+    output.includes(&format!("Warning: Cluster 127.0.0.1:{port} unreachable during plan"))?;
     output.includes(&tried)?;
     let output = terraform.run(&["apply", "-auto-approve"])?;
     output.refused(3, "The apply waited 1s for the cluster")?;

@@ -188,7 +188,9 @@ provider "lockgate" {{
     );
     let source = |rest: &str| format!("{late}\ndata \"lockgate_topics\" \"all\" {{\n  {rest}\n}}\n");
     fixture.write("main.tf", &source(""))?;
-    fixture.run(&["plan"])?.refused(1, "Give the data source a depends_on that names what makes the cluster")?;
+    fixture
+        .run(&["plan"])?
+        .refused(1, "Give the data source a depends_on that names the resource that creates the cluster")?;
     fixture.write("main.tf", &source("depends_on = [terraform_data.cluster]"))?;
     fixture.apply()?.includes("Resources: 1 added")?;
     fixture.plans_nothing()

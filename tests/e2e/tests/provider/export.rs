@@ -160,7 +160,7 @@ fn takes_over(operator: &Operator, connection: &[&str]) -> Result<()> {
         ensure!(summary[kind] == count, "{count} {kind} wanted: {summary}\n{}", files(&first)?);
     }
     for sentence in [
-        "quotas.tf: controller_mutation_rate = 5 of the quota of user=<default>: the provider has no such rate.",
+        "quotas.tf: controller_mutation_rate = 5 of the quota of user=<default>: the provider does not support this quota.",
         "users.tf: the user \"e\\u{301}\": Terraform would change the name (NFC).",
         "acls.tf: ACLs of \"User:e\\u{301}\" on \"*\": Terraform would change the name (NFC).",
     ] {

@@ -82,7 +82,7 @@ fn use_ssh_config(terraform: &mut Terraform, key: &Path) -> Result<()> {
 fn only_fleet_works_without_cluster_in_provider_block() -> Result<()> {
     let topic = "resource \"lockgate_topic\" \"t\" {\n  count = 2\n  name = \"t-${count.index}\"\n}\n";
     let terraform = Terraform::new(&format!("provider \"lockgate\" {{}}\n\n{topic}"))?;
-    terraform.run(&["plan"])?.refused(1, "No cluster is named. Set cluster in the provider block")?;
+    terraform.run(&["plan"])?.refused(1, "No cluster is configured. Set cluster in the provider block")?;
     // The address is known only after apply, so the plan connects to nothing.
     terraform.write("main.tf", &local_fleet("cluster = \"s3://acme-events/prod\"", "terraform_data.address.output"))?;
     terraform.plans("2 to add, 0 to change, 0 to destroy").map(drop)
@@ -110,8 +110,8 @@ fn mistakes_are_reported_before_any_connection() -> Result<()> {
     for (settings, sentence) in [
         ("port = 99999", "port must be a whole number from 1 to 65535"),
         ("ssh = { new_hosts = \"trust\" }", "must be one of: refuse, pin"),
-        ("environment_version = 1", "there is no environment"),
-        ("cluster = \"acme-events\"", "is no URL of a bucket"),
+        ("environment_version = 1", "environment_version requires environment"),
+        ("cluster = \"acme-events\"", "is not a valid bucket URL"),
         ("config = { \"cluster.zone\" = \"a\" }", "set `zone` of the hosts instead"),
         ("version = \"99.0.0\"", "Set package to a .deb or .rpm of version 99.0.0"),
     ] {

@@ -108,7 +108,7 @@ fn crashed_provider_keeps_reported_resources_and_others_can_be_imported() -> Res
     fixture.operator.topic(&orphan, 1, &[])?;
     let orphans = fixture.present()?.difference(&stored).count();
     let output = terraform.run(&["apply", "-auto-approve"])?;
-    output.refused(orphans, &format!("A topic \"{orphan}\" exists already. To manage it here, import it"))?;
+    output.refused(orphans, &format!("Topic \"{orphan}\" already exists. To manage it here, import it"))?;
     output.includes("adopt_existing = true")?;
 
     terraform.write("main.tf", &fixture.config("adopt_existing = true"))?;

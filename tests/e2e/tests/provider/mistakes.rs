@@ -28,7 +28,7 @@ resource "lockgate_acl" "a" {
     let topics = "data \"lockgate_topics\" \"t\" {\n  name_regex = \"(\"\n}\n";
     let acls = "data \"lockgate_acls\" \"a\" {\n  operation = \"Reed\"\n}\n";
     for (config, sentence) in [
-        (topic("partitions = 1"), "has 2 partitions, and 1 are fewer"),
+        (topic("partitions = 1"), "has 2 partitions, which cannot be reduced to 1"),
         (topic("config = { \"no.such.key\" = \"1\" }"), "no.such.key"),
         (topic("partitions = 0"), "partitions must be a whole number from 1"),
         (good.replace("name = \"t\"", "name = \"no spaces\""), "has only letters, digits, '.', '_' and '-'."),
@@ -36,7 +36,7 @@ resource "lockgate_acl" "a" {
         (with(&good, user), "A new user needs a password."),
         (
             quota("user = \"u\"\n  ip = \"10.0.0.1\"\n  connection_creation_rate = 1"),
-            "ip is \"10.0.0.1\", and user is \"u\": an address stands alone.",
+            "ip is \"10.0.0.1\", and user is \"u\": ip cannot be combined with user or client_id.",
         ),
         (
             quota("user = \"u\"\n  connection_creation_rate = 1"),
@@ -46,7 +46,7 @@ resource "lockgate_acl" "a" {
             quota("user = \"u\"\n  producer_byte_rate = 0"),
             "producer_byte_rate is 0, and must be a whole number of bytes per second from 1.",
         ),
-        (with(&good, topics), "name_regex is not a regular expression"),
+        (with(&good, topics), "name_regex is not a valid regular expression"),
         (with(&good, acls), "operation is \"Reed\", and must be one of: All, Read, Write"),
     ] {
         terraform.write("main.tf", &config)?;

@@ -79,7 +79,7 @@ fn plan_fails_for_another_cluster_and_warns_of_recreated_topic() -> Result<()> {
     only(operator.wait(operator.admin().delete_topics(&["orders"]))?)?;
     operator.topic("orders", 1, &[])?;
     let output = terraform.run(&["plan"])?.succeeded()?;
-    output.includes("Topic \"orders\" was made anew outside of Terraform")?;
+    output.includes("Topic \"orders\" was recreated outside Terraform")?;
     output.includes("No changes.")?;
 
     broker.stop()?;
@@ -91,7 +91,7 @@ fn plan_fails_for_another_cluster_and_warns_of_recreated_topic() -> Result<()> {
     // Each change has to fail, and one of them has this error.
     terraform.write("main.tf", &with(&servers(&broker)?, TOPIC))?;
     let output = terraform.run(&["apply", "-auto-approve", "-refresh=false"])?;
-    output.refused(3, "another error says more")?;
+    output.refused(3, "see the other error for details")?;
     ensure!(output.flat().matches("This resource is in the cluster").count() == 1, "{}", output.text);
     Ok(())
 }

@@ -68,7 +68,7 @@ fn quota_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     fixture.plans_nothing()?;
     fixture.finds_no_drift()?;
     fixture.run(&["state", "rm", "lockgate_quota.alice"])?.succeeded()?;
-    fixture.run(&["import", "lockgate_quota.alice", "alice"])?.includes("is not the id of a quota")?;
+    fixture.run(&["import", "lockgate_quota.alice", "alice"])?.includes("is not a valid quota id")?;
     fixture.run(&["import", "lockgate_quota.alice", "user=alice"])?.succeeded()?;
 
     // An update in place removes a rate that is not in the configuration any more, and keeps one that was set

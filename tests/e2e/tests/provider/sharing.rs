@@ -148,7 +148,7 @@ fn clusters_own_users_are_not_deleted() -> Result<()> {
     let import = "import {\n  to = lockgate_user.it\n  id = \"admin\"\n}\n";
     fixture.applies(&with(&user(""), import), "1 imported, 0 added, 0 changed, 0 destroyed")?;
     fixture.configure("")?;
-    fixture.run(&["apply", "-auto-approve"])?.refused(1, "The cluster itself made this user")?;
+    fixture.run(&["apply", "-auto-approve"])?.refused(1, "The cluster itself created this user")?;
     fixture.configure(&user("").replace("\"admin\"", "\"root\"\n  password = \"x\""))?;
     fixture.run(&["plan"])?.refused(1, "has deletion protection")?;
     ensure!(fixture.operator.wait(fixture.operator.admin().describe_users(None))?.contains_key("admin"));

@@ -44,11 +44,11 @@ fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     fixture.drifts("1 to add, 0 to change, 0 to destroy", "deleted by somebody else", delete)?;
     delete(&fixture.operator)?;
     fixture.operator.topic("orders", 3, &[("retention.ms", "2000"), ("segment.ms", "60000")])?;
-    fixture.run(&["plan"])?.succeeded()?.includes("was made anew outside of Terraform")?;
+    fixture.run(&["plan"])?.succeeded()?.includes("was recreated outside Terraform")?;
     fixture.apply()?;
     let grown = [NewPartitions { topic: "orders".to_owned(), total: 4 }];
     only(fixture.operator.wait(fixture.operator.admin().create_partitions(&grown, false))?)?;
-    fixture.run(&["plan"])?.refused(1, "has 4 partitions, and 3 are fewer")?;
+    fixture.run(&["plan"])?.refused(1, "has 4 partitions, which cannot be reduced to 3")?;
     let third = second.replace("= 3", "= 4");
     fixture.applies(&third, "0 added, 0 changed, 0 destroyed")?;
 
@@ -70,7 +70,7 @@ fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()>
             + &config("").replace("\"it\"", "\"other\"").replace("\"orders\"", adopting)
     };
     fixture.configure(&both("\"orders\""))?;
-    fixture.run(&["apply", "-auto-approve"])?.refused(1, "A topic \"orders\" exists already")?;
+    fixture.run(&["apply", "-auto-approve"])?.refused(1, "Topic \"orders\" already exists")?;
     fixture.applies(&both(named), "1 added, 0 changed, 0 destroyed")?;
     fixture.destroys(2)?;
     let left = fixture.operator.wait(fixture.operator.admin().describe_topics(&["orders", "orders-2"]))?;
