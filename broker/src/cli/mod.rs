@@ -32,7 +32,7 @@ enum Command {
     /// Open the cluster's console in the browser
     Console(console::ConsoleArgs),
     #[command(flatten)]
-    Client(lockgate_cli::Command),
+    Client(Box<lockgate_cli::Command>),
 }
 
 /// Parses the command line and runs the command.
@@ -52,7 +52,7 @@ pub fn run() -> ExitCode {
             global.refuse_connection(NO_CLUSTER).unwrap_or_else(|| report(check_config::run(&args, output)))
         }
         Command::Console(args) => report(block_on(until_interrupted(console::run(args, &global.connection, output)))),
-        Command::Client(command) => lockgate_cli::run(global, command),
+        Command::Client(command) => lockgate_cli::run(global, *command),
     }
 }
 

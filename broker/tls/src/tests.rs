@@ -164,19 +164,19 @@ async fn fixture_signed_by(pki: &CompanyPki) -> TlsFixture {
 
 #[tokio::test]
 async fn clients_that_trust_company_trust_broker() {
-    let pki = CompanyPki::new();
+    let pki = CompanyPki::default();
     let fixture = fixture_signed_by(&pki).await;
     let tls = fixture.tls(ListenerTlsSettings::default()).expect("TLS");
     for trusted in [&pki.root, &pki.intermediate, &fixture.trust.authority_certificate()] {
         handshake(tls.config(), client(trusted, None), "localhost").expect("a chain to the trusted certificate");
     }
-    assert!(handshake(tls.config(), client(&CompanyPki::new().root, None), "localhost").is_err());
+    assert!(handshake(tls.config(), client(&CompanyPki::default().root, None), "localhost").is_err());
 }
 
 /// Brokers' certificates lead to the company's root, too, but must not authenticate clients.
 #[tokio::test]
 async fn clients_of_company_are_accepted_and_brokers_are_not() {
-    let pki = CompanyPki::new();
+    let pki = CompanyPki::default();
     let fixture = fixture_signed_by(&pki).await;
     let listed = pem::certificate_text(std::slice::from_ref(&pki.root));
     let mut params = CertificateParams::default();

@@ -13,11 +13,13 @@ pub struct CompanyPki {
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl CompanyPki {
-    pub fn new() -> Self {
+impl Default for CompanyPki {
+    fn default() -> Self {
         Self::with(|_| {})
     }
+}
 
+impl CompanyPki {
     /// With a change to the intermediate certificate.
     pub fn with(change: impl FnOnce(&mut CertificateParams)) -> Self {
         let (root_key, key) = (KeyPair::generate().expect("a key"), KeyPair::generate().expect("a key"));

@@ -44,7 +44,7 @@ impl Fixture {
 
 #[tokio::test]
 async fn rotation_uses_certificate_of_company() {
-    let (fixture, pki) = (fixture().await, CompanyPki::new());
+    let (fixture, pki) = (fixture().await, CompanyPki::default());
     let (trust, own) = (&fixture.trust, fixture.trust.authority_certificate());
     let request = trust.request_authority_certificate().await.expect("a request");
     let key = |request: &str| {
@@ -85,7 +85,7 @@ async fn rotation_uses_certificate_of_company() {
 
 #[tokio::test]
 async fn cluster_returns_to_authority_of_its_own() {
-    let (fixture, pki) = (fixture().await, CompanyPki::new());
+    let (fixture, pki) = (fixture().await, CompanyPki::default());
     let signed = fixture.adopt(&pki).await;
     assert_eq!(fixture.step(AuthorityStep::Begin).await, AuthorityStage::Begun);
     assert_eq!(fixture.bundle()[..3], [signed.clone(), pki.intermediate.clone(), pki.root.clone()]);
@@ -100,7 +100,7 @@ async fn cluster_returns_to_authority_of_its_own() {
 /// Without a certificate, the requested authority signs its own one. It can still be replaced before the switch.
 #[tokio::test]
 async fn begin_after_request_uses_requested_key() {
-    let (fixture, pki) = (fixture().await, CompanyPki::new());
+    let (fixture, pki) = (fixture().await, CompanyPki::default());
     let request = fixture.trust.request_authority_certificate().await.expect("a request");
     fixture.step(AuthorityStep::Begin).await;
     assert_eq!(fixture.bundle().len(), 2);
@@ -112,7 +112,7 @@ async fn begin_after_request_uses_requested_key() {
 
 #[tokio::test]
 async fn unusable_certificates_are_refused_and_change_nothing() {
-    let (fixture, pki) = (fixture().await, CompanyPki::new());
+    let (fixture, pki) = (fixture().await, CompanyPki::default());
     let begin = async |certificates: &[CertificateDer<'static>]| {
         let before = contents(fixture.folder.path());
         let result = fixture.trust.begin_with_certificate(&pem::certificate_text(certificates)).await;
@@ -151,7 +151,7 @@ async fn unusable_certificates_are_refused_and_change_nothing() {
         let error = begin(&[pki.sign(&request, change), between.clone(), root.clone()]).await;
         assert!(error.contains(expected), "{expected}: {error}");
     }
-    let unrelated = CompanyPki::new();
+    let unrelated = CompanyPki::default();
     for (certificates, expected) in [
         (vec![good.clone(), between.clone()], "CN=Company root"),
         (vec![good.clone()], "CN=Company intermediate"),
@@ -216,7 +216,7 @@ async fn earliest_end_of_issuers_counts() {
 /// Brokers of earlier releases leave only the authority itself in the bundle.
 #[tokio::test]
 async fn start_restores_missing_issuers_in_bundle() {
-    let (fixture, pki) = (fixture().await, CompanyPki::new());
+    let (fixture, pki) = (fixture().await, CompanyPki::default());
     let signed = fixture.adopt(&pki).await;
     let path = [signed.clone(), pki.intermediate.clone(), pki.root.clone()];
     for (before, after) in [
