@@ -51,7 +51,13 @@ impl Services {
             return Err(invalid(format!("a request of {} bytes is too large to relay to another broker", field.len())));
         }
         let Some((peers, address)) = self.cluster.peers.as_ref().zip(self.cluster.membership.address(broker)) else {
-            return Err(invalid(format!("cannot relay the request: broker {broker} not found")));
+            // In a cluster, the broker may have left since the client read the metadata. Clients retry that error.
+            let code = if self.cluster.peers.is_some() {
+                ResponseError::BrokerNotAvailable
+            } else {
+                ResponseError::InvalidRequest
+            };
+            return Err(ControlError { code, reason: format!("cannot relay the request: broker {broker} not found") });
         };
         let request = RelayedRequest { session: Session::clone(&context.session), api_key, version, body: field };
         let response = peers.answer(address, request).await;

@@ -2,6 +2,7 @@
 
 mod coordinators;
 mod partitions;
+mod relay;
 mod test_broker;
 mod topics;
 mod transactions;
