@@ -38,9 +38,6 @@ static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     WebPkiSupportedAlgorithms { all: [known.all, &p521].concat().leak(), mapping: mapping.leak() }
 });
 
-/// Octets of a number of the curve's field.
-const FIELD: usize = 66;
-
 #[derive(Debug)]
 struct P521 {
     signature: AlgorithmIdentifier,
@@ -51,10 +48,7 @@ impl SignatureVerificationAlgorithm for P521 {
     fn verify_signature(&self, public_key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
         let key = VerifyingKey::from_sec1_bytes(public_key).map_err(|_| InvalidSignature)?;
         let signature = Signature::from_der(signature).map_err(|_| InvalidSignature)?;
-        // The library refuses short hashes. With zeros in front it is the same number.
-        let (mut number, hash) = ([0; FIELD], (self.hash)(message));
-        number[FIELD - hash.len()..].copy_from_slice(&hash);
-        key.verify_prehash(&number, &signature).map_err(|_| InvalidSignature)
+        key.verify_prehash(&(self.hash)(message), &signature).map_err(|_| InvalidSignature)
     }
 
     fn public_key_alg_id(&self) -> AlgorithmIdentifier {

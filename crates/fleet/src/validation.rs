@@ -177,7 +177,7 @@ mod tests {
             ("config.listeners = 5\nhosts.a = {}", "config: the settings conflict"),
             ("hosts.\"a b\" = {address = \"a\"}", "hosts.a b: the name must consist of"),
             ("hosts.a.advertised = \"localhost\"", "hosts.a: advertised: localhost is a loopback or wildcard address"),
-            ("hosts.a.address = \"127.0.0.1\"", "hosts.a: advertised: 127.0.0.1 leads"),
+            ("hosts.a.address = \"127.0.0.1\"", "hosts.a: advertised: 127.0.0.1 is a loopback or wildcard address"),
             ("hosts.a.advertised = \"a:9093\"", "hosts.a: advertised: \"a:9093\" is not a host name"),
             (
                 "hosts.a.address = \"c\"\nhosts.b = {address = \"c\", advertised = \"d\"}",
