@@ -172,7 +172,8 @@ mod tests {
 
     #[test]
     fn higher_levels_compress_better() {
-        let bytes: Vec<u8> = (0..200_000u32).flat_map(|i| (i * i / 7 % 1009).to_string().into_bytes()).collect();
+        let bytes: Vec<u8> =
+            (0..200_000u32).flat_map(|i| (i.wrapping_mul(i) / 7 % 1009).to_string().into_bytes()).collect();
         let mut out = Vec::new();
         for (codec, fast, small) in [(Codec::Gzip, 1, 9), (Codec::Zstd, -50, 22)] {
             let [fast, default, small] = [Some(fast), None, Some(small)].map(|level| {
