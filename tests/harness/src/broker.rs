@@ -18,8 +18,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::until;
 
-/// How long a start or stop may take on a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// Time limit of a start or stop on a loaded machine. The startup checks of a broker in a cluster alone may take 25 s.
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Factor for the failover time and related durations of a cluster. Only development builds apply it. With less, a busy
 /// machine would let leases expire.

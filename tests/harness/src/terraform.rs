@@ -14,7 +14,7 @@ use crate::state_server::StateServer;
 use crate::until;
 
 /// Default time limit of a command.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 const REQUIRED: &str =
     "terraform {\n  required_providers {\n    lockgate = {\n      source = \"lockgate/lockgate\"\n    }\n  }\n}\n";

@@ -114,11 +114,15 @@ enum Ownership {
 impl Kafka {
     /// Starts a process for a measurement, with Kafka's own JVM settings. Other tests use [`Kafka::shared`].
     pub fn start(options: &KafkaOptions) -> Result<Self> {
+        Self::start_with(options, &JVM)
+    }
+
+    fn start_with(options: &KafkaOptions, jvm_flags: &[&str]) -> Result<Self> {
         let temporary = tempfile::Builder::new().prefix("kafka-test-").tempdir()?;
         let (folder, ports) = (temporary.path().to_owned(), Ports::free());
         let properties = format(&folder, ports, options)?;
         let began = Instant::now();
-        let mut child = spawn(java(options.heap, &JVM)?, &folder, &properties)?;
+        let mut child = spawn(java(options.heap, jvm_flags)?, &folder, &properties)?;
         let ready = wait_ready(&mut child, local(ports.plain));
         let kafka =
             Self { ownership: Ownership::Own { child, _folder: temporary }, folder, ports, started: began.elapsed() };

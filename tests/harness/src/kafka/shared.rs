@@ -48,6 +48,24 @@ impl Kafka {
     /// Waits until no other test uses the shared Kafka, and starts it if this is the first one. It ends with nextest,
     /// or with this process if nextest did not start it.
     pub fn shared() -> Result<Self> {
+        let (kafka, was_running) = Self::acquire()?;
+        if was_running {
+            kafka.clear().with_context(|| kafka.log_tail())?;
+        }
+        Ok(kafka)
+    }
+
+    /// A Kafka without transactional ids and producer ids, which cannot be deleted: the shared one if this test is its
+    /// first user, otherwise a second process.
+    pub fn unused() -> Result<Self> {
+        match Self::acquire()? {
+            (kafka, false) => Ok(kafka),
+            (_, true) => Self::start_with(&options(), &QUICK_JVM),
+        }
+    }
+
+    /// Also returns whether it was running already.
+    fn acquire() -> Result<(Self, bool)> {
         let under_nextest = std::env::var_os("NEXTEST").is_some();
         let owner = if under_nextest { std::os::unix::process::parent_id() } else { std::process::id() };
         let run = workspace().join("target/shared-kafka").join(owner.to_string());
@@ -59,11 +77,10 @@ impl Kafka {
         let running = running_at(&folder);
         let ports = running.unwrap_or_else(Ports::free);
         let kafka = Self { ownership: Ownership::Shared { _lock: lock }, folder, ports, started: Duration::ZERO };
-        match running {
-            Some(_) => kafka.clear().with_context(|| kafka.log_tail())?,
-            None => kafka.start_for(owner, &run)?,
+        if running.is_none() {
+            kafka.start_for(owner, &run)?;
         }
-        Ok(kafka)
+        Ok((kafka, running.is_some()))
     }
 
     fn start_for(&self, owner: u32, run: &Path) -> Result<()> {

@@ -54,8 +54,8 @@ pub struct Pair {
 }
 
 impl Pair {
-    pub fn start() -> Result<Self> {
-        let kafka = Kafka::shared()?;
+    /// Starts Lockgate with the settings of [`Kafka::shared`] and [`Kafka::unused`].
+    pub fn start(kafka: Kafka) -> Result<Self> {
         let [sasl] = free_ports();
         let lockgate = Broker::start(&Options {
             plaintext: true,

@@ -71,6 +71,7 @@ impl FaultFixture {
             made.with_context(|| format!("{topic}: {last:?}"))?;
         }
         let load = Load::start(&self.cluster, folder, plan.recovery_timeout)?;
+        load.wait_until_running()?;
         thread::sleep(FAULT_FREE_TIME);
         let began = Instant::now();
         let mut under_way = vec![false; plan.steps.len()];

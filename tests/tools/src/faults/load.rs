@@ -39,6 +39,13 @@ impl Load {
         Ok(Self { client, history, timeout })
     }
 
+    /// Waits for the first committed transaction, so that on a busy machine the faults are not over before the load begins.
+    pub(super) fn wait_until_running(&self) -> Result<()> {
+        until(self.timeout, "a transaction is committed", || {
+            std::fs::read_to_string(&self.history).ok()?.contains(r#""event": "committed""#).then_some(())
+        })
+    }
+
     /// Lets all clients complete, and returns the path of the history. If a client does not end, the history has no end
     /// either.
     pub(super) fn finish(mut self) -> Result<PathBuf> {
