@@ -4,6 +4,9 @@ PYTHON ?= python3
 TEST_CACHE := .cache
 TEST_VENV := $(TEST_CACHE)/venv
 CLIENTS := tests/clients
+# Python caches compiled modules there, even if the environment turns caching off: the tests start it hundreds of times.
+export PYTHONPYCACHEPREFIX := $(CURDIR)/$(TEST_CACHE)/pycache
+unexport PYTHONDONTWRITEBYTECODE
 # Runs the end-to-end tests whose path contains one of the words that follow.
 E2E = $(NEXTEST) --test e2e
 # Without time limits, and with the output of each test.

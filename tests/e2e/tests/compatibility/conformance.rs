@@ -73,11 +73,16 @@ const CLUSTER: &[&str] = &[
     "test_transactional_producer_offsets",
 ];
 
+// The runs of one suite share their output folder, so they are steps of one test.
+
 #[test]
-fn suites() -> Result<()> {
-    // One after the other: their time limits assume an idle machine.
+fn kafka_python_suite_passes() -> Result<()> {
     check_subset(&KafkaPython::built()?, 1, KAFKA_PYTHON)?;
-    check_subset(&Librdkafka::built(GroupProtocol::Classic)?, 1, LIBRDKAFKA)?;
-    check_subset(&Librdkafka::built(GroupProtocol::Consumer)?, 1, CONSUMER_PROTOCOL)?;
     check_subset(&KafkaPython::built()?, 3, CLUSTER)
+}
+
+#[test]
+fn librdkafka_suite_passes() -> Result<()> {
+    check_subset(&Librdkafka::built(GroupProtocol::Classic)?, 1, LIBRDKAFKA)?;
+    check_subset(&Librdkafka::built(GroupProtocol::Consumer)?, 1, CONSUMER_PROTOCOL)
 }

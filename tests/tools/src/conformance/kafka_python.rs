@@ -33,7 +33,9 @@ impl KafkaPython {
             .args(["-m", "pytest", "-p", "no:cacheprovider", "-p", "lockgate_plugin", "-q"])
             .current_dir(&self.folder)
             .env("PYTHONPATH", format!("{}:.", workspace().join("tests/conformance/kafka-python").display()))
-            .env("PYTHONDONTWRITEBYTECODE", "1")
+            // Each test has its own process, which would otherwise compile kafka-python again.
+            .env_remove("PYTHONDONTWRITEBYTECODE")
+            .env("PYTHONPYCACHEPREFIX", workspace().join(".cache/pycache"))
             .env("KAFKA_VERSION", KAFKA_VERSION)
             .env_remove("KAFKA_URI")
             // The folder of Apache Kafka. The fixtures only check that it exists.
