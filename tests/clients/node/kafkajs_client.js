@@ -181,7 +181,10 @@ async function idempotent() {
   const producer = client(env.LG_CUT).producer({ idempotent: true, maxInFlightRequests: 1 })
   await until(() => producer.connect().then(() => true, () => false), () => 'the producer connects')
   for (let i = 0; i < IDEMPOTENT_RECORDS; i++) {
-    await producer.send({ topic, acks: -1, messages: [{ value: `${i}`, partition: 0 }] })
+    // kafkajs does not retry when a connection is cut during SASL. It sends the record again with the same sequence number.
+    const send = () => producer.send({ topic, acks: -1, messages: [{ value: `${i}`, partition: 0 }] })
+    const cutDuringSasl = (error) => (/SASL .* authentication failed: (Not connected|Closed|Connection)/.test(error.message) ? false : Promise.reject(error))
+    await until(() => send().then(() => true, cutDuringSasl), () => `record ${i} is acknowledged`)
     await sleep(5)
   }
   await producer.disconnect()
