@@ -94,7 +94,8 @@ fn plan_reports_problems_of_all_hosts() -> Result<()> {
     );
     let fleet = FleetFile::with_text(folder.path(), &text)?;
     let (status, errors) = fleet.refused(&["plan", "--detailed-exitcode"])?;
-    let lines: Vec<_> = errors.lines().collect();
+    let (warnings, lines): (Vec<_>, Vec<_>) = errors.lines().partition(|line| line.contains("is a development build"));
+    ensure!(warnings.len() == usize::from(cfg!(debug_assertions)), "{errors}");
     let [heading, here, lost] = lines[..] else { anyhow::bail!("not one line for each host: {errors}") };
     ensure!(status == Some(1) && heading.contains("Nothing was changed"), "{status:?} {errors}");
     ensure!(here.starts_with("lockgate: here: ") && here.contains("systemd"), "{errors}");

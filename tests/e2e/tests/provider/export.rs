@@ -173,7 +173,10 @@ fn takes_over(operator: &Operator, connection: &[&str]) -> Result<()> {
     ensure!(files(&first)? == files(&second)?, "the export is not deterministic");
     let again = export(connection, &first, &[])?;
     let refusal = String::from_utf8(again.stderr)?;
-    ensure!(!again.status.success() && refusal.contains("already contains provider.tf, topics.tf, acls.tf"), "{refusal}");
+    ensure!(
+        !again.status.success() && refusal.contains("already contains provider.tf, topics.tf, acls.tf"),
+        "{refusal}"
+    );
     exported(connection, &first, &["--force"])?;
 
     let total: u64 = wanted.iter().map(|(_, count)| count).sum();
