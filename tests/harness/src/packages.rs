@@ -19,6 +19,8 @@ pub fn build(folder: &Path, version: Option<&str>) -> Result<Packages> {
     let built = binary("lockgate")?;
     let mut command = Command::new(workspace().join("scripts/package"));
     command.env("DIST", folder).env("LOCKGATE_BIN", built.parent().context("the program has no parent folder")?);
+    // A development build is large.
+    command.env("COMPRESSION", "0");
     stdout_of(command.envs(version.map(|version| ("PACKAGE_VERSION", version))))?;
     let made = std::fs::read_dir(folder.join("packages"))?.collect::<std::io::Result<Vec<_>>>()?;
     let of_kind = |kind: &str| {

@@ -46,7 +46,8 @@ fn release(variables: &[(&str, &str)]) -> Result<tempfile::TempDir> {
     let built = provider.parent().and_then(Path::to_str).context("the program has no parent folder")?;
     let dist = folder.path().join("dist");
     let places = [("DIST", dist.to_str().context("path is not UTF-8")?), ("LOCKGATE_BIN", built), ("GPG_KEY", "")];
-    run(workspace(), "scripts/dist", &[], &[&places, variables].concat())?;
+    // The best compression of a development build takes twenty seconds.
+    run(workspace(), "scripts/dist", &[], &[&places[..], &[("COMPRESSION", "1")], variables].concat())?;
     Ok(folder)
 }
 
