@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{ScramMechanism, ScramUpsert};
-use lockgate_harness::kafka::Kafka;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::workspace;
 use lockgate_harness::until;
@@ -15,7 +14,7 @@ use lockgate_tools::differential::{Pair, compare, reasons};
 fn responses_equal_apache_kafkas_except_listed_differences() -> Result<()> {
     let scenarios: Vec<_> = ALL.iter().filter(|scenario| SHORT.contains(&scenario.name)).collect();
     ensure!(scenarios.len() == SHORT.len(), "unknown scenario in SHORT");
-    let pair = Pair::start(Kafka::shared()?)?;
+    let pair = Pair::start()?;
     let report = compare(&pair, &scenarios).with_context(|| pair.log_tails())?;
     report.check()?;
     ensure!(report.fields > 1000, "only {} fields were compared", report.fields);

@@ -54,8 +54,9 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// Starts Lockgate with the settings of [`Kafka::shared`] and [`Kafka::unused`].
-    pub fn start(kafka: Kafka) -> Result<Self> {
+    pub fn start() -> Result<Self> {
+        // Producer ids are part of the compared batches and output.
+        let kafka = Kafka::unused()?;
         let [sasl] = free_ports();
         let lockgate = Broker::start(&Options {
             plaintext: true,

@@ -3,7 +3,6 @@
 //! Usage: `suite differential [SCENARIO]…` runs all scenarios, or those that are named.
 
 use anyhow::{Result, ensure};
-use lockgate_harness::kafka::Kafka;
 use lockgate_tools::differential::scenarios::ALL;
 use lockgate_tools::differential::{Pair, compare};
 
@@ -13,7 +12,7 @@ pub(crate) fn run(named: &[String]) -> Result<()> {
     ensure!(unknown.is_empty(), "unknown scenarios {unknown:?}; expected any of {names:?}");
     let chosen = |name: &str| named.is_empty() || named.iter().any(|one| one == name);
     let scenarios: Vec<_> = ALL.iter().filter(|scenario| chosen(scenario.name)).collect();
-    let report = compare(&Pair::start(Kafka::shared()?)?, &scenarios)?;
+    let report = compare(&Pair::start()?, &scenarios)?;
     for (difference, reason) in &report.meant {
         println!("{difference}: {reason}");
     }

@@ -3,7 +3,6 @@
 //! Usage: `suite tools [SCENARIO]…` runs all scenarios, or those that are named.
 
 use anyhow::{Result, ensure};
-use lockgate_harness::kafka::Kafka;
 use lockgate_tools::differential::Pair;
 use lockgate_tools::kafka_tools::compare;
 use lockgate_tools::kafka_tools::scenarios::ALL;
@@ -14,7 +13,7 @@ pub(crate) fn run(named: &[String]) -> Result<()> {
     ensure!(unknown.is_empty(), "unknown scenarios {unknown:?}; expected any of {names:?}");
     let chosen = |name: &str| named.is_empty() || named.iter().any(|one| one == name);
     let scenarios: Vec<_> = ALL.iter().filter(|scenario| chosen(scenario.name)).collect();
-    let report = compare(&Pair::start(Kafka::unused()?)?, &scenarios)?;
+    let report = compare(&Pair::start()?, &scenarios)?;
     for (difference, reason) in &report.meant {
         println!("{difference}: {reason}");
     }
