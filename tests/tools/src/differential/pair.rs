@@ -55,7 +55,8 @@ pub struct Pair {
 
 impl Pair {
     pub fn start() -> Result<Self> {
-        let kafka = Kafka::shared()?;
+        // Producer ids are part of the compared batches and output.
+        let kafka = Kafka::unused()?;
         let [sasl] = free_ports();
         let lockgate = Broker::start(&Options {
             plaintext: true,
