@@ -37,7 +37,7 @@ async fn main() -> anyhow::Result<()> {
     logging::start(&config.log)?;
     let mut terminate = signal(SignalKind::terminate())?;
     let request_ms =
-        std::env::var("BUCKET_MS").map_or(Ok(50), |text| text.parse()).context("BUCKET_MS is no number")?;
+        std::env::var("BUCKET_MS").map_or(Ok(50), |text| text.parse()).context("BUCKET_MS is not a number")?;
     let bucket = Some(bucket(Duration::from_millis(request_ms)));
     let components = Components { clock: Arc::new(SystemClock), file_system: Arc::new(RealFs), bucket };
     let server = Server::start(config, components).await?;

@@ -46,6 +46,7 @@ impl ResourcePlan<Value> {
 ///
 /// Only top-level attributes are compared. Computed attributes are unknown when something changes, and keep their values
 /// when nothing does, so that a second plan is empty.
+#[cfg_attr(not(feature = "testing"), allow(unreachable_pub, reason = "exported only for tests"))]
 pub fn plan_by_schema(schema: &Schema, prior: Option<Value>, proposed: &Value, config: Value) -> ResourcePlan<Value> {
     let prior_attribute = |name: &str| prior.as_ref().map_or(&Value::Null, |prior| prior.attr(name));
     let mut state = Value::object::<String>([]);

@@ -171,10 +171,10 @@ fn migration_guide_imports_state_of_mongey_kafka() -> Result<()> {
         terraform.script("step.sh")?.succeeded()?;
     }
     let configurations = guide.blocks("terraform");
-    let [anew, joined] = configurations.as_slice() else {
+    let [separate, joined] = configurations.as_slice() else {
         anyhow::bail!("expected two configurations: {configurations:?}")
     };
-    let here = anew.replace("broker-1.example:9093", &broker.bootstrap());
+    let here = separate.replace("broker-1.example:9093", &broker.bootstrap());
     let here = here.replace("/etc/kafka/ca.pem", broker.ca_path().to_str().context("path is not UTF-8")?);
     terraform.write("main.tf", &here)?;
     let promise = guide.text().split("says `").nth(1).and_then(|rest| rest.split('`').next()).context("no promise")?;
