@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::assignment::{Assignment, AssignmentPhase, Assignments};
 use super::catalog_replication::CatalogReplication;
 use super::event::Effect;
-use super::features::FeatureSet;
+use super::features::{Feature, FeatureSet};
 use super::message::{
     Action, Answer, BrokerId, BrokerView, CATALOG_SHARD, ControllerRef, Epoch, Heartbeat, Incarnation, Order, OrderId,
     ShardId, ShardView, View,
@@ -31,6 +31,8 @@ pub(super) struct ControllerState {
     place_shards_at: ActiveTime,
     /// From then on, features can be activated: all running brokers have had time to register.
     activate_features_at: ActiveTime,
+    /// The same for [`Feature::BucketCheck`]. No setting asks for it, so it waits for brokers that are rolled back.
+    check_buckets_at: ActiveTime,
     /// The active features, which the next view shows.
     features: FeatureSet,
     /// The first controller of a cluster does not have to wait for brokers.
@@ -67,6 +69,7 @@ impl ControllerState {
         let all_registered_at = if is_first { at.active_time } else { at.active_time + timing.failover_ms };
         let place_shards_at = at.active_time + timing.heartbeat_ms;
         let activate_features_at = at.active_time + timing.failover_ms;
+        let check_buckets_at = if is_first { activate_features_at } else { at.active_time + timing.rollback_ms };
         let named = predecessor.filter(|predecessor| predecessor.epoch == view.controller);
         let mut state = Self {
             replication: CatalogReplication::new(at, timing.catalog_bound_ms, !is_first),
@@ -75,6 +78,7 @@ impl ControllerState {
             all_registered_at,
             place_shards_at,
             activate_features_at,
+            check_buckets_at,
             features: view.features,
             is_first,
             registry: BrokerRegistry::default(),
@@ -107,6 +111,9 @@ impl ControllerState {
         let incarnation = heartbeat.broker.incarnation;
         let may_assign_ids = at.active_time >= self.all_registered_at;
         self.features = self.features.union(heartbeat.active_flags);
+        if !heartbeat.broker.features.supported.contains(Feature::BucketCheck) {
+            self.check_buckets_at = at.active_time + self.timing.rollback_ms;
+        }
         let arrival = self.registry.heartbeat(at, heartbeat, skewed, may_assign_ids, self.features);
         if matches!(arrival, HeartbeatOutcome::Outdated) {
             return;
@@ -206,7 +213,8 @@ impl ControllerState {
         let mut brokers: BTreeMap<_, _> =
             self.registry.registered().map(|(id, registration)| (id, broker_view(registration))).collect();
         if at.active_time >= self.activate_features_at {
-            self.features = self.features.union(self.registry.wanted_features());
+            let delayed = (at.active_time < self.check_buckets_at).then_some(Feature::BucketCheck);
+            self.features = self.features.union(self.registry.wanted_features().without(delayed.into_iter().collect()));
         }
         let features = self.features;
         debug_assert!(features.includes(self.view.features), "a controller never deactivates a feature");

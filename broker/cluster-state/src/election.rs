@@ -3,6 +3,9 @@
 //! The newest object under `controller/` names the controller. A broker that got no answer from it for the failover
 //! time asks its peers whether they did, similar to Kafka's pre-vote. Only if none did, it opens shard 0 with the
 //! next epoch. If two brokers try at once, one fails, because each expects a certain epoch.
+//!
+//! A broker without a view, or without a majority of its view, may be the one that is cut off. It also needs a
+//! [liveness request](super::liveness) to time out.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +25,17 @@ const UNANNOUNCED_TIMEOUT_MS: u64 = 6_000;
 /// broker was controller and no other broker registered.
 const MINORITY_FACTOR: u64 = 2;
 const MAX_DOUBLINGS: u32 = 3;
+
+/// Under which condition this broker may replace a silent controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Candidacy {
+    None,
+    /// The controller may be alive, so most brokers of the view have to miss it.
+    WithMajority {
+        controller_brokers: usize,
+    },
+    Unconditional,
+}
 
 /// The questions to peers and bucket before this broker opens shard 0.
 #[derive(Debug)]
@@ -60,8 +74,8 @@ pub(super) struct ControllerElection {
     step: ElectionStep,
     not_before: ActiveTime,
     next_list: ActiveTime,
-    /// Whether the controller objects were listed at least once.
-    has_listed: bool,
+    /// The newest controller's epoch when the controller objects were first listed.
+    first_listed: Option<Epoch>,
     /// An epoch of shard 0 without a controller object, and when it was first seen.
     unannounced: Option<(Epoch, ActiveTime)>,
     rounds: u64,
@@ -81,7 +95,7 @@ impl ControllerElection {
             step: ElectionStep::Following,
             not_before: ActiveTime::default(),
             next_list: ActiveTime::default(),
-            has_listed: false,
+            first_listed: None,
             unannounced: None,
             rounds: 0,
             doublings: 0,
@@ -121,6 +135,20 @@ impl ControllerElection {
         at.active_time.since(self.silent_since)
     }
 
+    fn is_quiet(&self, at: &Moment) -> bool {
+        self.silent_ms(at) > self.timing.failover_ms / 4
+    }
+
+    /// Whether another broker is the controller, and has left several heartbeats unanswered.
+    pub(super) fn misses_controller(&self, at: &Moment) -> bool {
+        let follows = matches!(self.step, ElectionStep::Following | ElectionStep::Asking(_));
+        follows && self.controller.is_some() && self.is_quiet(at)
+    }
+
+    pub(super) fn has_recent_answer(&self, at: &Moment) -> bool {
+        self.last_answer.is_some() && !self.is_quiet(at)
+    }
+
     /// Whether this broker hears the given controller or a newer one, so that a peer should not replace it.
     pub(super) fn hears_controller(&self, at: &Moment, controller: Epoch) -> bool {
         // Half of the failover time: otherwise, the first broker that misses a dead controller would hear from its
@@ -131,7 +159,7 @@ impl ControllerElection {
     }
 
     pub(super) fn controllers_listed(&mut self, at: &Moment, objects: &[ControllerRef]) -> bool {
-        self.has_listed = true;
+        self.first_listed.get_or_insert(objects.iter().map(|object| object.epoch).max().unwrap_or(0));
         let own = self.own;
         let earlier_addresses = objects.iter().filter(|object| object.incarnation != own);
         self.earlier_addresses = earlier_addresses.map(|object| object.address.clone()).collect();
@@ -165,12 +193,11 @@ impl ControllerElection {
         }
     }
 
-    /// Advances the election. `may_lead`: whether this broker can become controller. Returns the expected epoch if
-    /// shard 0 has to be opened now.
+    /// Advances the election. Returns the expected epoch if shard 0 has to be opened now.
     pub(super) fn tick(
         &mut self,
         at: &Moment,
-        may_lead: bool,
+        candidacy: Candidacy,
         view: &View,
         own_address: &Address,
         request: &mut u64,
@@ -179,7 +206,7 @@ impl ControllerElection {
         self.list_if_silent(at, effects);
         match &mut self.step {
             ElectionStep::Following => {
-                if may_lead && self.is_due(at, own_address) {
+                if candidacy != Candidacy::None && self.is_due(at, own_address) {
                     self.ask_peers(at, view, own_address, request, effects);
                 }
                 None
@@ -191,7 +218,7 @@ impl ControllerElection {
                 if !(bucket && peers) && at.active_time < pre_vote.until + BUCKET_TIMEOUT_MS {
                     return None;
                 }
-                self.decide(at, may_lead, own_address)
+                self.decide(at, candidacy, view, own_address)
             }
             ElectionStep::Creating { object, retry } => {
                 if at.active_time >= *retry {
@@ -205,7 +232,7 @@ impl ControllerElection {
     }
 
     fn list_if_silent(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let quiet = self.controller.is_none() || at.active_time.since(self.silent_since) > self.timing.failover_ms / 4;
+        let quiet = self.controller.is_none() || self.is_quiet(at);
         if quiet
             && at.active_time >= self.next_list
             && !matches!(self.step, ElectionStep::Leading | ElectionStep::Creating { .. })
@@ -225,15 +252,17 @@ impl ControllerElection {
         self.next_list = self.next_list.min(at.active_time + self.timing.list_interval_ms / 5);
     }
 
-    /// Whether there is no controller, or it was an earlier process of this broker.
+    /// Whether there is no controller, or it was an earlier process of this broker. One that was elected after this
+    /// process started is another broker with the same address.
     fn is_surely_gone(&self, own_address: &Address) -> bool {
-        let own = self.own;
-        self.controller.as_ref().is_none_or(|known| known.address == *own_address && known.incarnation != own)
+        self.controller.as_ref().is_none_or(|known| {
+            known.address == *own_address && known.incarnation != self.own && Some(known.epoch) <= self.first_listed
+        })
     }
 
     fn is_due(&self, at: &Moment, own_address: &Address) -> bool {
         let silent = at.active_time.since(self.silent_since) >= self.timing.failover_ms << self.doublings;
-        self.has_listed && at.active_time >= self.not_before && (silent || self.is_surely_gone(own_address))
+        self.first_listed.is_some() && at.active_time >= self.not_before && (silent || self.is_surely_gone(own_address))
     }
 
     fn ask_peers(
@@ -271,19 +300,23 @@ impl ControllerElection {
     }
 
     /// Ends the pre-vote: opens shard 0 or continues to wait.
-    fn decide(&mut self, at: &Moment, may_lead: bool, own_address: &Address) -> Option<Epoch> {
+    fn decide(&mut self, at: &Moment, candidacy: Candidacy, view: &View, own_address: &Address) -> Option<Epoch> {
         let ElectionStep::Asking(pre_vote) = std::mem::replace(&mut self.step, ElectionStep::Following) else {
             return None;
         };
         let interval = self.timing.list_interval_ms;
         self.not_before = at.active_time + interval + self.random.random_range(0..=interval);
-        let epoch = pre_vote.epoch.filter(|_| pre_vote.listed && may_lead)?;
+        let epoch = pre_vote.epoch.filter(|_| pre_vote.listed && candidacy != Candidacy::None)?;
         let reached = 1 + pre_vote.peers.values().filter(|answered| **answered).count();
         let is_minority = reached * 2 <= pre_vote.peers.len() + 1;
         let factor = if is_minority { MINORITY_FACTOR } else { 1 };
         let silent = at.active_time.since(self.silent_since);
         let keeps_waiting = silent < (self.timing.failover_ms * factor) << self.doublings;
-        if keeps_waiting && !self.is_surely_gone(own_address) {
+        let may_be_cut_off = match candidacy {
+            Candidacy::WithMajority { controller_brokers } => !self.has_majority(reached, view, controller_brokers),
+            Candidacy::None | Candidacy::Unconditional => false,
+        };
+        if (keeps_waiting || may_be_cut_off) && !self.is_surely_gone(own_address) {
             return None;
         }
         if !self.is_announced(at, epoch) {
@@ -291,6 +324,13 @@ impl ControllerElection {
         }
         self.step = ElectionStep::Opening;
         Some(epoch)
+    }
+
+    /// Whether `reached` brokers may replace a controller that is alive. The view of an earlier controller may have
+    /// shrunk to the brokers that were cut off with it, so these also have to outnumber the current one's.
+    fn has_majority(&self, reached: usize, view: &View, controller_brokers: usize) -> bool {
+        let is_larger = view.controller == self.controller_epoch() || reached > controller_brokers;
+        !view.brokers.is_empty() && reached > 1 && reached * 2 > view.brokers.len() && is_larger
     }
 
     /// Whether the last opening of shard 0 has a controller object, or was abandoned.

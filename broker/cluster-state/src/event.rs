@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::liveness::{LivenessNote, LivenessObject};
 use super::message::{Address, BrokerId, ControllerRef, Epoch, Message, ShardId};
 use super::time::{ClockReading, MonotonicTime};
 
@@ -14,6 +15,9 @@ pub enum Event {
         from: Address,
         message: Message,
     },
+    /// The last message to the controller's address has arrived. Needed while
+    /// [`ClusterNode::misses_controller`](super::ClusterNode::misses_controller).
+    ControllerReached,
 
     /// Result of [`Effect::ListControllers`]: the objects with the highest epochs, highest first. Ten are enough.
     ControllersListed(Vec<ControllerRef>),
@@ -27,6 +31,10 @@ pub enum Event {
     ControllerCreateFailed {
         epoch: Epoch,
     },
+    /// Result of a successful [`Effect::ReadLiveness`]; `None` if the object does not exist.
+    LivenessRead(LivenessObject, Option<LivenessNote>),
+    /// Result of a successful [`Effect::WriteLiveness`].
+    LivenessWritten(LivenessObject),
 
     /// Result of [`Effect::ReadEpoch`]: the writer epoch in the manifest, 0 if the shard was never opened, `None` if
     /// the read failed. The read has to start after the effect.
@@ -102,6 +110,8 @@ pub enum Effect {
 
     ListControllers,
     CreateController(ControllerRef),
+    ReadLiveness(LivenessObject),
+    WriteLiveness(LivenessObject, LivenessNote),
     ReadEpoch {
         shard: ShardId,
         request: u64,
@@ -162,6 +172,10 @@ pub enum Effect {
     Refused {
         reason: Arc<str>,
         lasting: bool,
+    },
+    /// The broker at this address reports through the bucket that it gets no answers from the controller.
+    PeerIsolated {
+        address: Address,
     },
     /// [`ClusterNode::is_drained`](super::ClusterNode::is_drained) has changed.
     DrainedChanged,

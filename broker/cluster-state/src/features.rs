@@ -45,6 +45,8 @@ features! {
     Journal = 0, "journal";
     /// The catalog can have ACLs of the schema registry's subjects. Sent as catalog version 2.
     SubjectAcls = 1, "subject-acls";
+    /// All brokers prove that they use the same bucket, and the controller responds to liveness requests.
+    BucketCheck = 2, "bucket-check";
 }
 
 /// The features that are sent as versions: [`Feature::Journal`] of the protocol, [`Feature::SubjectAcls`] of the catalog.
@@ -96,7 +98,7 @@ impl FeatureSet {
         Self(self.0 | other.0)
     }
 
-    fn without(self, other: Self) -> Self {
+    pub(super) fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
 

@@ -24,6 +24,7 @@ mod event;
 mod features;
 pub mod journal;
 mod lease;
+mod liveness;
 mod message;
 mod node;
 mod ownership;
@@ -42,6 +43,7 @@ mod simulation;
 pub use event::{Effect, Event};
 pub use features::{BrokerFeatures, Feature, FeatureSet};
 pub use lease::Lease;
+pub use liveness::{LivenessNote, LivenessObject};
 pub use message::{
     Action, Address, Answer, BrokerId, BrokerView, CATALOG_SHARD, Claim, ControllerRef, Epoch, Heartbeat, Identity,
     Incarnation, ListenerAddress, Message, Order, OrderId, RegistrationState, ShardId, ShardView, View,

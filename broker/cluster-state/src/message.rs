@@ -177,7 +177,7 @@ pub struct Answer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegistrationState {
     Registered(BrokerId),
-    /// A new controller assigns no ids until it knows which ones are in use.
+    /// No answer has reached the broker, or a new controller does not know yet which ids are in use.
     Waiting,
     /// The reason, for the operator.
     Refused(Arc<str>),

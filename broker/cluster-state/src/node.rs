@@ -8,6 +8,7 @@ use super::controller::ControllerState;
 use super::election::ControllerElection;
 use super::event::{Effect, Event};
 use super::lease::Lease;
+use super::liveness::{Liveness, LivenessObject};
 use super::message::{BrokerId, CATALOG_SHARD, ControllerRef, Epoch, Identity, Message, ShardId, View};
 use super::ownership::ShardOwnership;
 use super::time::{ActiveClock, ActiveTime, ClockReading, Moment};
@@ -22,6 +23,7 @@ pub struct ClusterNode {
     pub(super) clock: ClockMonitor,
     active_time: ActiveClock,
     pub(super) election: ControllerElection,
+    pub(super) liveness: Liveness,
     pub(super) ownership: ShardOwnership,
     pub(super) controller_state: Option<ControllerState>,
     pub(super) view: Arc<View>,
@@ -56,6 +58,7 @@ impl ClusterNode {
             clock: ClockMonitor::new(now, timing.max_skew_ms),
             active_time: ActiveClock::new(now.monotonic, timing.longest_gap_ms),
             election: ControllerElection::new(timing.clone(), identity.incarnation, seed),
+            liveness: Liveness::new(timing.clone(), &identity),
             ownership: ShardOwnership::new(timing.clone()),
             controller_state: None,
             view: Arc::default(),
@@ -120,6 +123,16 @@ impl ClusterNode {
         match event {
             Event::Tick => {}
             Event::Received { from, message } => self.receive(at, from, message, effects),
+            Event::ControllerReached => self.liveness.delivered(at),
+            Event::LivenessRead(LivenessObject::Request, request) => {
+                if self.vouches_for_controller(at) {
+                    self.liveness.request_read(at, request, self.view.brokers.len(), effects);
+                }
+            }
+            Event::LivenessRead(LivenessObject::Response, response) => {
+                self.liveness.response_read(at, response, self.election.silent_ms(at), effects);
+            }
+            Event::LivenessWritten(object) => self.liveness.written(at, object),
             Event::ControllersListed(objects) => {
                 if self.election.controllers_listed(at, &objects) {
                     self.heartbeat_due = at.active_time;
@@ -289,6 +302,18 @@ impl ClusterNode {
     /// The newest known controller.
     pub fn controller(&self) -> Option<&ControllerRef> {
         self.election.controller.as_ref()
+    }
+
+    /// Whether several heartbeats had no answer.
+    pub fn misses_controller(&mut self, now: ClockReading) -> bool {
+        let at = self.moment(now);
+        self.election.misses_controller(&at)
+    }
+
+    /// Whether the controller is alive and this broker has no contact with it, so that an operator has to act.
+    pub fn is_isolated(&mut self, now: ClockReading) -> bool {
+        let at = self.moment(now);
+        self.election.silent_ms(&at) >= self.timing.failover_ms && self.liveness.is_isolated(&at)
     }
 
     /// The epoch in which this broker is the controller, as far as it knows.

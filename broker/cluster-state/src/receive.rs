@@ -8,6 +8,7 @@ use super::time::Moment;
 
 impl ClusterNode {
     pub(super) fn receive(&mut self, at: &Moment, from: Address, message: Message, effects: &mut Vec<Effect>) {
+        self.liveness.received(at, &message);
         match message {
             Message::Heartbeat(heartbeat) => self.apply_heartbeat(at, from, *heartbeat, effects),
             Message::Answer(answer) => self.apply_answer(at, *answer, effects),
@@ -99,6 +100,7 @@ impl ClusterNode {
         let age = at.now.longest_since(proof);
         if age < i64::try_from(self.timing.granted_lease_ms).unwrap_or(i64::MAX) {
             self.election.controller_answered(at);
+            self.liveness.controller_answered();
         }
         // The next controller reassigns this one's shards immediately, so these depend on short leases only.
         let lease_ms = if own { self.timing.proven_lease_ms } else { self.timing.granted_lease_ms };

@@ -177,6 +177,10 @@ impl BrokerRegistry {
         if let Some(id) = self.get(broker.incarnation).and_then(BrokerRegistration::id) {
             return RegistrationState::Registered(id);
         }
+        // Clients must not learn of a broker that no answer has ever reached.
+        if heartbeat.heard == 0 {
+            return RegistrationState::Waiting;
+        }
         let taken: BTreeMap<BrokerId, &BrokerRegistration> = self.registered().collect();
         if let Some(id) = heartbeat.id.filter(|id| *id >= 0 && !taken.contains_key(id)) {
             return RegistrationState::Registered(id);

@@ -2,7 +2,9 @@
 //! draining.
 
 use super::controller::ControllerState;
+use super::election::Candidacy;
 use super::event::Effect;
+use super::features::Feature;
 use super::message::{CATALOG_SHARD, Heartbeat, Message};
 use super::node::ClusterNode;
 use super::time::Moment;
@@ -21,6 +23,7 @@ impl ClusterNode {
             return;
         }
         self.check_clock(at, effects);
+        self.liveness.tick(at, self.election.misses_controller(at), self.vouches_for_controller(at), effects);
         self.run_election(at, effects);
         // A controller answers its own heartbeats immediately. Three rounds are enough for all consequences.
         for _ in 0..3 {
@@ -60,11 +63,26 @@ impl ClusterNode {
         self.is_clock_trusted() && !self.draining && !self.stopped
     }
 
+    /// Whether this broker responds to liveness requests. Followers do so while the controller may be of a release
+    /// that reads none.
+    pub(super) fn vouches_for_controller(&self, at: &Moment) -> bool {
+        match &self.controller_state {
+            Some(state) => state.is_proof_current(at),
+            None => !self.view.is_active(Feature::BucketCheck) && self.election.has_recent_answer(at),
+        }
+    }
+
     fn run_election(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let has_features = self.identity.features.supported.includes(self.view.features);
         let may_lead = has_features && self.accepts_shards() && self.ownership.epoch(CATALOG_SHARD).is_none();
+        let is_unreachable = self.view.brokers.is_empty() && self.liveness.is_unreachable(at);
+        let candidacy = match may_lead {
+            false => Candidacy::None,
+            true if self.liveness.is_unanswered() && !is_unreachable => Candidacy::Unconditional,
+            true => Candidacy::WithMajority { controller_brokers: self.liveness.controller_brokers() },
+        };
         let address = &self.identity.address;
-        let open = self.election.tick(at, may_lead, &self.view, address, &mut self.requests, effects);
+        let open = self.election.tick(at, candidacy, &self.view, address, &mut self.requests, effects);
         if let Some(expected) = open {
             let settle_ms = if expected == 0 { 0 } else { self.timing.settle_ms };
             self.ownership.open_catalog(expected, settle_ms, effects);

@@ -35,6 +35,8 @@ pub struct ClusterTiming {
     pub join_delay_ms: u64,
     /// Minimum time between two moves of a shard for balance or because of a stalled store.
     pub move_pause_ms: u64,
+    /// Time in which a broker of an earlier release may return, so that a failed upgrade can be rolled back.
+    pub rollback_ms: u64,
     /// Allowed difference between clocks, and allowed jump of a clock.
     pub max_skew_ms: u64,
 }
@@ -56,6 +58,7 @@ impl Default for ClusterTiming {
             order_timeout_ms: 20_000,
             join_delay_ms: 3_000,
             move_pause_ms: 30_000,
+            rollback_ms: 900_000,
             max_skew_ms: 60_000,
         }
     }

@@ -25,6 +25,8 @@ use super::metrics_targets::{metrics_address, targets};
 /// A bucket counts as unavailable after this time without a response, and as too slow if a write waits for this time.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
 
+const NO_CONTACT: &str = "no recent contact with the controller";
+
 /// Progress of the start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StartStage {
@@ -70,6 +72,11 @@ impl ServerObserver {
             StartStage::WaitingFor(missing) => Some(missing),
             StartStage::Started => None,
         };
+        let isolation = self.cluster.as_ref().and_then(ClusterObserver::isolation);
+        let no_contact = match isolation {
+            Some(reason) => &format!("{NO_CONTACT}: {reason}"),
+            None => NO_CONTACT,
+        };
         let reasons = [
             (self.services.stopping.is_cancelled(), "the broker is shutting down"),
             (unanswered.is_some_and(|waited| waited >= BUCKET_TIMEOUT), "the bucket does not answer"),
@@ -82,7 +89,7 @@ impl ServerObserver {
                 self.cluster.as_ref().is_some_and(|cluster| !cluster.trusts_clock()),
                 "the system clock is wrong or not checked yet, so the broker accepts no shards",
             ),
-            (!self.services.cluster.membership.has_current_catalog(), "no recent contact with the controller"),
+            (!self.services.cluster.membership.has_current_catalog(), no_contact),
             (starting.is_some(), starting.unwrap_or_default()),
         ];
         let found = reasons.into_iter().find(|(holds, _)| *holds).map(|(_, reason)| reason);

@@ -87,6 +87,13 @@ pub struct Usage {
 impl Broker {
     /// Starts a broker on an empty folder and waits until it is ready.
     pub fn start(options: &Options) -> Result<Self> {
+        let mut broker = Self::launched(options)?;
+        broker.wait_ready()?;
+        Ok(broker)
+    }
+
+    /// Starts a broker without waiting until it is ready.
+    pub fn launched(options: &Options) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("lockgate-test-").tempdir()?;
         let data = options.data.clone().unwrap_or_else(|| folder.path().join("data"));
         let program = options.program.clone().unwrap_or_else(|| "lockgate".to_owned());
@@ -109,7 +116,7 @@ impl Broker {
             program,
         };
         std::fs::write(broker.config_path(), broker.config(options))?;
-        broker.start_again()?;
+        broker.launch()?;
         Ok(broker)
     }
 
@@ -179,7 +186,7 @@ impl Broker {
         Ok(())
     }
 
-    fn wait_ready(&mut self) -> Result<()> {
+    pub fn wait_ready(&mut self) -> Result<()> {
         let http = self.http_port;
         let mut ended = None;
         let child = self.child.as_mut().context("no process")?;

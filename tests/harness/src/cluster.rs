@@ -104,6 +104,13 @@ impl Cluster {
         Ok(())
     }
 
+    /// The same without waiting until it is ready.
+    pub fn launch_another(&mut self, options: &Options) -> Result<()> {
+        let options = self.member(self.brokers.len(), options.clone())?;
+        self.brokers.push(Broker::launched(&options)?);
+        Ok(())
+    }
+
     fn member(&mut self, index: usize, mut options: Options) -> Result<Options> {
         let bucket = self.folder.as_ref().context("cannot add brokers to a single broker")?.path().join("bucket");
         let [port] = free_ports();

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use super::super::journal::{JournalRow, JournalWrite, Sequence};
-use super::super::{ControllerRef, Epoch, ShardId};
+use super::super::{ControllerRef, Epoch, LivenessNote, LivenessObject, ShardId};
 
 /// Unique number of a record.
 pub(super) type RecordNumber = u64;
@@ -43,6 +43,8 @@ pub(super) struct StoredShard {
 pub(super) struct Bucket {
     pub(super) shards: BTreeMap<ShardId, StoredShard>,
     pub(super) controllers: BTreeMap<Epoch, ControllerRef>,
+    pub(super) liveness: BTreeMap<LivenessObject, LivenessNote>,
+    pub(super) liveness_writes: u64,
 }
 
 impl Bucket {

@@ -7,7 +7,10 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::super::journal::{JournalRow, Sequence};
-use super::super::{ClockReading, ClusterNode, ClusterTiming, ControllerRef, Effect, Epoch, Event, Message, ShardId};
+use super::super::{
+    Address, ClockReading, ClusterNode, ClusterTiming, ControllerRef, Effect, Epoch, Event, LivenessNote,
+    LivenessObject, Message, ShardId,
+};
 use super::bucket::{Bucket, RecordNumber, WriteOp};
 use super::checker::InvariantChecker;
 use super::host::{Host, HostInput, OpenShard, START_MS};
@@ -25,6 +28,8 @@ pub(super) enum BucketRequest {
     ReadEpoch { shard: ShardId, request: u64 },
     List,
     Create(ControllerRef),
+    ReadLiveness(LivenessObject),
+    WriteLiveness(LivenessObject, LivenessNote),
     Clock,
 }
 
@@ -153,6 +158,8 @@ pub(super) struct SimulatedCluster {
     pub(super) journal_arrivals: BTreeMap<(usize, usize, ShardId), u64>,
     /// Interrupted connections, by sender and receiver. The bucket has the last index.
     pub(super) disconnected: Vec<Vec<bool>>,
+    /// Addresses of the brokers that others have reported as isolated.
+    pub(super) reported_isolated: Vec<Address>,
     pub(super) records: RecordNumber,
     pub(super) failure: Option<String>,
     pub(super) trace: Option<Vec<String>>,
@@ -179,6 +186,7 @@ impl SimulatedCluster {
             journal: false,
             journal_arrivals: BTreeMap::new(),
             disconnected: vec![vec![false; nodes + 1]; nodes + 1],
+            reported_isolated: Vec::new(),
             records: 0,
             failure: None,
             trace: None,
@@ -281,7 +289,10 @@ impl SimulatedCluster {
         match input {
             HostInput::Tick => {
                 self.push(100, ScheduledEvent::HostInput { host: index, input: HostInput::Tick });
-                self.event(index, Event::Tick);
+                let (now, host) = (self.now(index), &mut self.hosts[index]);
+                let is_reached =
+                    host.reaches_controller && host.node.as_mut().is_some_and(|node| node.misses_controller(now));
+                self.event(index, if is_reached { Event::ControllerReached } else { Event::Tick });
                 self.maintain_journals(index);
             }
             HostInput::Journal(input) => self.journal_input(index, input),
@@ -323,6 +334,8 @@ impl SimulatedCluster {
         if !matches!(
             event,
             Event::Tick
+                | Event::ControllerReached
+                | Event::LivenessRead(..)
                 | Event::OwnershipProved { .. }
                 | Event::Received { message: Message::Heartbeat(_) | Message::Answer(_), .. }
         ) {
@@ -337,13 +350,20 @@ impl SimulatedCluster {
     }
 
     fn effect(&mut self, index: usize, effect: Effect) {
-        if !matches!(effect, Effect::ProveShard { .. } | Effect::Send { message: Message::Heartbeat(_), .. }) {
+        if !matches!(
+            effect,
+            Effect::ProveShard { .. } | Effect::ReadLiveness(_) | Effect::Send { message: Message::Heartbeat(_), .. }
+        ) {
             self.trace_event(|| format!("{index} -> {}", describe(&effect)));
         }
         match effect {
             Effect::Send { to, message } => self.send(index, &to, message),
             Effect::ListControllers => self.request(index, BucketRequest::List),
             Effect::CreateController(object) => self.request(index, BucketRequest::Create(object)),
+            Effect::ReadLiveness(LivenessObject::Request) if self.hosts[index].drops_flags => {}
+            Effect::ReadLiveness(object) => self.request(index, BucketRequest::ReadLiveness(object)),
+            Effect::WriteLiveness(object, note) => self.request(index, BucketRequest::WriteLiveness(object, note)),
+            Effect::PeerIsolated { address } => self.reported_isolated.push(address),
             Effect::ReadEpoch { shard, request } => self.request(index, BucketRequest::ReadEpoch { shard, request }),
             Effect::OpenShard { shard, expected } => {
                 self.hosts[index].opening.insert(shard, expected);

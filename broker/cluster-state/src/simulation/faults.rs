@@ -93,7 +93,7 @@ impl SimulatedCluster {
             1 => self.random.random_range(2_000..9_000),
             _ => self.random.random_range(9_000..30_000),
         };
-        let (begin, end): (Vec<ScenarioAction>, Vec<ScenarioAction>) = match self.random.random_range(0..17) {
+        let (begin, end): (Vec<ScenarioAction>, Vec<ScenarioAction>) = match self.random.random_range(0..18) {
             0 => (vec![ScenarioAction::Kill(host)], vec![ScenarioAction::Start(host)]),
             1 | 2 => (vec![ScenarioAction::Pause(host)], vec![ScenarioAction::Resume(host)]),
             3 => (vec![ScenarioAction::Suspend(host)], vec![ScenarioAction::Resume(host)]),
@@ -129,6 +129,14 @@ impl SimulatedCluster {
                 vec![ScenarioAction::BucketTimeouts(0)],
             ),
             15 => (vec![ScenarioAction::StallCatalog(host, true)], vec![ScenarioAction::StallCatalog(host, false)]),
+            // A new process that can only send, or only receive.
+            16 => {
+                let sends = self.random.random_bool(0.5);
+                let ways = (0..hosts).map(|other| if sends { (other, host) } else { (host, other) });
+                let cuts = ways.clone().map(|(from, to)| ScenarioAction::Disconnect { from, to });
+                let begin = cuts.chain([ScenarioAction::Kill(host), ScenarioAction::Start(host)]).collect();
+                (begin, ways.map(|(from, to)| ScenarioAction::Reconnect { from, to }).collect())
+            }
             _ => match self.random.random_range(0..2) {
                 0 => (vec![ScenarioAction::Drain(host)], vec![ScenarioAction::Stop(host), ScenarioAction::Start(host)]),
                 _ => (vec![ScenarioAction::Stop(host)], vec![ScenarioAction::Start(host)]),

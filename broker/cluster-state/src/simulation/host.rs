@@ -106,9 +106,11 @@ pub(super) struct Host {
     pub(super) zone: Arc<str>,
     pub(super) configured_id: Option<BrokerId>,
     pub(super) features: BrokerFeatures,
-    /// The process is of release 0.1.0, which does not know the flags of features.
+    /// The process is of release 0.1.0, which knows neither the flags of features nor liveness requests.
     pub(super) drops_flags: bool,
     pub(super) node: Option<ClusterNode>,
+    /// The last heartbeat has arrived.
+    pub(super) reaches_controller: bool,
     /// Number of processes that were started on this machine.
     pub(super) process_number: u64,
     pub(super) paused: bool,
@@ -145,6 +147,7 @@ impl Host {
             features: BrokerFeatures { supported: journal, wanted: journal },
             drops_flags: false,
             node: None,
+            reaches_controller: false,
             process_number: 0,
             paused: false,
             inbox: VecDeque::new(),
@@ -211,6 +214,7 @@ impl Host {
     /// Ends the process like SIGKILL.
     pub(super) fn kill(&mut self) {
         self.node = None;
+        self.reaches_controller = false;
         self.handles.clear();
         self.inbox.clear();
         self.opening.clear();

@@ -11,6 +11,7 @@ mod host;
 mod journal;
 mod mutation;
 mod network;
+mod newcomer;
 mod scenarios;
 mod upgrade;
 mod workload;

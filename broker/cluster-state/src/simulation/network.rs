@@ -18,7 +18,11 @@ impl SimulatedCluster {
         let Some(to) = self.hosts.iter().position(|host| *host.address == *to) else { return };
         self.mutation.iter().for_each(|mutation| mutation.alter_message(&mut message));
         let lost = self.random.random_range(0..1_000) < self.conditions.loss;
-        if lost || self.disconnected[from][to] {
+        let is_delivered = !lost && !self.disconnected[from][to];
+        if matches!(message, Message::Heartbeat(_)) {
+            self.hosts[from].reaches_controller = is_delivered && self.hosts[to].is_running();
+        }
+        if !is_delivered {
             return;
         }
         let copies = if self.random.random_range(0..1_000) < self.conditions.loss { 2 } else { 1 };
@@ -110,7 +114,7 @@ impl SimulatedCluster {
                 );
                 return;
             }
-            BucketRequest::Prove { .. } => return,
+            BucketRequest::Prove { .. } | BucketRequest::ReadLiveness(_) | BucketRequest::WriteLiveness(..) => return,
             BucketRequest::ReadEpoch { request, .. } => (3_000, Event::EpochRead { request, epoch: None }),
             BucketRequest::List => (3_000, Event::ControllerListFailed),
             BucketRequest::Create(object) => (3_000, Event::ControllerCreateFailed { epoch: object.epoch }),

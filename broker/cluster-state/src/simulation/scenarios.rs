@@ -15,7 +15,7 @@ fn start_healthy(seed: u64, nodes: usize, shards: u32) -> SimulatedCluster {
 }
 
 /// Runs until no shard has moved for longer than the minimum pause between moves.
-fn wait_until_stable(cluster: &mut SimulatedCluster, seed: u64) {
+pub(super) fn wait_until_stable(cluster: &mut SimulatedCluster, seed: u64) {
     let (mut since, mut before) = (cluster.time, epochs(cluster));
     let healthy = cluster.run(cluster.time + 250_000, |cluster| {
         let now = epochs(cluster);
@@ -35,6 +35,12 @@ fn is_even(cluster: &SimulatedCluster) -> bool {
 }
 
 pub(super) fn assert_invariants(cluster: &mut SimulatedCluster, seed: u64) {
+    if cluster.journal {
+        // The newest acknowledged records may be in the memory of journal members only.
+        cluster.conditions.produces = false;
+        cluster.run_for(3_000);
+        cluster.conditions.produces = true;
+    }
     let logs = cluster.checker.logs(&cluster.bucket);
     cluster.check(logs);
     assert_eq!(cluster.failure, None, "seed {seed}");
@@ -54,7 +60,7 @@ fn shard_with_other_owner(cluster: &SimulatedCluster, host: usize) -> Vec<ShardI
     (1..=cluster.data_shards).filter(|shard| !cluster.hosts[host].handles.contains_key(shard)).collect()
 }
 
-fn epochs(cluster: &SimulatedCluster) -> Vec<Epoch> {
+pub(super) fn epochs(cluster: &SimulatedCluster) -> Vec<Epoch> {
     (1..=cluster.data_shards).map(|shard| cluster.bucket.shards.get(&shard).map_or(0, |shard| shard.epoch)).collect()
 }
 
@@ -93,7 +99,7 @@ fn killed_broker_shards_move_within_10_seconds() {
 fn killed_controller_interrupts_only_its_own_shards() {
     let (mut own, mut other) = (0, 0);
     for seed in 0..SEEDS {
-        let mut cluster = start_healthy(seed, 3 + seed as usize % 3, 6);
+        let mut cluster = start_healthy(seed, 2 + seed as usize % 4, 6);
         let victim = controller(&cluster);
         let (mine, others) = (shards_of(&cluster, victim), shard_with_other_owner(&cluster, victim));
         let before = epochs(&cluster);
@@ -291,15 +297,14 @@ fn one_way_interruption_causes_no_election() {
 }
 
 #[test]
-fn two_separated_brokers_rarely_replace_the_controller() {
+fn two_separated_brokers_keep_the_controller() {
     let mut cluster = start_healthy(1, 2, 2);
     let controller_changes = cluster.checker.controller_changes;
     cluster.schedule(0, ScenarioAction::Disconnect { from: 0, to: 1 });
     cluster.schedule(0, ScenarioAction::Disconnect { from: 1, to: 0 });
     cluster.run_for(600_000);
     assert_invariants(&mut cluster, 1);
-    let elections = cluster.checker.controller_changes - controller_changes;
-    assert!(elections < 30, "{elections} controllers in ten minutes");
+    assert_eq!(cluster.checker.controller_changes, controller_changes);
 }
 
 #[test]

@@ -152,3 +152,20 @@ fn broker_that_lacks_an_active_flag_starts_no_election() {
     cluster.run_for(SETTLE_MS);
     assert_eq!(cluster.checker.controller_changes, controller_changes);
 }
+
+#[test]
+fn bucket_check_waits_for_a_rollback_of_the_last_broker() {
+    let check = FeatureSet::from_iter([Feature::BucketCheck]);
+    let mut cluster = SimulatedCluster::new(2, 3, 2, None);
+    cluster.timing.rollback_ms = 2 * SETTLE_MS;
+    cluster.hosts.iter_mut().for_each(|host| host.features = wanting(check));
+    cluster.hosts[2].features = BrokerFeatures::default();
+    cluster.run_for(3 * SETTLE_MS);
+    cluster.schedule(0, ScenarioAction::Stop(2));
+    cluster.run_for(SETTLE_MS);
+    restart(&mut cluster, 2, BrokerFeatures::default());
+    assert_eq!((cluster.health_problem(), active(&cluster)), (None, vec![FeatureSet::default(); 3]));
+    restart(&mut cluster, 2, wanting(check));
+    cluster.run_for(2 * SETTLE_MS);
+    assert_eq!(active(&cluster), [check; 3]);
+}

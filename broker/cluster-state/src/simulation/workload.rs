@@ -79,6 +79,14 @@ impl SimulatedCluster {
                 let object = self.bucket.create_controller(object.clone());
                 Some(RequestOutcome::Event(Event::ControllerCreated { object }))
             }
+            BucketRequest::ReadLiveness(object) => {
+                Some(RequestOutcome::Event(Event::LivenessRead(*object, self.bucket.liveness.get(object).cloned())))
+            }
+            BucketRequest::WriteLiveness(object, note) => {
+                self.bucket.liveness.insert(*object, note.clone());
+                self.bucket.liveness_writes += 1;
+                Some(RequestOutcome::Event(Event::LivenessWritten(*object)))
+            }
             BucketRequest::Clock => {
                 Some(RequestOutcome::Event(Event::StoreClockRead { wall_ms: Some(START_MS + self.time as i64) }))
             }

@@ -24,7 +24,8 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
 
-use super::tls::{ConnectionTls, PeerTls};
+use super::bucket_check::BucketCheckError;
+use super::tls::{ConnectionTls, PeerTls, checked_peer};
 use super::wire::proto::cluster_client::ClusterClient;
 use super::{PING_INTERVAL, PING_TIMEOUT, PeerError};
 
@@ -45,6 +46,9 @@ impl PeerConnector {
     pub(super) async fn connect(&self, address: &Address) -> Result<PeerConnection, PeerError> {
         let unreachable = |reason: String| PeerError::Unreachable { address: address.clone(), reason };
         match timeout(self.timeout, self.dial(address)).await {
+            Ok(Err(DialError::Bucket(BucketCheckError::OtherBucket))) => {
+                Err(PeerError::OtherBucket { address: address.clone() })
+            }
             Ok(connected) => connected.map_err(|error| unreachable(error.to_string())),
             Err(_) => Err(unreachable(format!("timed out after {} ms", self.timeout.as_millis()))),
         }
@@ -55,7 +59,12 @@ impl PeerConnector {
         stream.set_nodelay(true).map_err(DialError::Tcp)?;
         let name = ServerName::try_from(NAME).expect("a valid name");
         let ConnectionTls { config, trusted } = self.tls.client();
-        let stream = TlsConnector::from(config).connect(name, stream).await.map_err(DialError::TlsConfigSource)?;
+        let mut stream = TlsConnector::from(config).connect(name, stream).await.map_err(DialError::Tls)?;
+        match checked_peer(stream.get_ref().1) {
+            Some(peer) => self.tls.bucket_check.exchange(&mut stream, peer, address).await?,
+            None if self.tls.bucket_check.is_on_copy() => return Err(BucketCheckError::OtherBucket.into()),
+            None => {}
+        }
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(PING_INTERVAL)
@@ -81,9 +90,11 @@ enum DialError {
     #[error("{0}")]
     Tcp(std::io::Error),
     #[error("TLS: {0}")]
-    TlsConfigSource(std::io::Error),
+    Tls(std::io::Error),
+    #[error(transparent)]
+    Bucket(#[from] BucketCheckError),
     #[error("HTTP/2: {0}")]
-    HttpSettings(#[from] hyper::Error),
+    Http(#[from] hyper::Error),
 }
 
 /// An HTTP/2 connection. It closes when the last clone is dropped and all responses have arrived.

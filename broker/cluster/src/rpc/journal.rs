@@ -189,7 +189,11 @@ impl PeerMesh {
             async move { client.read_writes(request).await }
         };
         let read = async {
-            let connection = self.connect(&from.address).await.map_err(TailError::Unreachable)?;
+            let connection = self.connect(&from.address).await.map_err(|error| match error {
+                // Another process has the address, or this is a copy of the bucket that the member works for.
+                PeerError::OtherBucket { .. } => TailError::Lost,
+                error => TailError::Unreachable(error),
+            })?;
             let response = ask(connection.client()).await.map_err(|status| unreachable(&status))?;
             let writes = response.into_inner().map_ok(|part| part.write.unwrap_or_default());
             let writes = writes.map_ok(|write| (write.sequence, write.write));

@@ -30,6 +30,12 @@ use super::{ASK_TIMEOUT, MARKER_TIMEOUT, PeerError};
 /// that returns is reached in time.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
 
+/// Messages to a failed broker end sooner. A longer outage is a closed port or a wrong address, and gets a warning.
+const LASTING_OUTAGE: Duration = Duration::from_secs(20);
+const OUTAGE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// After this time without an attempt, the next failure begins a new outage.
+const OUTAGE_GAP: Duration = Duration::from_secs(5);
+
 /// Time limits for messages and requests.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeerTimeouts {
@@ -81,6 +87,7 @@ pub(super) struct RemoteBroker {
     queue: MessageQueue,
     /// A message was taken from the queue and is not delivered yet.
     is_sending: AtomicBool,
+    last_delivery: Mutex<Option<Result<(), Arc<str>>>>,
     messages: PeerLink,
     proposals: PeerLink,
     pub(super) requests: PeerLink,
@@ -119,6 +126,16 @@ impl PeerMesh {
         if queued.is_none() {
             tracing::warn!(%to, "peer message dropped: too many brokers");
         }
+    }
+
+    /// Whether the last message to this address has arrived, or why not. `None` before the first result.
+    pub fn last_delivery(&self, to: &Address) -> Option<Result<(), Arc<str>>> {
+        self.shared.peers.lock().get(to)?.last_delivery.lock().clone()
+    }
+
+    /// Tests whether a broker accepts a connection.
+    pub async fn reach(&self, address: &Address) -> Result<(), PeerError> {
+        self.connect(address).await.map(drop)
     }
 
     /// Proposes a catalog change to the controller, and returns the new version.
@@ -234,6 +251,7 @@ impl Shared {
         let peer = Arc::new(RemoteBroker {
             queue: MessageQueue::default(),
             is_sending: AtomicBool::new(false),
+            last_delivery: Mutex::default(),
             messages: link(),
             proposals: link(),
             requests: link(),
@@ -278,6 +296,7 @@ impl Shared {
             peer.is_sending.store(true, Ordering::Release);
             let delivered = self.deliver_next(peer).await;
             peer.is_sending.store(false, Ordering::Release);
+            *peer.last_delivery.lock() = Some(delivered.as_ref().map(drop).map_err(|reason| reason.as_str().into()));
             match delivered {
                 Ok(()) => outage.ended(&peer.messages.address),
                 Err(reason) => {
@@ -290,7 +309,10 @@ impl Shared {
 
     /// Fails if the broker cannot be reached.
     async fn deliver_next(&self, peer: &RemoteBroker) -> Result<(), String> {
-        let connection = peer.messages.connection().await.map_err(|error| error.to_string())?;
+        let connection = peer.messages.connection().await.map_err(|error| match error {
+            PeerError::Unreachable { reason, .. } => reason,
+            error => error.to_string(),
+        })?;
         let Some(message) = peer.queue.take() else { return Ok(()) };
         let to = &peer.messages.address;
         let Some(request) = wire::encode_tell(&self.own_address, &message) else {
@@ -312,10 +334,12 @@ impl Shared {
     }
 }
 
-/// Logs an outage of a broker once, and increases the pause between attempts.
+/// Logs an outage of a broker, and increases the pause between attempts.
 #[derive(Default)]
 struct PeerOutage {
     pause: Option<Duration>,
+    /// The last failure, and when the next warning is due.
+    failing: Option<(Instant, Instant)>,
 }
 
 impl PeerOutage {
@@ -328,10 +352,19 @@ impl PeerOutage {
             Some(pause) => (pause * 2).min(BACKOFF.1),
         };
         self.pause = Some(pause);
+        let now = Instant::now();
+        let continued = self.failing.filter(|(last, _)| now - *last < OUTAGE_GAP);
+        let mut warn_at = continued.map_or(now + LASTING_OUTAGE, |(_, warn_at)| warn_at);
+        if now >= warn_at {
+            tracing::warn!(%to, reason, "broker stays unreachable: check the firewalls and its `cluster.advertised`");
+            warn_at = now + OUTAGE_WARNING_INTERVAL;
+        }
+        self.failing = Some((now, warn_at));
         rand::rng().random_range(pause / 2..=pause)
     }
 
     fn ended(&mut self, to: &Address) {
+        self.failing = None;
         if self.pause.take().is_some() {
             tracing::info!(%to, "broker reachable again");
         }

@@ -6,6 +6,7 @@
 //! outcome is known.
 
 mod admin;
+mod bucket_check;
 mod connection;
 mod journal;
 mod mesh;
@@ -24,6 +25,7 @@ use std::time::Duration;
 use lockgate_cluster_state::Address;
 use thiserror::Error;
 
+pub use bucket_check::BucketCheck;
 pub use journal::{JournalKeeper, JournalPart, TailError, TailRequest};
 pub use mesh::PeerMesh;
 pub use server::{PeerRequestHandler, serve};
@@ -46,6 +48,8 @@ const MARKER_TIMEOUT: Duration = Duration::from_secs(30);
 pub enum PeerError {
     #[error("broker {address} is unreachable: {reason}")]
     Unreachable { address: Address, reason: String },
+    #[error("broker {address} uses another bucket")]
+    OtherBucket { address: Address },
     #[error("broker {address} refuses the request: {reason}")]
     Refused { address: Address, reason: String },
     #[error("the connection to broker {address} broke: {reason}")]

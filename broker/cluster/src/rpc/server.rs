@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either, ready};
 use futures_util::stream::{self, BoxStream};
+use hyper::body::Incoming;
 use hyper::server::conn::http2;
+use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use kafka_protocol::ResponseError;
@@ -36,8 +38,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::bucket_check::BucketCheck;
 use super::journal::JournalKeeper;
-use super::tls::{ConnectionTls, PeerTls};
+use super::tls::{ConnectionTls, PeerTls, checked_peer};
 use super::wire::proto::cluster_server::{Cluster, ClusterServer};
 use super::wire::{self, WireFormat, proto};
 use super::{ASK_TIMEOUT, MARKER_TIMEOUT, PING_INTERVAL, PING_TIMEOUT};
@@ -50,6 +53,10 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Without a buffer, rustls reads the writes of journals 4 KiB at a time.
 const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
+
+/// The request that carries heartbeats.
+const TELL_PATH: &str = "/lockgate.cluster.v1.Cluster/Tell";
+const UNCHECKED_REFUSAL: &str = "this release does not prove which bucket it uses; install a newer release";
 
 type PeerStream = TlsStream<BufReader<TcpStream>>;
 
@@ -104,8 +111,8 @@ pub async fn serve(
         proposals: Arc::new(Semaphore::new(limits::PEER_PROPOSALS)),
         tasks: tasks.clone(),
         stop: stop.clone(),
+        heartbeats_only: false,
     };
-    let service = ClusterServer::new(service).max_decoding_message_size(limits::PEER_REQUEST_BYTES);
     let connections = Arc::new(Semaphore::new(limits::PEER_CONNECTIONS));
     let mut handshakes: VecDeque<CancellationToken> = VecDeque::new();
     while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
@@ -126,18 +133,19 @@ pub async fn serve(
         }
         let place = stop.child_token();
         handshakes.push_back(place.clone());
-        let (tls, service, connections, stop) = (tls.clone(), service.clone(), connections.clone(), stop.clone());
+        let (tls, mut service, connections, stop) = (tls.clone(), service.clone(), connections.clone(), stop.clone());
         tasks.spawn(async move {
             let ConnectionTls { config, trusted } = tls.server();
             let handshake_result = place.run_until_cancelled(handshake(stream, config)).await;
             place.cancel();
-            let Some(Ok(stream)) = handshake_result else { return };
-            match connections.try_acquire_owned() {
-                Ok(permit) => {
-                    trusted.run_until_cancelled(serve_connection(stream, service, stop, permit)).await;
-                }
-                Err(_) => tracing::warn!("peer connection refused: too many connections"),
-            }
+            let Some(Ok(mut stream)) = handshake_result else { return };
+            let Ok(permit) = connections.try_acquire_owned() else {
+                return tracing::warn!("peer connection refused: too many connections");
+            };
+            let checking = timeout(HANDSHAKE_TIMEOUT, check_bucket(&mut stream, &tls.bucket_check));
+            let Some(Ok(Some(admission))) = stop.run_until_cancelled(checking).await else { return };
+            service.heartbeats_only = admission == Admission::Heartbeats;
+            trusted.run_until_cancelled(serve_connection(stream, service, stop, permit)).await;
         });
     }
     tasks.close();
@@ -153,15 +161,53 @@ async fn handshake(stream: TcpStream, config: Arc<ServerConfig>) -> io::Result<P
         Ok(handshake_result) => handshake_result,
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
     };
-    handshake_result.inspect_err(|error| tracing::info!(%peer, %error, "peer connection refused"))
+    handshake_result.inspect_err(|error| match error.kind() {
+        // Tests of the port, such as those of `lockgate fleet`.
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
+            tracing::debug!(%peer, %error, "peer connection closed");
+        }
+        _ => tracing::info!(%peer, %error, "peer connection refused"),
+    })
+}
+
+/// What a caller may send.
+#[derive(PartialEq, Eq)]
+enum Admission {
+    Everything,
+    Heartbeats,
+}
+
+/// `None` if the caller may use another bucket.
+async fn check_bucket(stream: &mut PeerStream, check: &Arc<BucketCheck>) -> Option<Admission> {
+    let (socket, connection) = stream.get_ref();
+    let address = socket.get_ref().peer_addr().ok()?.to_string();
+    match checked_peer(connection) {
+        Some(peer) => {
+            let checked = check.exchange(stream, peer, &address).await;
+            checked.inspect_err(|error| tracing::debug!(address, %error, "peer connection closed")).ok()?;
+            Some(Admission::Everything)
+        }
+        None if check.is_on_copy() => None,
+        None if check.is_required() => Some(Admission::Heartbeats),
+        None => Some(Admission::Everything),
+    }
 }
 
 async fn serve_connection(
     stream: PeerStream,
-    service: ClusterServer<PeerService>,
+    service: PeerService,
     stop: CancellationToken,
     _permit: OwnedSemaphorePermit,
 ) {
+    let heartbeats_only = service.heartbeats_only;
+    let service = ClusterServer::new(service).max_decoding_message_size(limits::PEER_REQUEST_BYTES);
+    let service = TowerToHyperService::new(service);
+    let service = service_fn(move |request: hyper::Request<Incoming>| {
+        match heartbeats_only && request.uri().path() != TELL_PATH {
+            true => Either::Left(ready(Ok(Status::failed_precondition(UNCHECKED_REFUSAL).into_http()))),
+            false => Either::Right(service.call(request)),
+        }
+    });
     let connection = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL)
@@ -170,7 +216,7 @@ async fn serve_connection(
         .initial_stream_window_size(limits::PEER_STREAM_WINDOW)
         .initial_connection_window_size(limits::PEER_CONNECTION_WINDOW)
         .max_frame_size(limits::PEER_FRAME_BYTES)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
+        .serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
@@ -190,12 +236,17 @@ struct PeerService {
     proposals: Arc<Semaphore>,
     tasks: TaskTracker,
     stop: CancellationToken,
+    /// See [`BucketCheck::require`].
+    heartbeats_only: bool,
 }
 
 #[tonic::async_trait]
 impl Cluster for PeerService {
     async fn tell(&self, request: Request<proto::TellRequest>) -> Result<Response<proto::TellResponse>, Status> {
         let (from, message) = wire::decode_tell(request.into_inner())?;
+        if self.heartbeats_only && !matches!(message, Message::Heartbeat(_)) {
+            return Err(Status::failed_precondition(UNCHECKED_REFUSAL));
+        }
         self.handler.receive(from, message);
         Ok(Response::new(proto::TellResponse {}))
     }

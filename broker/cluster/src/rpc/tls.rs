@@ -15,18 +15,21 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, VerifierBuilderError};
 use rustls::time_provider::TimeProvider;
 use rustls::version::TLS13;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, CommonState, RootCertStore, ServerConfig};
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
-use super::verifier::BrokerVerifier;
+use super::bucket_check::BucketCheck;
+use super::verifier::{BrokerVerifier, incarnation_of};
 
 /// Interval for reading the authorities, which costs two requests to the bucket.
 const AUTHORITY_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval for comparing the certificate's validity with the clock. Short, because a broker that started while its
 /// clock was ahead is refused by all others until it has a new certificate.
 const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const HTTP2: &[u8] = b"h2";
+/// HTTP/2 after a [`BucketCheck`]. Brokers of earlier releases offer only HTTP/2.
+const CHECKED_HTTP2: &[u8] = b"lockgate-bucket-check";
+const PROTOCOLS: [&[u8]; 2] = [CHECKED_HTTP2, b"h2"];
 
 #[derive(Debug, Error)]
 pub enum PeerTlsError {
@@ -41,11 +44,12 @@ pub enum PeerTlsError {
 /// This process's certificate, and the authorities that it accepts.
 pub struct PeerTls {
     trust: Arc<ClusterTrust>,
-    incarnation: Incarnation,
+    pub bucket_check: Arc<BucketCheck>,
     clock: Arc<dyn Clock>,
     current: ArcSwap<PeerTlsState>,
 }
 
+#[cfg_attr(test, derive(Clone))]
 struct PeerTlsState {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
@@ -70,11 +74,11 @@ pub(super) struct ConnectionTls<C> {
 impl PeerTls {
     pub async fn new(
         trust: Arc<ClusterTrust>,
-        incarnation: Incarnation,
+        bucket_check: Arc<BucketCheck>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, PeerTlsError> {
-        let current = build(&trust, incarnation, &clock, trust.trusted_authorities().await?)?;
-        Ok(Arc::new(Self { trust, incarnation, clock, current: ArcSwap::from_pointee(current) }))
+        let current = build(&trust, bucket_check.own, &clock, trust.trusted_authorities().await?)?;
+        Ok(Arc::new(Self { trust, bucket_check, clock, current: ArcSwap::from_pointee(current) }))
     }
 
     /// For the next connection from another broker.
@@ -87,6 +91,17 @@ impl PeerTls {
     pub(super) fn client(&self) -> ConnectionTls<ClientConfig> {
         let current = self.current.load();
         ConnectionTls { config: current.client.clone(), trusted: current.trusted.clone() }
+    }
+
+    /// Offers only HTTP/2, like brokers of earlier releases.
+    #[cfg(test)]
+    pub(super) fn skip_bucket_check(&self) {
+        let current = self.current.load();
+        let (mut server, mut client) = ((*current.server).clone(), (*current.client).clone());
+        server.alpn_protocols.retain(|protocol| protocol != CHECKED_HTTP2);
+        client.alpn_protocols.retain(|protocol| protocol != CHECKED_HTTP2);
+        let (server, client) = (Arc::new(server), Arc::new(client));
+        self.current.store(Arc::new(PeerTlsState { server, client, ..(**current).clone() }));
     }
 
     /// Expiry of the current certificate (ms since 1970).
@@ -108,7 +123,7 @@ impl PeerTls {
         if same && current.use_ms.contains(&self.clock.now_ms()) {
             return Ok(false);
         }
-        let mut next = build(&self.trust, self.incarnation, &self.clock, authorities)?;
+        let mut next = build(&self.trust, self.bucket_check.own, &self.clock, authorities)?;
         if current.authorities.iter().all(|authority| next.authorities.contains(authority)) {
             next.trusted = current.trusted.clone();
             self.current.store(Arc::new(next));
@@ -122,7 +137,7 @@ impl PeerTls {
     /// Renews the certificate with the current authorities, which also works while the bucket is unavailable.
     fn renew(&self) -> Result<(), PeerTlsError> {
         let current = self.current.load();
-        let next = build(&self.trust, self.incarnation, &self.clock, current.authorities.clone())?;
+        let next = build(&self.trust, self.bucket_check.own, &self.clock, current.authorities.clone())?;
         self.current.store(Arc::new(PeerTlsState { trusted: current.trusted.clone(), ..next }));
         Ok(())
     }
@@ -150,6 +165,12 @@ impl PeerTls {
     }
 }
 
+/// The process at the other end of a connection, if it takes part in a [`BucketCheck`].
+pub(super) fn checked_peer(connection: &CommonState) -> Option<Incarnation> {
+    let certificate = connection.peer_certificates()?.first()?;
+    incarnation_of(certificate).filter(|_| connection.alpn_protocol() == Some(CHECKED_HTTP2))
+}
+
 fn build(
     trust: &ClusterTrust,
     incarnation: Incarnation,
@@ -172,7 +193,7 @@ fn build(
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier.clone())
         .with_single_cert(vec![certificate.clone()], key.clone_key())?;
-    server.alpn_protocols = vec![HTTP2.to_vec()];
+    server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
     server.send_tls13_tickets = 0;
     server.session_storage = Arc::new(NoServerSessionStorage {});
 
@@ -181,7 +202,7 @@ fn build(
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_client_auth_cert(vec![certificate], key)?;
-    client.alpn_protocols = vec![HTTP2.to_vec()];
+    client.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
     client.resumption = Resumption::disabled();
     client.enable_sni = false;
 

@@ -7,6 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use lockgate_cluster_state::Incarnation;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature};
@@ -40,21 +41,30 @@ impl BrokerVerifier {
         Ok(Self { authorities, clients, algorithms: provider.signature_verification_algorithms, prefix })
     }
 
-    /// The URI has to be the certificate's only name.
     fn check_name(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
-        let (_, parsed) =
-            X509Certificate::from_der(certificate).map_err(|_| Error::from(CertificateError::BadEncoding))?;
-        let names = parsed.subject_alternative_name().ok().flatten().map(|names| &names.value.general_names);
-        let names = names.map_or(&[][..], Vec::as_slice);
-        let incarnation = match names {
-            [GeneralName::URI(uri)] => uri.strip_prefix(self.prefix.as_str()),
-            _ => None,
-        };
+        let incarnation = only_uri(certificate)?.and_then(|uri| uri.strip_prefix(self.prefix.as_str()));
         match incarnation.is_some_and(|text| Uuid::try_parse(text).is_ok()) {
             true => Ok(()),
             false => Err(CertificateError::Other(OtherError(Arc::new(NotABroker))).into()),
         }
     }
+}
+
+/// The process that has a verified certificate. Its URI ends with the incarnation.
+pub(super) fn incarnation_of(certificate: &CertificateDer<'_>) -> Option<Incarnation> {
+    let uri = only_uri(certificate).ok()??;
+    let start = uri.len().checked_sub(uuid::fmt::Hyphenated::LENGTH)?;
+    Uuid::try_parse(uri.get(start..)?).ok().map(Incarnation)
+}
+
+/// `None` unless a URI is the certificate's only name.
+fn only_uri<'a>(certificate: &'a CertificateDer<'_>) -> Result<Option<&'a str>, Error> {
+    let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| Error::from(CertificateError::BadEncoding))?;
+    let names = parsed.subject_alternative_name().ok().flatten().map(|names| &names.value.general_names);
+    Ok(match names.map_or(&[][..], Vec::as_slice) {
+        [GeneralName::URI(uri)] => Some(*uri),
+        _ => None,
+    })
 }
 
 /// The certificate is from the cluster's authority, but not for a broker.

@@ -32,7 +32,7 @@ use super::driver::{self, DriverConfig, DriverHandle};
 use super::joined::JoinedCluster;
 use super::journal_reader::PeerJournalReader;
 use super::peers::PeerClient;
-use crate::rpc::{JournalKeeper, PeerMesh, PeerTls};
+use crate::rpc::{BucketCheck, JournalKeeper, PeerError, PeerMesh, PeerTls};
 
 /// Below the time after which the controller orders another broker to open the shard.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -78,7 +78,10 @@ impl ClusterBootstrap {
         probe(&bucket).await?;
         let trust = Arc::new(trust::open_in_bucket(&bucket, certificate_names, clock.clone()).await?);
         let incarnation = Incarnation(Uuid::new_v4());
-        let tls = PeerTls::new(trust.clone(), incarnation, clock.clone()).await?;
+        let bucket_check = BucketCheck::start(bucket.clone(), incarnation).await;
+        let bucket_check = bucket_check.with_context(|| format!("cannot write a probe object to {}", bucket.url))?;
+        let tls = PeerTls::new(trust.clone(), bucket_check, clock.clone()).await?;
+        check_address_is_free(&listener, &address, tls.clone()).await?;
         let cluster_clock = ClusterClock::new(clock.clone());
         Ok(Self { bucket, requests, listener, address, incarnation, clock, cluster_clock, trust, tls })
     }
@@ -169,10 +172,30 @@ fn advertised_address(configured: Option<&str>, bound: SocketAddr) -> Address {
     configured.map_or_else(|| bound.to_string().into(), Into::into)
 }
 
+/// Fails if another broker answers at this one's address. This broker would take it for its own earlier process, and
+/// replace it.
+async fn check_address_is_free(listener: &TcpListener, address: &Address, tls: Arc<PeerTls>) -> anyhow::Result<()> {
+    let disconnect = CancellationToken::new();
+    let _disconnect = disconnect.clone().drop_guard();
+    let mesh = PeerMesh::new(address.clone(), tls, disconnect);
+    // With a correct address the connection arrives here, and is closed so that it need not time out.
+    let close_connections = async { while listener.accept().await.is_ok() {} };
+    let is_taken = tokio::select! {
+        reached = mesh.reach(address) => matches!(reached, Ok(()) | Err(PeerError::OtherBucket { .. })),
+        () = close_connections => false,
+    };
+    anyhow::ensure!(
+        !is_taken,
+        "another broker answers at {address}, which this broker advertises; set `cluster.advertised` to this broker's own address"
+    );
+    Ok(())
+}
+
 fn features(config: &Config) -> BrokerFeatures {
     let is_wanted = |feature: &Feature| match feature {
         Feature::Journal => config.cluster.acknowledge == Acknowledgement::Journal,
         Feature::SubjectAcls => config.schema_registry.enabled,
+        Feature::BucketCheck => true,
     };
     let all = Feature::ALL.iter().copied();
     BrokerFeatures { supported: all.clone().collect(), wanted: all.filter(is_wanted).collect() }

@@ -79,6 +79,7 @@ impl JoinedCluster {
         let (refused, refusal) = watch::channel(None);
         let startup_check = self.startup_check(services);
         let observer = self.observer();
+        let bucket_check = self.tls.bucket_check.clone();
         let quotas = Arc::new(self.shared_quotas(services));
         let request_handler = Arc::new(BrokerRequestHandler {
             handle: self.handle.clone(),
@@ -97,6 +98,7 @@ impl JoinedCluster {
             shard_server: Arc::new(self.shard_server(services)),
             metrics: services.metrics.clone(),
             journal_keeper: self.journal_keeper.clone(),
+            bucket_check: bucket_check.clone(),
             replicated,
             refused,
         };
@@ -109,6 +111,7 @@ impl JoinedCluster {
             tokio::spawn(follower.run(stop.clone())),
             tokio::spawn(rpc::serve(self.listener, self.tls.clone(), request_handler, stop.clone())),
             tokio::spawn(self.tls.watch(stop.clone())),
+            tokio::spawn(bucket_check.clone().refresh(stop.clone())),
         ];
         ClusterRuntime {
             handle: self.handle,
@@ -116,6 +119,7 @@ impl JoinedCluster {
             driver: self.driver,
             mesh: self.mesh,
             disconnect: self.disconnect,
+            bucket_check,
             tasks,
             stop,
             admin: self.admin,

@@ -24,9 +24,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use lockgate_catalog::Catalog;
-use lockgate_cluster_state::Event;
+use lockgate_cluster_state::{Event, Feature};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -36,7 +38,7 @@ pub use self::bootstrap::{AdvertisedListeners, ClusterBootstrap};
 pub use self::joined::JoinedCluster;
 pub use self::observer::ClusterObserver;
 pub use self::startup_check::StartupCheck;
-use crate::rpc::PeerMesh;
+use crate::rpc::{BucketCheck, PeerError, PeerMesh};
 use crate::runtime::driver::DriverHandle;
 
 /// Interval of the log message of a broker that waits for its registration.
@@ -54,6 +56,7 @@ pub struct ClusterRuntime {
     mesh: Arc<PeerMesh>,
     /// Closes the connections to other brokers.
     disconnect: CancellationToken,
+    bucket_check: Arc<BucketCheck>,
     tasks: Vec<JoinHandle<()>>,
     stop: CancellationToken,
     admin: Arc<ClusterAdmin>,
@@ -68,9 +71,11 @@ impl ClusterRuntime {
         let mut status = self.handle.status();
         let ready = async {
             let _ = status.wait_for(|status| status.id.is_some()).await;
+            self.check_buckets().await?;
             self.catalog.wait_until_usable().await;
             // Creating topics needs the number of shards.
             let _ = self.catalog.watch().wait_for(|_| self.catalog.image().data_shards > 0).await;
+            Ok(())
         };
         let remind = async {
             loop {
@@ -82,10 +87,32 @@ impl ClusterRuntime {
             }
         };
         tokio::select! {
-            () = ready => Ok(()),
+            ready = ready => ready,
             () = remind => Ok(()),
             reason = self.refused() => anyhow::bail!("{reason}"),
         }
+    }
+
+    /// A controller of an earlier release admits a broker on a copy of the bucket. So until all brokers check that, a new
+    /// one asks the others, and leaves before it gets a shard.
+    async fn check_buckets(&self) -> anyhow::Result<()> {
+        let status = self.handle.status().borrow().clone();
+        if status.view.is_active(Feature::BucketCheck) {
+            return Ok(());
+        }
+        let others = status.view.brokers.iter().filter(|(id, _)| Some(**id) != status.id);
+        let mut checks: FuturesUnordered<_> = others.map(|(_, broker)| self.mesh.reach(&broker.address)).collect();
+        while let Some(checked) = checks.next().await {
+            if let Err(PeerError::OtherBucket { address }) = checked {
+                self.handle.stop().await;
+                self.mesh.flush(FINAL_MESSAGES_TIMEOUT).await;
+                anyhow::bail!(
+                    "the broker at {address} has this cluster's id and uses another bucket; check `cluster.url`, and start a \
+                     broker on a copy of a bucket only where it cannot reach the original cluster"
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Waits until the cluster has refused this broker permanently, and returns the reason.
@@ -124,5 +151,6 @@ impl ClusterRuntime {
         for task in self.tasks {
             let _ = task.await;
         }
+        self.bucket_check.delete_probe().await;
     }
 }

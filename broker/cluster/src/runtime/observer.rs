@@ -52,6 +52,11 @@ impl ClusterObserver {
         self.handle.status().borrow().clock_trusted
     }
 
+    /// Why this broker has no contact with a controller that is alive.
+    pub fn isolation(&self) -> Option<Arc<str>> {
+        self.handle.status().borrow().isolation.clone()
+    }
+
     /// Age of the oldest write that is not durable yet.
     pub fn oldest_pending_write(&self) -> Option<Duration> {
         self.store.shards().iter().filter_map(|shard| shard.undurable_age()).max()

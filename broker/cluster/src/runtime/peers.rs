@@ -31,6 +31,10 @@ impl PeerSender for PeerClient {
     fn send(&self, to: Address, message: Message) {
         self.0.send(to, message);
     }
+
+    fn last_delivery(&self, to: &Address) -> Option<Result<(), Arc<str>>> {
+        self.0.last_delivery(to)
+    }
 }
 
 impl PeerBrokers for PeerClient {

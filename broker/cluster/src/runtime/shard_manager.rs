@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use lockgate_cluster_state::view::Membership;
-use lockgate_cluster_state::{CATALOG_SHARD, Epoch, ShardId};
+use lockgate_cluster_state::{CATALOG_SHARD, Epoch, Feature, ShardId};
 use lockgate_metrics::Metrics;
 use lockgate_storage::store::bucket::Shard;
 use tokio::sync::{mpsc, watch};
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::catalog_leader::CatalogLeader;
 use super::shard_server::ShardServer;
-use crate::rpc::JournalKeeper;
+use crate::rpc::{BucketCheck, JournalKeeper};
 use crate::runtime::driver::{DriverHandle, DriverNotice};
 
 /// Handles the notices of the driver.
@@ -26,6 +26,7 @@ pub(crate) struct ShardManager {
     pub(super) shard_server: Arc<ShardServer>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) journal_keeper: Arc<JournalKeeper>,
+    pub(super) bucket_check: Arc<BucketCheck>,
     /// The newest catalog version that all brokers with a lease have applied.
     pub(super) replicated: watch::Sender<u64>,
     /// Why the cluster refuses this broker permanently.
@@ -71,6 +72,9 @@ impl ShardManager {
             DriverNotice::StatusChanged => {
                 let status = self.handle.status();
                 let status = status.borrow();
+                if status.view.is_active(Feature::BucketCheck) {
+                    self.bucket_check.require();
+                }
                 self.journal_keeper.forget_replaced_owners(&status.view);
                 self.metrics.brokers_lost.inc_by(self.membership.update(status.id, status.view.clone()));
             }

@@ -14,6 +14,7 @@ use super::plan::{BROKERS, Fault, FaultPlan, FaultStep};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
+use lockgate_harness::peer_network::PeerLink;
 use lockgate_harness::store_proxy::Faults;
 use lockgate_harness::until;
 
@@ -28,8 +29,17 @@ pub(super) struct FaultFixture {
     cluster: Cluster,
     clocks: Vec<WallClock>,
     base: [i64; BROKERS],
+    /// Links that stay cut.
+    newcomer: Vec<PeerLink>,
     /// When to start a broker again that ended by itself.
     restarts: [Option<Instant>; BROKERS],
+}
+
+fn options(plan: &FaultPlan) -> Options {
+    let mut cluster: Vec<_> = CLUSTER.map(str::to_owned).into();
+    cluster.extend(plan.journal.then(|| "acknowledge = \"journal\"".to_owned()));
+    // The durations of the faults are chosen around the real failover time.
+    Options { cluster, real_timing: true, ..Options::default() }
 }
 
 impl FaultFixture {
@@ -39,16 +49,11 @@ impl FaultFixture {
             Ok((clock.environment()?, clock))
         });
         let (environments, clocks): (Vec<_>, Vec<_>) = clocks.collect::<Result<Vec<_>>>()?.into_iter().unzip();
-        let mut settings: Vec<_> = CLUSTER.map(str::to_owned).into();
-        settings.extend(plan.journal.then(|| "acknowledge = \"journal\"".to_owned()));
         let cluster = Cluster::of_store(BROKERS, |broker| Options {
             environment: environments[broker].clone(),
-            cluster: settings.clone(),
-            // The durations of the faults are chosen around the real failover time.
-            real_timing: true,
-            ..Options::default()
+            ..options(plan)
         })?;
-        Ok(Self { cluster, clocks, base: plan.clocks, restarts: [None; BROKERS] })
+        Ok(Self { cluster, clocks, base: plan.clocks, newcomer: plan.newcomer.clone(), restarts: [None; BROKERS] })
     }
 
     /// Runs the plan. Returns the path of the load's history.
@@ -72,6 +77,9 @@ impl FaultFixture {
         }
         let load = Load::start(&self.cluster, folder, plan.recovery_timeout)?;
         load.wait_until_running()?;
+        if !plan.newcomer.is_empty() {
+            self.add_newcomer(plan)?;
+        }
         thread::sleep(FAULT_FREE_TIME);
         let began = Instant::now();
         let mut under_way = vec![false; plan.steps.len()];
@@ -106,6 +114,17 @@ impl FaultFixture {
         load.finish()
     }
 
+    /// Starts a broker that is cut off, and waits until it knows that.
+    fn add_newcomer(&mut self, plan: &FaultPlan) -> Result<()> {
+        self.apply_faults([].into_iter())?;
+        self.cluster.launch_another(&options(plan))?;
+        let newcomer = &self.cluster.brokers[BROKERS];
+        until(plan.recovery_timeout, "the newcomer reports that it is cut off", || {
+            newcomer.health("/readyz").ok().filter(|(status, text)| *status == 503 && text.contains("cannot reach"))
+        })
+        .map(drop)
+    }
+
     /// Applies a process fault at its beginning or end.
     fn process(&mut self, step: &FaultStep, begins: bool) -> Result<()> {
         let broker = match step.fault {
@@ -127,7 +146,7 @@ impl FaultFixture {
     /// Applies the current faults to store, network and clocks.
     fn apply_faults<'a>(&self, steps: impl Iterator<Item = &'a FaultStep>) -> Result<()> {
         let mut stores = vec![Faults::default(); BROKERS];
-        let (mut cut, mut clocks) = (HashSet::new(), self.base);
+        let (mut cut, mut clocks) = (HashSet::<PeerLink>::from_iter(self.newcomer.clone()), self.base);
         for step in steps {
             match &step.fault {
                 Fault::Store { broker, faults } => stores[*broker] = faults.clone(),

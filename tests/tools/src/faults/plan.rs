@@ -50,6 +50,8 @@ pub struct FaultPlan {
     pub steps: Vec<FaultStep>,
     /// Whether all brokers are killed at once at the end, so that only the bucket has the state.
     pub blackout: bool,
+    /// The links of an additional broker that are cut from its start to the end of the run. Empty without one.
+    pub newcomer: Vec<PeerLink>,
     /// The brokers acknowledge by their journals.
     pub journal: bool,
     /// Time limit for each operation of the clients after the end of all faults.
@@ -74,7 +76,10 @@ impl FaultPlan {
             }
         }
         steps.sort_by_key(|step| step.begins);
-        Self { clocks, steps, blackout: rng.random_bool(0.25), journal: false, recovery_timeout: RECOVERY_TIMEOUT }
+        let blackout = rng.random_bool(0.25);
+        // After a blackout the newcomer could be the first to start, and the others would stay out.
+        let newcomer = if !blackout && rng.random_bool(0.25) { newcomer_links(&mut rng) } else { Vec::new() };
+        Self { clocks, steps, blackout, newcomer, journal: false, recovery_timeout: RECOVERY_TIMEOUT }
     }
 
     /// The same for brokers with journals. One broker keeps its memory, as the journal's promise requires.
@@ -108,6 +113,14 @@ fn ways(rng: &mut StdRng, broker: usize) -> Vec<PeerLink> {
     if rng.random_bool(0.5) {
         others.remove(rng.random_range(0..others.len()));
     }
+    cut_links(rng, broker, &others)
+}
+
+fn newcomer_links(rng: &mut StdRng) -> Vec<PeerLink> {
+    cut_links(rng, BROKERS, &Vec::from_iter(0..BROKERS))
+}
+
+fn cut_links(rng: &mut StdRng, broker: usize, others: &[usize]) -> Vec<PeerLink> {
     let (out, back) = *[(true, true), (true, false), (false, true)].choose(rng).unwrap_or(&(true, true));
     let out = others.iter().filter(|_| out).map(|other| (broker, *other));
     out.chain(others.iter().filter(|_| back).map(|other| (*other, broker))).collect()
@@ -130,6 +143,9 @@ impl fmt::Display for FaultPlan {
         write!(f, "clocks {:+} {:+} {:+} s", self.clocks[0], self.clocks[1], self.clocks[2])?;
         for step in &self.steps {
             write!(f, "; {:.0}-{:.0} s {}", step.begins.as_secs_f64(), step.ends.as_secs_f64(), step.fault)?;
+        }
+        if !self.newcomer.is_empty() {
+            write!(f, "; newcomer, {}", Fault::Cut { ways: self.newcomer.clone() })?;
         }
         if self.journal {
             write!(f, "; journal")?;
@@ -167,6 +183,9 @@ mod tests {
         assert!(has(|fault| matches!(fault, Fault::Store { .. })));
         assert!(has(|fault| matches!(fault, Fault::Cut { ways } if ways.len() == 1)));
         assert!(has(|fault| matches!(fault, Fault::Clock { ahead: YEAR, .. })));
+        for links in [BROKERS, 2 * BROKERS] {
+            assert!((1..=40).any(|seed| FaultPlan::of(seed).newcomer.len() == links));
+        }
         assert!(steps.iter().all(|step| step.ends - step.begins <= LONGEST));
         let killed =
             |plan: &FaultPlan| plan.steps.iter().filter(|step| matches!(step.fault, Fault::Killed { .. })).count();

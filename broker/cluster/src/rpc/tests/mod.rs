@@ -1,5 +1,6 @@
 mod admin;
 mod authentication;
+mod bucket_check;
 mod catalog;
 mod journal;
 mod messages;
@@ -17,6 +18,7 @@ use futures_util::{FutureExt, StreamExt};
 use kafka_protocol::ResponseError;
 use lockgate_auth::Principal;
 use lockgate_auth::quota::{QuotaShare, QuotaUsage};
+use lockgate_bucket::Bucket;
 use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
 use lockgate_cluster_state::{Address, Incarnation, Message};
 use lockgate_common::clock::{Clock, SystemClock};
@@ -47,13 +49,14 @@ const LONG: Duration = Duration::from_secs(20);
 struct Cluster {
     folder: TempDir,
     trust: Arc<ClusterTrust>,
+    bucket: Bucket,
 }
 
 impl Cluster {
     async fn new() -> Self {
         let folder = TempDir::new().expect("a folder");
         let trust = trust_in(folder.path()).await;
-        Self { folder, trust }
+        Self { folder, trust, bucket: empty_bucket() }
     }
 
     /// Another cluster with the same authority.
@@ -68,7 +71,7 @@ impl Cluster {
         let trust = trust_in(folder.path()).await;
         assert_eq!(trust.authority_certificate(), self.trust.authority_certificate());
         assert_ne!(trust.cluster_id(), self.trust.cluster_id());
-        Self { folder, trust }
+        Self { folder, trust, bucket: empty_bucket() }
     }
 
     async fn tls(&self) -> Arc<PeerTls> {
@@ -76,7 +79,8 @@ impl Cluster {
     }
 
     async fn tls_by(&self, clock: Arc<dyn Clock>) -> Arc<PeerTls> {
-        PeerTls::new(self.trust.clone(), Incarnation(Uuid::new_v4()), clock).await.expect("a certificate")
+        let check = BucketCheck::start(self.bucket.clone(), Incarnation(Uuid::new_v4())).await.expect("a probe");
+        PeerTls::new(self.trust.clone(), check, clock).await.expect("a certificate")
     }
 
     async fn broker(&self) -> Broker {
@@ -86,6 +90,11 @@ impl Cluster {
     async fn broker_at(&self, address: &str) -> Broker {
         Broker::start(address, self.tls().await).await
     }
+}
+
+fn empty_bucket() -> Bucket {
+    let store = Arc::new(object_store::memory::InMemory::new());
+    Bucket { store, prefix: Default::default(), url: "s3://memory".to_owned(), local: false }
 }
 
 async fn trust_in(folder: &Path) -> Arc<ClusterTrust> {

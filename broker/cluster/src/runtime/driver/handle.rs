@@ -55,6 +55,8 @@ pub struct DriverStatus {
     pub draining: bool,
     /// No shard is left to hand over.
     pub drained: bool,
+    /// Why this broker has no contact with a controller that is alive.
+    pub isolation: Option<Arc<str>>,
 }
 
 pub(super) struct DriverInboxes {
@@ -94,6 +96,13 @@ impl DriverHandle {
         let (answer, answered) = oneshot::channel();
         self.send(DriverInput::Describe { partitions, answer });
         answered.await.ok().flatten()
+    }
+
+    /// Releases everything, and returns when the last heartbeat is queued.
+    pub async fn stop(&self) {
+        self.send_event(Event::Stop);
+        // Inputs are handled in order.
+        self.describe(Arc::default()).await;
     }
 
     pub(super) fn send(&self, input: DriverInput) {
@@ -143,7 +152,7 @@ impl StatusPublisher {
     }
 
     /// Has to run after every event and before its effects.
-    pub(super) fn publish(&self, node: &ClusterNode, now: ClockReading) {
+    pub(super) fn publish(&self, node: &ClusterNode, now: ClockReading, isolation: Option<Arc<str>>) {
         let shared = &self.handle.shared;
         let leases: BTreeMap<_, _> = node.read_leases(now).collect();
         if **shared.leases.load() != leases {
@@ -163,6 +172,7 @@ impl StatusPublisher {
             clock_trusted: node.is_clock_trusted(),
             draining: node.is_draining(),
             drained: node.is_drained(),
+            isolation,
         };
         shared.status.send_if_modified(|current| {
             let modified = *current != status;

@@ -6,6 +6,8 @@
 mod clocks;
 mod controllers;
 mod handle;
+mod isolation;
+mod liveness;
 mod shards;
 #[cfg(test)]
 mod tests;
@@ -30,6 +32,7 @@ use lockgate_cluster_state::{
 };
 
 use self::handle::{DriverInboxes, StatusPublisher};
+use self::isolation::Isolation;
 use self::shards::OpenShards;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
@@ -38,6 +41,8 @@ const TICK_INTERVAL: Duration = Duration::from_millis(100);
 pub trait PeerSender: Send + Sync + 'static {
     /// Must not block.
     fn send(&self, to: Address, message: Message);
+    /// Whether the last message to this address has arrived, or why not. `None` before the first result.
+    fn last_delivery(&self, to: &Address) -> Option<Result<(), Arc<str>>>;
 }
 
 /// Notifications for the rest of the broker, in order.
@@ -90,6 +95,7 @@ pub fn start(
         node,
         shards: OpenShards::new(config.bucket.clone(), config.environment.clone(), handle.clone()),
         publisher: StatusPublisher::new(handle.clone()),
+        isolation: Isolation::default(),
         handle: handle.clone(),
         clocks,
         notices,
@@ -116,6 +122,7 @@ struct Driver {
     handle: DriverHandle,
     shards: OpenShards,
     publisher: StatusPublisher,
+    isolation: Isolation,
     notices: mpsc::UnboundedSender<DriverNotice>,
 }
 
@@ -156,7 +163,24 @@ impl Driver {
         for event in self.shards.pending_writes(self.clocks.now().monotonic) {
             self.handle(event);
         }
+        self.check_contact();
         self.handle(Event::Tick);
+    }
+
+    fn check_contact(&mut self) {
+        let now = self.clocks.now();
+        let controller = self.node.controller().map(|controller| controller.address.clone());
+        let Some(controller) = controller.filter(|_| self.node.misses_controller(now)) else {
+            self.isolation = Isolation::default();
+            return;
+        };
+        let delivery = self.config.peers.last_delivery(&controller);
+        if matches!(delivery, Some(Ok(()))) {
+            self.handle(Event::ControllerReached);
+        }
+        if self.node.is_isolated(self.clocks.now()) {
+            self.isolation.update(&self.config.identity.address, &controller, delivery);
+        }
     }
 
     fn handle(&mut self, event: Event) {
@@ -169,7 +193,7 @@ impl Driver {
         }
         // The state machine has already refused times that are too far ahead.
         let _ = clock.observe(cluster_ms);
-        self.publisher.publish(&self.node, now);
+        self.publisher.publish(&self.node, now, self.isolation.reason.clone());
         for effect in effects {
             self.apply_effect(effect);
         }
@@ -188,6 +212,13 @@ impl Driver {
             Effect::ListControllers => return controllers::list(&self.config.bucket, &self.handle),
             Effect::CreateController(object) => {
                 return controllers::create(&self.config.bucket, &self.handle, object);
+            }
+            Effect::ReadLiveness(object) => return liveness::read(&self.config.bucket, &self.handle, object),
+            Effect::WriteLiveness(object, note) => {
+                return liveness::write(&self.config.bucket, &self.handle, object, note);
+            }
+            Effect::PeerIsolated { address } => {
+                return tracing::warn!(%address, "broker cannot join: it has no contact with the controller; its log has the cause");
             }
             Effect::ReadEpoch { shard, request } => return self.shards.read_epoch(shard, request),
             Effect::OpenShard { shard, expected } => return self.shards.open(shard, expected),

@@ -33,6 +33,10 @@ impl PeerSender for Port {
             handle.receive(self.own.clone(), message);
         }
     }
+
+    fn last_delivery(&self, to: &Address) -> Option<Result<(), Arc<str>>> {
+        Some(self.network.reachable.lock().get(to).map(drop).ok_or_else(|| "no such broker".into()))
+    }
 }
 
 struct Broker {

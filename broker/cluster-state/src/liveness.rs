@@ -1,0 +1,204 @@
+//! Whether the controller is alive, asked through the bucket.
+//!
+//! To a broker behind a closed port, a healthy controller looks like a dead one. So a broker that misses the controller
+//! writes a request into the bucket, and the controller responds there. An idle cluster pays only for reading the request.
+//! Nothing here affects safety: a lost response causes an election, and a stray one delays it.
+
+use super::event::Effect;
+use super::message::{Address, Identity, Incarnation, Message};
+use super::time::{ActiveTime, Moment};
+use super::timing::ClusterTiming;
+
+/// Minimum time between two reports of isolated brokers (ms).
+const REPORT_INTERVAL_MS: u64 = 60_000;
+
+/// The two objects, which all brokers share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LivenessObject {
+    Request,
+    Response,
+}
+
+/// Content of a [`LivenessObject`], which differs with every write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LivenessNote {
+    pub incarnation: Incarnation,
+    pub number: u64,
+    pub address: Address,
+    /// The writer knows that the controller is alive, and gets no answers from it.
+    pub isolated: bool,
+    /// In a response: the number of brokers in the controller's view.
+    pub brokers: usize,
+}
+
+/// The requests of a broker while it misses the controller.
+#[derive(Debug, Default)]
+struct Inquiry {
+    next_read: ActiveTime,
+    /// The response that was read last. `None` before the first read.
+    response: Option<Option<LivenessNote>>,
+    /// When the newest request was stored, unless it has a response.
+    requested_at: Option<ActiveTime>,
+    is_unanswered: bool,
+    /// [`LivenessNote::brokers`] of the newest response; 0 without one.
+    brokers: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Liveness {
+    timing: ClusterTiming,
+    note: LivenessNote,
+    inquiry: Option<Inquiry>,
+    next_poll: ActiveTime,
+    /// The request that was read last, and the last one with a stored response.
+    read_request: Option<LivenessNote>,
+    answered_request: Option<LivenessNote>,
+    next_report: ActiveTime,
+    /// When a message last arrived at the controller's address, and when any message last arrived here.
+    delivered_at: Option<ActiveTime>,
+    received_at: ActiveTime,
+    /// When an answer last arrived, even one that was too late to count.
+    answer_at: ActiveTime,
+}
+
+impl Liveness {
+    pub(super) fn new(timing: ClusterTiming, own: &Identity) -> Self {
+        Self {
+            timing,
+            note: LivenessNote {
+                incarnation: own.incarnation,
+                number: 0,
+                address: own.address.clone(),
+                isolated: false,
+                brokers: 0,
+            },
+            inquiry: None,
+            next_poll: ActiveTime::default(),
+            read_request: None,
+            answered_request: None,
+            next_report: ActiveTime::default(),
+            delivered_at: None,
+            received_at: ActiveTime::default(),
+            answer_at: ActiveTime::default(),
+        }
+    }
+
+    /// `asks`: this broker misses the controller. `responds`: it knows that the controller is alive.
+    pub(super) fn tick(&mut self, at: &Moment, asks: bool, responds: bool, effects: &mut Vec<Effect>) {
+        if responds && at.active_time >= self.next_poll {
+            self.next_poll = at.active_time + self.timing.failover_ms / 4;
+            effects.push(Effect::ReadLiveness(LivenessObject::Request));
+        }
+        if !asks {
+            self.inquiry = None;
+            return;
+        }
+        let response_timeout = self.response_timeout_ms();
+        let inquiry = self.inquiry.get_or_insert_default();
+        if at.active_time >= inquiry.next_read {
+            let regular = at.active_time + self.timing.list_interval_ms;
+            let deadline = inquiry.requested_at.map(|requested| requested + response_timeout);
+            inquiry.next_read = deadline.filter(|end| *end > at.active_time).map_or(regular, |end| end.min(regular));
+            effects.push(Effect::ReadLiveness(LivenessObject::Response));
+        }
+    }
+
+    /// The first request times out before an election is due, so that it delays none. An isolated broker waits until
+    /// the others have had time to restart, and to replace a failed controller.
+    fn response_timeout_ms(&self) -> u64 {
+        if self.note.isolated { 5 * self.timing.failover_ms } else { self.timing.failover_ms * 2 / 3 }
+    }
+
+    fn write(&mut self, object: LivenessObject) -> Effect {
+        self.note.number += 1;
+        Effect::WriteLiveness(object, self.note.clone())
+    }
+
+    /// `silent_ms`: time without an answer from the controller.
+    pub(super) fn response_read(
+        &mut self,
+        at: &Moment,
+        response: Option<LivenessNote>,
+        silent_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        let response_timeout = self.response_timeout_ms();
+        let Some(inquiry) = &mut self.inquiry else { return };
+        if response.is_some() && inquiry.response.as_ref().is_some_and(|before| *before != response) {
+            inquiry.requested_at = None;
+            inquiry.brokers = response.as_ref().map_or(0, |response| response.brokers);
+            // An earlier response may be from just before the controller failed.
+            self.note.isolated |= silent_ms >= self.timing.failover_ms;
+        }
+        inquiry.response = Some(response);
+        inquiry.is_unanswered =
+            inquiry.requested_at.is_some_and(|since| at.active_time.since(since) >= response_timeout);
+        if inquiry.requested_at.is_none() {
+            effects.push(self.write(LivenessObject::Request));
+        }
+    }
+
+    /// `brokers`: the number of brokers in the view.
+    pub(super) fn request_read(
+        &mut self,
+        at: &Moment,
+        request: Option<LivenessNote>,
+        brokers: usize,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(request) = request.filter(|request| Some(request) != self.answered_request.as_ref()) else { return };
+        // The first request that is read may be days old.
+        if request.isolated && self.answered_request.is_some() && at.active_time >= self.next_report {
+            self.next_report = at.active_time + REPORT_INTERVAL_MS;
+            effects.push(Effect::PeerIsolated { address: request.address.clone() });
+        }
+        (self.read_request, self.note.brokers) = (Some(request), brokers);
+        effects.push(self.write(LivenessObject::Response));
+    }
+
+    pub(super) fn written(&mut self, at: &Moment, object: LivenessObject) {
+        match (object, &mut self.inquiry) {
+            (LivenessObject::Request, Some(inquiry)) => _ = inquiry.requested_at.get_or_insert(at.active_time),
+            (LivenessObject::Request, None) => {}
+            (LivenessObject::Response, _) => self.answered_request = self.read_request.clone(),
+        }
+    }
+
+    pub(super) fn delivered(&mut self, at: &Moment) {
+        self.delivered_at = Some(at.active_time);
+    }
+
+    pub(super) fn received(&mut self, at: &Moment, message: &Message) {
+        self.received_at = at.active_time;
+        if matches!(message, Message::Answer(_)) {
+            self.answer_at = at.active_time;
+        }
+    }
+
+    pub(super) fn controller_answered(&mut self) {
+        self.note.isolated = false;
+    }
+
+    /// Whether the controller's address takes messages and none comes back. This also shows that a controller of
+    /// release 0.1.0 is alive, which reads no requests.
+    pub(super) fn is_unreachable(&self, at: &Moment) -> bool {
+        let is_recent = |time| at.active_time.since(time) < self.timing.failover_ms / 2;
+        self.delivered_at.is_some_and(is_recent) && !is_recent(self.received_at)
+    }
+
+    /// How many brokers the controller has, according to its responses; 0 without one.
+    pub(super) fn controller_brokers(&self) -> usize {
+        self.inquiry.as_ref().map_or(0, |inquiry| inquiry.brokers)
+    }
+
+    /// Whether a request has timed out.
+    pub(super) fn is_unanswered(&self) -> bool {
+        self.inquiry.as_ref().is_some_and(|inquiry| inquiry.is_unanswered)
+    }
+
+    /// Whether the controller is alive, and none of its answers has arrived for the failover time.
+    pub(super) fn is_isolated(&self, at: &Moment) -> bool {
+        at.active_time.since(self.answer_at) >= self.timing.failover_ms
+            && (self.note.isolated || self.is_unreachable(at))
+    }
+}

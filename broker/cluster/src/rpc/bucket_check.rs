@@ -1,0 +1,184 @@
+//! Checks that two brokers use the same bucket.
+//!
+//! A copy of a bucket has the cluster's certificate authority, so TLS alone would admit a broker that runs on it. Each
+//! process therefore keeps a probe object in its bucket, and both ends of a connection look for the other's probe in their
+//! own bucket. One direction is not enough: a copy has the probes of the brokers that ran when it was made.
+
+use std::collections::HashSet;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use lockgate_bucket::Bucket;
+use lockgate_cluster_state::Incarnation;
+use lockgate_common::limits;
+use object_store::path::Path;
+use object_store::{ObjectStoreExt, PutPayload};
+use parking_lot::Mutex;
+use thiserror::Error;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+/// Well below the hour after which a new controller deletes a probe.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
+/// Limit for one request to the bucket.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// A probe that stays is deleted later, so a stopping broker does not wait long.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Error)]
+pub(super) enum BucketCheckError {
+    #[error("it uses another bucket")]
+    OtherBucket,
+    #[error("bucket check: {0}")]
+    Failed(#[from] io::Error),
+}
+
+/// This process's probe, and what it knows of others.
+pub struct BucketCheck {
+    bucket: Bucket,
+    pub(super) own: Incarnation,
+    /// Brokers whose probes were found, so that reconnecting works while the bucket is unavailable.
+    found: Mutex<HashSet<Incarnation>>,
+    /// Brokers on other buckets that are in the log already.
+    reported: Mutex<HashSet<Incarnation>>,
+    is_required: AtomicBool,
+    is_on_copy: AtomicBool,
+}
+
+impl BucketCheck {
+    /// Writes the probe, which has to exist before the first connection.
+    pub async fn start(bucket: Bucket, own: Incarnation) -> io::Result<Arc<Self>> {
+        let check = Self {
+            bucket,
+            own,
+            found: Mutex::default(),
+            reported: Mutex::default(),
+            is_required: AtomicBool::new(false),
+            is_on_copy: AtomicBool::new(false),
+        };
+        check.write_probe().await?;
+        Ok(Arc::new(check))
+    }
+
+    /// Keeps the probe from being deleted as old, until `stop`.
+    pub async fn refresh(self: Arc<Self>, stop: CancellationToken) {
+        while stop.run_until_cancelled(tokio::time::sleep(REFRESH_INTERVAL)).await.is_some() {
+            if let Some(Err(error)) = stop.run_until_cancelled(self.write_probe()).await {
+                tracing::warn!(%error, "probe object not written");
+            }
+        }
+    }
+
+    /// To be called after the last message.
+    pub async fn delete_probe(&self) {
+        if let Ok(Err(error)) = timeout(DELETE_TIMEOUT, self.bucket.store.delete(&self.path(self.own))).await {
+            tracing::debug!(%error, "probe object not deleted");
+        }
+    }
+
+    /// All brokers of the cluster have this check. Those without it can only send heartbeats from now on, and are refused
+    /// in the answer. Without an answer they would replace the controller.
+    pub fn require(&self) {
+        self.is_required.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_required(&self) -> bool {
+        self.is_required.load(Ordering::Acquire)
+    }
+
+    /// Whether this bucket is a copy of one that running brokers use. Brokers without the check may be among them.
+    pub(super) fn is_on_copy(&self) -> bool {
+        self.is_on_copy.load(Ordering::Acquire)
+    }
+
+    /// Runs on both ends of a new connection, before HTTP/2. `address`: of the other end, for the log.
+    pub(super) async fn exchange(
+        self: &Arc<Self>,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        peer: Incarnation,
+        address: &str,
+    ) -> Result<(), BucketCheckError> {
+        let (found, was_found) = self.compare(stream, peer).await?;
+        if found && was_found {
+            return Ok(());
+        }
+        // A probe may have been deleted. Journals count as lost on another bucket, so the result has to be certain.
+        if !was_found && !self.has_probe(self.own).await? {
+            self.write_probe().await?;
+        }
+        swap(stream, true).await?;
+        let (found, was_found) = self.compare(stream, peer).await?;
+        if found && was_found {
+            return Ok(());
+        }
+        if found {
+            self.is_on_copy.store(true, Ordering::Release);
+        }
+        if remember(&self.reported, peer) {
+            tracing::warn!(
+                address,
+                own_bucket = self.bucket.url,
+                "peer refused: it has this cluster's id and uses another bucket; one of the two buckets is a copy"
+            );
+        }
+        Err(BucketCheckError::OtherBucket)
+    }
+
+    /// Whether this end finds the other's probe, and the reverse.
+    async fn compare(
+        self: &Arc<Self>,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        peer: Incarnation,
+    ) -> io::Result<(bool, bool)> {
+        let is_known = self.found.lock().contains(&peer);
+        let check = self.clone();
+        // In a task, so that the next attempt has the result if a slow bucket makes this one time out.
+        let lookup = async move {
+            let exists = check.has_probe(peer).await?;
+            if exists {
+                remember(&check.found, peer);
+            }
+            io::Result::Ok(exists)
+        };
+        let found = is_known || tokio::spawn(lookup).await??;
+        Ok((found, swap(stream, found).await?))
+    }
+
+    async fn has_probe(&self, broker: Incarnation) -> io::Result<bool> {
+        match timeout(REQUEST_TIMEOUT, self.bucket.store.head(&self.path(broker))).await? {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(io::Error::other(error)),
+        }
+    }
+
+    async fn write_probe(&self) -> io::Result<()> {
+        let path = self.path(self.own);
+        let written =
+            timeout(REQUEST_TIMEOUT, self.bucket.store.put(&path, PutPayload::from_static(b"broker"))).await?;
+        written.map(drop).map_err(io::Error::other)
+    }
+
+    fn path(&self, broker: Incarnation) -> Path {
+        self.bucket.path(&format!("probe/broker-{}", broker.0))
+    }
+}
+
+/// Sends one flag, and returns that of the other end.
+async fn swap(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), flag: bool) -> io::Result<bool> {
+    stream.write_u8(flag.into()).await?;
+    stream.flush().await?;
+    Ok(stream.read_u8().await? == 1)
+}
+
+/// Returns whether the broker is new. A full set starts again, because most of its processes have ended.
+fn remember(brokers: &Mutex<HashSet<Incarnation>>, broker: Incarnation) -> bool {
+    let mut brokers = brokers.lock();
+    if brokers.len() >= 4 * limits::PEER_BROKERS {
+        brokers.clear();
+    }
+    brokers.insert(broker)
+}

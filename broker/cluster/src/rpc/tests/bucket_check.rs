@@ -1,0 +1,132 @@
+use futures_util::TryStreamExt;
+use lockgate_cluster_state::journal::JournalMember;
+use lockgate_cluster_state::{BrokerFeatures, FeatureSet, Heartbeat, Identity};
+use object_store::{ObjectMeta, ObjectStoreExt};
+
+use super::*;
+
+impl Cluster {
+    async fn objects(&self) -> Vec<ObjectMeta> {
+        self.bucket.store.list(None).try_collect().await.expect("listed")
+    }
+
+    /// The cluster on a copy of its bucket.
+    async fn copy(&self) -> Self {
+        let bucket = empty_bucket();
+        for object in self.objects().await {
+            bucket.store.put(&object.location, "copied".into()).await.expect("written");
+        }
+        Self { folder: TempDir::new().expect("a folder"), trust: self.trust.clone(), bucket }
+    }
+
+    async fn broker_of_earlier_release(&self) -> Broker {
+        let tls = self.tls().await;
+        tls.skip_bucket_check();
+        Broker::start("127.0.0.1:0", tls).await
+    }
+}
+
+async fn is_refused(from: &Broker, to: &Broker) -> bool {
+    match from.mesh.reach(&to.address).await {
+        Ok(()) => false,
+        Err(PeerError::OtherBucket { .. }) => true,
+        Err(error) => panic!("{error}"),
+    }
+}
+
+fn heartbeat() -> Message {
+    let broker = Identity {
+        incarnation: Incarnation(Uuid::from_u128(1)),
+        address: "old:1".into(),
+        listeners: Arc::default(),
+        zone: "".into(),
+        configured_id: None,
+        features: BrokerFeatures::default(),
+        release: "0.1.0".into(),
+        metrics: None,
+        started_ms: 0,
+    };
+    Message::Heartbeat(Box::new(Heartbeat {
+        broker,
+        id: None,
+        sequence: 1,
+        heard: 0,
+        controller: 1,
+        wall_ms: 0,
+        clock_trusted: true,
+        draining: false,
+        leaving: false,
+        catalog_version: 0,
+        active_flags: FeatureSet::default(),
+        shards: Vec::new(),
+        failed_orders: Vec::new(),
+    }))
+}
+
+#[tokio::test]
+async fn brokers_on_a_bucket_and_its_copy_refuse_each_other() {
+    let cluster = Cluster::new().await;
+    let before = cluster.broker().await;
+    let copy = cluster.copy().await;
+    let (after, on_copy) = (cluster.broker().await, copy.broker().await);
+    for live in [&before, &after] {
+        assert!(is_refused(&on_copy, live).await && is_refused(live, &on_copy).await);
+    }
+    assert!(!is_refused(&before, &after).await && !is_refused(&on_copy, &copy.broker().await).await);
+}
+
+#[tokio::test]
+async fn owner_on_a_copy_seals_no_journal_member() {
+    let cluster = Cluster::new().await;
+    let (live, on_copy) = (cluster.broker().await, cluster.copy().await.broker().await);
+    let member = JournalMember { incarnation: Incarnation(Uuid::from_u128(7)), address: live.address.clone() };
+    let request = TailRequest { shard: 1, epoch: 9, owner: 3, after: 0 };
+    let read = on_copy.mesh.read_writes(&member, request).await;
+    assert!(matches!(read, Err(TailError::Lost)), "{read:?}");
+    let older = live.handler.journal.read(TailRequest { epoch: 4, ..request });
+    assert!(!matches!(older, Err(TailError::NewerOwner)));
+}
+
+#[tokio::test]
+async fn deleted_probes_are_written_again() {
+    let cluster = Cluster::new().await;
+    let (one, two) = (cluster.broker().await, cluster.broker().await);
+    for object in cluster.objects().await {
+        cluster.bucket.store.delete(&object.location).await.expect("deleted");
+    }
+    assert!(!is_refused(&one, &two).await);
+    assert_eq!(cluster.objects().await.len(), 2);
+}
+
+#[tokio::test]
+async fn earlier_release_is_limited_to_heartbeats_once_the_check_is_required() {
+    let cluster = Cluster::new().await;
+    let tls = cluster.tls().await;
+    let (mut new, mut old) =
+        (Broker::start("127.0.0.1:0", tls.clone()).await, cluster.broker_of_earlier_release().await);
+    let proposal = CatalogProposal { version: 1, records: Vec::new() };
+    assert_eq!(old.mesh.propose(&new.address, proposal.clone()).await.ok(), Some(2));
+    assert_eq!(new.mesh.propose(&old.address, proposal.clone()).await.ok(), Some(2));
+
+    tls.bucket_check.require();
+    let late = cluster.broker_of_earlier_release().await;
+    let refused = late.mesh.propose(&new.address, proposal).await;
+    assert!(
+        matches!(&refused, Err(ProposeError::NoController(reason)) if reason.contains("newer release")),
+        "{refused:?}"
+    );
+    late.mesh.send(new.address.clone(), ask(1));
+    late.mesh.send(new.address.clone(), heartbeat());
+    assert!(matches!(new.next().await.1, Message::Heartbeat(_)));
+    // The refusal of its registration has to arrive.
+    until_one_arrives(&new, &mut old).await;
+}
+
+#[tokio::test]
+async fn broker_that_knows_it_is_on_a_copy_avoids_earlier_releases() {
+    let cluster = Cluster::new().await;
+    let (new, old) = (cluster.broker().await, cluster.broker_of_earlier_release().await);
+    let on_copy = cluster.copy().await.broker().await;
+    assert!(is_refused(&on_copy, &new).await && is_refused(&on_copy, &old).await);
+    assert!(!is_refused(&new, &old).await);
+}

@@ -1,0 +1,75 @@
+//! The liveness request and its response in the bucket. Failures have no event: the state machine repeats both.
+
+use std::time::Duration;
+
+use lockgate_bucket::Bucket;
+use lockgate_cluster_state::{Event, Incarnation, LivenessNote, LivenessObject};
+use object_store::path::Path;
+use object_store::{ObjectStoreExt, PutPayload};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use uuid::Uuid;
+
+use super::handle::DriverHandle;
+
+/// Limit for one operation.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Larger objects are ignored (bytes).
+const MAX_OBJECT_BYTES: u64 = 4 << 10;
+
+#[derive(Serialize, Deserialize)]
+struct StoredNote {
+    incarnation: Uuid,
+    number: u64,
+    address: String,
+    isolated: bool,
+    brokers: usize,
+}
+
+fn path_of(bucket: &Bucket, object: LivenessObject) -> Path {
+    bucket.path(match object {
+        LivenessObject::Request => "probe/liveness-request",
+        LivenessObject::Response => "probe/liveness-response",
+    })
+}
+
+pub(super) fn read(bucket: &Bucket, handle: &DriverHandle, object: LivenessObject) {
+    let (bucket, path) = (bucket.clone(), path_of(bucket, object));
+    spawn(handle, async move {
+        // A damaged object counts as missing: an error would prevent elections for good.
+        let stored = match bucket.store.get(&path).await {
+            Ok(found) if found.meta.size <= MAX_OBJECT_BYTES => serde_json::from_slice(&found.bytes().await?).ok(),
+            Ok(_) | Err(object_store::Error::NotFound { .. }) => None,
+            Err(error) => return Err(error.into()),
+        };
+        let note = stored.map(|StoredNote { incarnation, number, address, isolated, brokers }| LivenessNote {
+            incarnation: Incarnation(incarnation),
+            number,
+            address: address.into(),
+            isolated,
+            brokers,
+        });
+        Ok(Event::LivenessRead(object, note))
+    });
+}
+
+pub(super) fn write(bucket: &Bucket, handle: &DriverHandle, object: LivenessObject, note: LivenessNote) {
+    let (bucket, path) = (bucket.clone(), path_of(bucket, object));
+    let LivenessNote { incarnation, number, address, isolated, brokers } = note;
+    let stored = StoredNote { incarnation: incarnation.0, number, address: address.to_string(), isolated, brokers };
+    spawn(handle, async move {
+        bucket.store.put(&path, PutPayload::from(serde_json::to_vec(&stored)?)).await?;
+        Ok(Event::LivenessWritten(object))
+    });
+}
+
+fn spawn(handle: &DriverHandle, operation: impl Future<Output = anyhow::Result<Event>> + Send + 'static) {
+    let handle = handle.clone();
+    tokio::spawn(async move {
+        match timeout(TIMEOUT, operation).await {
+            Ok(Ok(event)) => handle.send_event(event),
+            Ok(Err(error)) => tracing::debug!(%error, "liveness object not read or written"),
+            Err(_) => {}
+        }
+    });
+}
