@@ -1,8 +1,10 @@
 //! The brokers and shard owners that this broker knows. Request handlers use it for single brokers and for clusters
 //! alike.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use kafka_protocol::protocol::StrBytes;
@@ -39,7 +41,34 @@ pub struct Membership {
 
 struct ClusterView {
     view: ArcSwap<View>,
+    departures: ArcSwap<Departures>,
     may_read: LeaseCheck,
+}
+
+/// Brokers that have left the view.
+struct Departures {
+    /// The last departure, or the start of this broker, which knows of no earlier ones.
+    last: Instant,
+    /// Those with shards that have no new owner yet. They stay in Metadata: librdkafka stops looking for the successor
+    /// of a coordinator that is not listed there.
+    listed: BTreeMap<BrokerId, (BrokerView, Vec<ShardId>)>,
+}
+
+impl Departures {
+    fn updated(&self, before: &View, view: &View) -> Self {
+        let (mut last, mut listed) = (self.last, self.listed.clone());
+        for (id, broker) in before.brokers.iter().filter(|(id, _)| !view.brokers.contains_key(id)) {
+            let shards = before.shards.iter().filter(|(_, shard)| shard.owner == *id).map(|(shard, _)| *shard);
+            listed.insert(*id, (broker.clone(), shards.collect()));
+            last = Instant::now();
+        }
+        listed.retain(|id, (broker, shards)| {
+            shards.retain(|shard| !view.shards.contains_key(shard));
+            let is_replaced = view.brokers.iter().any(|(other, now)| other == id || now.address == broker.address);
+            !shards.is_empty() && !is_replaced
+        });
+        Self { last, listed }
+    }
 }
 
 impl Membership {
@@ -49,7 +78,8 @@ impl Membership {
 
     /// A broker in a cluster, without a view yet.
     pub fn in_cluster(may_read: LeaseCheck) -> Arc<Self> {
-        let cluster = ClusterView { view: ArcSwap::default(), may_read };
+        let departures = ArcSwap::from_pointee(Departures { last: Instant::now(), listed: BTreeMap::new() });
+        let cluster = ClusterView { view: ArcSwap::default(), departures, may_read };
         Arc::new(Self { id: AtomicI32::new(-1), cluster: Some(cluster) })
     }
 
@@ -57,7 +87,9 @@ impl Membership {
     /// over their shards. Has no effect on a single broker.
     pub fn update(&self, id: Option<BrokerId>, view: Arc<View>) -> u64 {
         let Some(cluster) = &self.cluster else { return 0 };
-        let before = cluster.view.swap(view.clone());
+        let before = cluster.view.load_full();
+        cluster.departures.store(Arc::new(cluster.departures.load().updated(&before, &view)));
+        cluster.view.store(view.clone());
         self.id.store(id.unwrap_or(-1), Ordering::Release);
         let is_in =
             |view: &View, broker: &BrokerView| view.brokers.values().any(|other| other.address == broker.address);
@@ -89,6 +121,11 @@ impl Membership {
     /// Whether the cluster has activated a feature. A single broker has all of them.
     pub fn is_active(&self, feature: Feature) -> bool {
         self.cluster.as_ref().is_none_or(|cluster| cluster.view.load().is_active(feature))
+    }
+
+    /// Whether a broker may have left the cluster within this time.
+    pub fn had_departure_within(&self, time: Duration) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| cluster.departures.load().last.elapsed() < time)
     }
 
     /// Whether this broker hands its shards over, or has done so.
@@ -127,12 +164,15 @@ impl Membership {
         controller.unwrap_or_else(|| self.id())
     }
 
-    /// All brokers in the order of their ids, with their addresses on `listener`. `own`: host and port that this
-    /// broker advertises there.
+    /// All brokers in the order of their ids, with their addresses on `listener`, including lost ones whose shards have
+    /// no new owner yet. `own`: host and port that this broker advertises there.
     pub fn nodes(&self, listener: &str, own: &(StrBytes, i32)) -> Vec<Node> {
         let itself = || Node { id: self.id(), host: own.0.clone(), port: own.1, rack: None };
-        let Some(view) = self.view() else { return vec![itself()] };
-        let mut nodes: Vec<_> = view.brokers.keys().filter_map(|id| node_of(&view, *id, listener)).collect();
+        let Some(cluster) = &self.cluster else { return vec![itself()] };
+        let (view, departures) = (cluster.view.load(), cluster.departures.load());
+        let lost = departures.listed.iter().map(|(id, (broker, _))| (id, broker));
+        let brokers: BTreeMap<_, _> = lost.chain(&view.brokers).collect();
+        let mut nodes: Vec<_> = brokers.into_iter().filter_map(|(id, broker)| node_at(*id, broker, listener)).collect();
         // The view may not show this broker yet, and clients need at least one broker.
         if nodes.is_empty() && self.id() >= 0 {
             nodes.push(itself());
@@ -189,7 +229,10 @@ impl Membership {
 }
 
 fn node_of(view: &View, id: BrokerId, listener: &str) -> Option<Node> {
-    let broker = view.brokers.get(&id)?;
+    node_at(id, view.brokers.get(&id)?, listener)
+}
+
+fn node_at(id: BrokerId, broker: &BrokerView, listener: &str) -> Option<Node> {
     let at = broker.listeners.iter().find(|at| &*at.name == listener)?;
     let rack = (!broker.zone.is_empty()).then(|| StrBytes::from_string(broker.zone.to_string()));
     Some(Node { id, host: StrBytes::from_string(at.host.to_string()), port: i32::from(at.port), rack })

@@ -13,6 +13,7 @@ mod page_cache;
 mod pipeline;
 mod processing;
 mod socket;
+mod stalled_transaction;
 mod tls_socket;
 mod transport;
 
@@ -42,6 +43,7 @@ use authentication::Authentication;
 use frames::{FrameError, FrameReader};
 use memory_budget::MemoryShare;
 use pipeline::{PendingResponse, next_response};
+use stalled_transaction::StalledTransaction;
 
 /// How long requests in progress may take when the broker stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -118,6 +120,7 @@ struct Connection<T> {
     last_activity: Instant,
     /// When the first bytes of an incomplete frame came.
     frame_started: Option<Instant>,
+    stalled_transaction: StalledTransaction,
 }
 
 impl<T: Transport> Connection<T> {
@@ -139,6 +142,7 @@ impl<T: Transport> Connection<T> {
             traffic,
             last_activity: Instant::now(),
             frame_started: None,
+            stalled_transaction: StalledTransaction::default(),
         }
     }
 
@@ -183,6 +187,7 @@ impl<T: Transport> Connection<T> {
                     };
                 }
                 () = &mut stopped, if self.stop_deadline.is_none() => {}
+                reason = self.stalled_transaction.detected(), if self.pending.is_empty() => return Err(reason),
                 () = &mut timer => {
                     let now = Instant::now();
                     self.check_deadlines(now)?;

@@ -167,6 +167,7 @@ impl<T: Transport> Connection<T> {
         }
         let Some(context) = self.request_context(&request) else { return Ok(()) };
         self.pipelining = api.pipelining;
+        self.stalled_transaction.observe(&self.services, &request);
         let pending = match api.handler {
             Handler::Produce => {
                 let ProduceTask { response, throttle_ms, verifies_transaction } =

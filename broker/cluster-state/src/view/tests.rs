@@ -88,3 +88,17 @@ fn single_broker_leads_all_partitions() {
     assert_eq!(membership.leader_of(None, Some(3)), Some(Leader { id: 4, epoch: 3 }));
     assert_eq!((membership.leader_of(None, None), membership.replica_without_leader(8)), (None, Some(4)));
 }
+
+#[test]
+fn lost_broker_is_listed_until_its_shards_have_owners() {
+    let membership = broker_1_of_3();
+    let mut next = (*view()).clone();
+    let shard = next.shards.remove(&2).expect("broker 2 owns it");
+    next.brokers.retain(|id, _| *id == 1);
+    membership.update(Some(1), Arc::new(next.clone()));
+    assert_eq!(ids(&membership.nodes("clients", &own())), [1, 2], "broker 3 had no shard");
+    assert_eq!((membership.ids(), membership.node(2, "clients", &own())), (vec![1], None));
+    next.shards.insert(2, crate::ShardView { owner: 1, ..shard });
+    membership.update(Some(1), Arc::new(next));
+    assert_eq!(ids(&membership.nodes("clients", &own())), [1]);
+}

@@ -3,7 +3,9 @@
 mod bucket;
 mod failover;
 mod faults;
+mod joining;
 mod journal;
+mod lost_coordinator;
 mod operating;
 mod store_proxy;
 mod url;

@@ -1,0 +1,40 @@
+//! Closes the connection of a transactional producer that waits for a group coordinator that has left the cluster. The
+//! client then looks up the new one.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use kafka_protocol::messages::{AddOffsetsToTxnRequest, ApiKey};
+use lockgate_protocol::EncodedRequest;
+use lockgate_service::Services;
+
+use super::CloseReason;
+
+/// Watches the time between AddOffsetsToTxn and the end of the transaction.
+#[derive(Default)]
+pub(super) struct StalledTransaction(Option<BoxFuture<'static, ()>>);
+
+impl StalledTransaction {
+    pub(super) fn observe(&mut self, services: &Arc<Services>, request: &EncodedRequest) {
+        match request.api.key {
+            ApiKey::AddOffsetsToTxn if !services.cluster.membership.is_single_broker() => {
+                let Ok(request) = request.decode::<AddOffsetsToTxnRequest>() else { return };
+                let (services, group) = (Arc::clone(services), request.group_id.to_string());
+                self.0 = Some(Box::pin(async move { services.wait_for_stalled_offset_commit(&group).await }));
+            }
+            // librdkafka sends these while it waits.
+            ApiKey::AddPartitionsToTxn | ApiKey::FindCoordinator | ApiKey::Metadata => {}
+            _ => self.0 = None,
+        }
+    }
+
+    /// Cancel safe.
+    pub(super) async fn detected(&mut self) -> CloseReason {
+        match &mut self.0 {
+            Some(stalled) => stalled.await,
+            None => pending().await,
+        }
+        CloseReason::Timeout("a transaction has not committed its offsets since a broker left; the client reconnects")
+    }
+}
