@@ -7,6 +7,7 @@
 //! refused in any case.
 
 mod clients;
+mod identity;
 mod subject;
 
 use std::io;
@@ -247,16 +248,17 @@ fn build(settings: &ListenerTlsSettings, trust: &ClusterTrust) -> Result<Listene
     let builder = ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
     let builder = match &settings.clients {
         Some((authorities, required)) => {
-            builder.with_client_cert_verifier(client_verifier(authorities, *required, trust, provider)?)
+            builder.with_client_cert_verifier(client_verifier(authorities, *required, trust, provider.clone())?)
         }
         None => builder.with_no_client_auth(),
     };
     let expires_at_ms = chain.first().map_or(0, |certificate| certificate_expiry_ms(certificate));
-    // This also checks that the key belongs to the certificate.
-    let config = builder.with_single_cert(chain, key).map_err(|error| match &settings.files {
-        Some((certificate, _)) => TlsError::Unusable { path: certificate.clone(), reason: error.to_string() },
-        None => error.into(),
-    })?;
+    let config = match &settings.files {
+        Some((certificate, key_file)) => {
+            builder.with_cert_resolver(identity::from_files(chain, key, (certificate, key_file), &provider)?)
+        }
+        None => builder.with_single_cert(chain, key)?,
+    };
     Ok(ListenerTlsConfig { config: Arc::new(config), renewal, expires_at_ms })
 }
 

@@ -362,6 +362,26 @@ async fn client_certificate_of_version_1_is_accepted_from_listed_authority() {
 }
 
 #[tokio::test]
+async fn own_certificate_of_version_1_is_served_if_the_key_belongs_to_it() {
+    let fixture = new_fixture().await;
+    let text = include_str!("testdata/version-1.pem");
+    let certificates = pem::certificates(text).expect("certificates");
+    let (certificate, key) = (fixture.path("broker.pem"), fixture.path("broker.key"));
+    fs::write(&certificate, pem::certificate_text(&certificates[1..])).expect("written");
+    fs::write(&key, text).expect("written");
+    let settings = ListenerTlsSettings { files: Some((certificate, key.clone())), ..ListenerTlsSettings::default() };
+    let tls = fixture.tls(settings.clone()).expect("TLS");
+    assert_eq!(tls.expires_at_ms(), certificate_expiry_ms(&certificates[1]));
+    // rustls's client gets as far as the certificate's version. Kafka's clients are in the end-to-end tests.
+    let refusal = handshake(tls.config(), client(&certificates[0], None), "orders").expect_err("no subjectAltName");
+    assert!(refusal.to_string().contains("UnsupportedCertVersion"), "{refusal}");
+
+    fs::write(&key, KeyPair::generate().expect("a key").serialize_pem()).expect("written");
+    let refusal = fixture.tls(settings).err().expect("another key").to_string();
+    assert!(refusal.contains("does not belong to the key in") && refusal.contains("broker.key"), "{refusal}");
+}
+
+#[tokio::test]
 async fn listed_certificate_authenticates_only_its_holder() {
     let fixture = new_fixture().await;
     let self_signed = |is_ca: rcgen::IsCa, years: i64| {

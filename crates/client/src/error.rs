@@ -281,6 +281,8 @@ fn tls_error(server: String, message: &str) -> Error {
         "The server's certificate is not signed by the CA in use: check the CA file, and that the address belongs to this cluster."
     } else if reason.contains("not valid for name") || reason.contains("NotValidForName") {
         "The server's certificate is for another name: connect to that name, or set the TLS server name."
+    } else if reason.contains("UnsupportedCertVersion") {
+        "The server's certificate is X.509 version 1, which has no subjectAltName: issue it again with one, or use a listener with the broker's own certificate."
     } else if reason.contains("xpired") {
         "The certificate has expired: renew it, and check this machine's clock."
     } else if reason.contains("CertificateRequired") || reason.contains("alert: HandshakeFailure") {
@@ -361,6 +363,7 @@ mod tests {
         for (cause, hint) in [
             ("invalid peer certificate: UnknownIssuer", "not signed by the CA"),
             ("invalid peer certificate: certificate not valid for name \"x\"", "set the TLS server name"),
+            ("invalid peer certificate: Other(OtherError(UnsupportedCertVersion))", "X.509 version 1"),
             ("received corrupt message of type InvalidContentType", "does not speak TLS"),
         ] {
             let io = std::io::Error::other(cause);

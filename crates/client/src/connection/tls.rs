@@ -23,12 +23,21 @@ pub(crate) struct TlsCredentials {
     pub(crate) server_name: Option<String>,
 }
 
+fn tls_error(error: rustls::Error) -> ConnectionError {
+    let mut reason = error.to_string();
+    // rustls has no variant for it.
+    if reason.contains("UnsupportedCertVersion") {
+        reason = "the client certificate is X.509 version 1; sign it again with \
+                  `openssl x509 -req -extfile <(echo extendedKeyUsage=clientAuth)`"
+            .to_owned();
+    }
+    ConnectionError::Settings(format!("The TLS settings cannot be used: {reason}."))
+}
+
 impl TlsCredentials {
     fn connector(&self) -> Result<TlsConnector, ConnectionError> {
         let pem_error =
             |error: PemError| ConnectionError::Settings(format!("The TLS settings cannot be used: {error}."));
-        let tls_error =
-            |error: rustls::Error| ConnectionError::Settings(format!("The TLS settings cannot be used: {error}."));
         let mut authorities = RootCertStore::empty();
         for certificate in pem::certificates(&self.ca_pem).map_err(pem_error)? {
             authorities.add(certificate).map_err(tls_error)?;
@@ -68,6 +77,17 @@ fn host(server: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn error_for_client_certificate_of_version_1_says_what_to_do() {
+        let text = include_str!("../../../../broker/tls/src/testdata/version-1.pem");
+        let certificates = pem::certificates(text).expect("certificates");
+        let client = Some((pem::certificate_text(&certificates[1..]), text.into()));
+        let credentials =
+            TlsCredentials { ca_pem: pem::certificate_text(&certificates[..1]), client, server_name: None };
+        let Err(ConnectionError::Settings(message)) = credentials.connector() else { panic!("accepted") };
+        assert!(message.contains("X.509 version 1; sign it again"), "{message}");
+    }
 
     #[test]
     fn host_of_server_has_no_port_and_no_brackets() {

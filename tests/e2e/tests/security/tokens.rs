@@ -16,7 +16,7 @@ use lockgate_harness::authority::Authority;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::issuer::{Issuer, now};
 use lockgate_harness::kcat::Kcat;
-use lockgate_harness::operator::Operator;
+use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::{ProgramEnvironment, installed, run, workspace};
 use lockgate_harness::wire::{Connection, Login, tls_config};
 use rustls::pki_types::PrivateKeyDer;
@@ -450,5 +450,29 @@ fn client_certificates_that_kafka_accepts_are_accepted() -> Result<()> {
     ensure!(!connects("stranger")?, "a certificate from an unknown CA");
     let refused = broker.log_text().lines().any(|line| line.contains("CN=stranger") && line.contains("openssl req"));
     ensure!(refused, "the log does not say what to do\n{}", broker.log_tail());
+    Ok(())
+}
+
+#[test]
+fn broker_serves_its_certificate_of_version_1_and_warns() -> Result<()> {
+    const MAKE: &str = "set -e
+        new='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2'
+        openssl req -x509 $new -keyout ca.key -subj /CN=ca -out ca.pem
+        openssl req $new -keyout broker.key -subj /CN=localhost -out broker.csr
+        openssl x509 -req -in broker.csr -CA ca.pem -CAkey ca.key -set_serial 2 -days 2 -out broker.pem";
+    let (folder, [port]) = (tempfile::tempdir()?, lockgate_harness::broker::free_ports());
+    let made = Command::new("sh").args(["-c", MAKE]).current_dir(folder.path()).output()?;
+    ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    let [ca, certificate, key] = ["ca.pem", "broker.pem", "broker.key"].map(|name| folder.path().join(name));
+    let listener = vec![format!(
+        "[[listeners]]\nname = \"files\"\nbind = \"127.0.0.1:{port}\"\nadvertised = \"localhost:{port}\"\n\
+         certificate_file = {certificate:?}\nkey_file = {key:?}"
+    )];
+    let broker = Broker::start(&Options { listener, ..Options::default() })?;
+    let admin = admin_login(&broker)?;
+    let kcat = Kcat::login(&format!("localhost:{port}"), &ca, &admin.user, &admin.password);
+    let listed = kcat.command(&["-L", "-m", "10"]).output()?;
+    ensure!(listed.status.success(), "{}", String::from_utf8_lossy(&listed.stderr));
+    ensure!(broker.log_text().contains("certificate is X.509 version 1"), "{}", broker.log_tail());
     Ok(())
 }
