@@ -270,3 +270,49 @@ tests:
         exp_alerts:
           - exp_labels: {host: "bad", severity: "warning"}
             exp_annotations: {summary: "bad has 3% of its memory left"}
+  - interval: 1m
+    input_series:
+      - {series: 'lockgate_shard_leader_epoch{cluster="bad",host="a",shard="0"}', values: '1x28 stale'}
+      - {series: 'lockgate_shard_leader_epoch{cluster="bad",host="b",shard="0"}', values: '_x29 7 11'}
+      - {series: 'lockgate_cluster_brokers{cluster="bad"}', values: '3x30'}
+      - {series: 'lockgate_shard_leader_epoch{cluster="restarted",host="a",shard="0"}', values: '1x24 stale'}
+      - {series: 'lockgate_shard_leader_epoch{cluster="restarted",host="b",shard="0"}', values: '_x25 2 3 4x3'}
+      - {series: 'lockgate_shard_leader_epoch{cluster="restarted",host="b",shard="1"}', values: '1+5x30'}
+      - {series: 'lockgate_cluster_brokers{cluster="restarted"}', values: '3x30'}
+      - {series: 'lockgate_shard_leader_epoch{cluster="recreated",host="a",shard="0"}', values: '50x24 1x5'}
+      - {series: 'lockgate_cluster_brokers{cluster="recreated"}', values: '3x30'}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: LockgateControllerFlapping
+        exp_alerts:
+          - exp_labels: {cluster: "bad", severity: "critical"}
+            exp_annotations: {summary: "The controller of bad has changed 10 times in ten minutes"}
+  - interval: 1m
+    input_series:
+      - {series: 'lockgate_bucket_failed_requests_total{cluster="c",host="bad",kind="list"}', values: '0+2x30'}
+      - {series: 'lockgate_bucket_failed_requests_total{cluster="c",host="once",kind="put"}', values: '0x25 40x5'}
+      - {series: 'lockgate_bucket_failed_requests_total{cluster="c",host="good",kind="get"}', values: '7x30'}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: LockgateBucketRequestsFail
+        exp_alerts:
+          - exp_labels: {cluster: "c", host: "bad", kind: "list", severity: "warning"}
+            exp_annotations: {summary: "list requests of bad to the bucket keep failing"}
+  - interval: 1m
+    input_series:
+      - {series: 'lockgate_bucket_failed_requests_total{cluster="c",host="refused",kind="delete"}', values: '0+60x90'}
+      - {series: 'lockgate_bucket_requests_total{cluster="c",host="stuck",kind="put"}', values: '0+60x90'}
+      - {series: 'lockgate_bucket_requests_total{cluster="c",host="stuck",kind="delete"}', values: '5x90'}
+      - {series: 'lockgate_bucket_requests_total{cluster="c",host="good",kind="put"}', values: '0+60x90'}
+      - {series: 'lockgate_bucket_requests_total{cluster="c",host="good",kind="delete"}', values: '0+60x90'}
+      - {series: 'lockgate_bucket_failed_requests_total{cluster="c",host="good",kind="delete"}', values: '0x80 3x10'}
+      - {series: 'lockgate_bucket_requests_total{cluster="c",host="idle",kind="put"}', values: '0+1x90'}
+      - {series: 'lockgate_bucket_requests_total{cluster="c",host="idle",kind="delete"}', values: '5x90'}
+    alert_rule_test:
+      - eval_time: 90m
+        alertname: LockgateGarbageNotCollected
+        exp_alerts:
+          - exp_labels: {cluster: "c", host: "refused", severity: "warning"}
+            exp_annotations: {summary: "refused does not delete unused objects, so the bucket grows"}
+          - exp_labels: {cluster: "c", host: "stuck", severity: "warning"}
+            exp_annotations: {summary: "stuck does not delete unused objects, so the bucket grows"}

@@ -30,6 +30,15 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.cluster }} has {{ $value }} controllers"}
+      # The epoch of shard 0 also counts controllers between two scrapes, and on brokers that are not scraped.
+      # A rolling restart changes the controller at most once for each broker.
+      - alert: LockgateControllerFlapping
+        expr: >-
+          max by (cluster) (max_over_time(lockgate_shard_leader_epoch{shard="0"}[2m]))
+          - min by (cluster) (min_over_time(lockgate_shard_leader_epoch{shard="0"}[10m]))
+          > max by (cluster) (max_over_time(lockgate_cluster_brokers[10m])) + 2
+        labels: {severity: critical}
+        annotations: {summary: "The controller of {{ $labels.cluster }} has changed {{ $value }} times in ten minutes"}
       - alert: LockgateCatalogUntrusted
         expr: lockgate_catalog_trusted == 0
         for: 1m
@@ -45,6 +54,19 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.host }} waits {{ $value | humanizeDuration }} for the bucket"}
+      - alert: LockgateBucketRequestsFail
+        expr: sum by (cluster, host, kind) (increase(lockgate_bucket_failed_requests_total{kind!="delete"}[6m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.kind }} requests of {{ $labels.host }} to the bucket keep failing"}
+      - alert: LockgateGarbageNotCollected
+        expr: >-
+          sum by (cluster, host) (increase(lockgate_bucket_failed_requests_total{kind="delete"}[15m])) > 0
+          or sum by (cluster, host) (increase(lockgate_bucket_requests_total{kind="put"}[1h])) > 100
+          and sum by (cluster, host) (increase(lockgate_bucket_requests_total{kind="delete"}[1h])) == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.host }} does not delete unused objects, so the bucket grows"}
       - alert: LockgateJournalLost
         expr: lockgate_journals_lost > 0
         labels: {severity: critical}
