@@ -1,5 +1,8 @@
 //! The broker's log: text or JSON on standard error, with the configured filter.
 
+mod libraries;
+mod limits;
+
 use std::borrow::Cow;
 use std::io::IsTerminal;
 
@@ -33,6 +36,7 @@ impl LogLevelHandle {
 pub fn start(settings: &LogSettings) -> Result<LogLevelHandle, LoggingError> {
     let (subscriber, level) = subscriber(settings, std::io::stderr, std::io::stderr().is_terminal())?;
     tracing::subscriber::set_global_default(subscriber).map_err(|_| LoggingError::AlreadyStarted)?;
+    libraries::forward().map_err(|_| LoggingError::AlreadyStarted)?;
     Ok(level)
 }
 
@@ -160,6 +164,27 @@ mod tests {
         assert_eq!(written(LogFormat::Text, "error"), "");
         assert_eq!(written_after(LogFormat::Text, "info", "error"), "");
         assert!(written_after(LogFormat::Json, "error", "debug").contains("left out"));
+    }
+
+    #[test]
+    fn messages_of_libraries_are_logged_once_for_each_place() {
+        let written = LogBuffer::default();
+        let writer = written.clone();
+        let settings = LogSettings { format: LogFormat::Text, level: "info".to_owned() };
+        let (subscriber, _level) = subscriber(&settings, move || writer.clone(), false).expect("a valid filter");
+        libraries::forward().expect("the first logger");
+        tracing::subscriber::with_default(subscriber, || {
+            for id in 0..319 {
+                log::error!(target: "slatedb::garbage_collector", "error deleting SST {id}:\ndenied");
+            }
+            log::warn!(target: "slatedb_txn_obj", "{}", "long ".repeat(10_000));
+            log::info!(target: "slatedb::db", "progress");
+            log::warn!(target: "rustls::server", "caused by a client");
+        });
+        let text = String::from_utf8(written.0.lock().clone()).expect("logs are text");
+        let [error, warning] = text.lines().collect::<Vec<_>>()[..] else { panic!("{text}") };
+        assert!(error.contains("ERROR slatedb: error deleting SST 0: denied"), "{error}");
+        assert!(warning.contains("WARN slatedb: long") && warning.len() < 2_200, "{warning}");
     }
 
     #[test]

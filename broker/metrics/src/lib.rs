@@ -5,6 +5,7 @@
 
 mod cluster;
 mod format;
+mod log_limiter;
 mod observed;
 mod process;
 mod requests;
@@ -27,6 +28,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 pub use cluster::{ObservedCluster, ObservedShard};
 pub use format::MetricsFormat;
+pub use log_limiter::LogLimiter;
 use observed::ObservedGauges;
 pub use observed::{ObservedGroup, ObservedState};
 pub use process::ProcessUsage;

@@ -91,7 +91,10 @@ async fn check_bucket(url: &str) -> Result<(), String> {
     if is_folder {
         return Ok(());
     }
-    let probed = probe_and_delete(&bucket).await.map_err(|error| error.to_string())?;
+    let (probed, not_deleted) = probe_and_delete(&bucket).await.map_err(|error| error.to_string())?;
+    if let Some(warning) = not_deleted {
+        eprintln!("warning: {warning}");
+    }
     match clock_problem(SystemClock.now_ms(), probed.store_ms) {
         Some(problem) => Err(format!("{url}: {problem}")),
         None => Ok(()),

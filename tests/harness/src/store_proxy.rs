@@ -37,6 +37,8 @@ pub struct Faults {
     pub lost_answers: f64,
     /// Reads work, and everything else gets 503 SlowDown.
     pub refuses_writes: bool,
+    /// Deletions get 403.
+    pub refuses_deletes: bool,
     pub cut: Option<StoreOutage>,
     /// Removes `If-None-Match`: requests that create an object only if absent overwrite it.
     pub overwrites: bool,
@@ -53,6 +55,7 @@ impl fmt::Display for Faults {
             part(self.errors, "errors"),
             part(self.lost_answers, "answers lost"),
             self.refuses_writes.then(|| "writes refused".to_owned()),
+            self.refuses_deletes.then(|| "deletions refused".to_owned()),
             self.overwrites.then(|| "overwrites".to_owned()),
         ];
         write!(f, "{}", wrong.into_iter().flatten().collect::<Vec<_>>().join(", "))
@@ -185,6 +188,11 @@ impl Shared {
             tokio::time::sleep(delay).await;
         }
         self.reachable().await?;
+        let deletes =
+            parts.method == Method::DELETE || parts.uri.query().is_some_and(|query| query.starts_with("delete"));
+        if faults.refuses_deletes && deletes {
+            return Ok(refusal(StatusCode::FORBIDDEN, "AccessDenied"));
+        }
         let reads = matches!(parts.method, Method::GET | Method::HEAD);
         if with_probability(faults.slow_down) || faults.refuses_writes && !reads {
             return Ok(refusal(StatusCode::SERVICE_UNAVAILABLE, "SlowDown"));

@@ -24,6 +24,14 @@ pub enum ProbeError {
     Failed { url: String, operation: &'static str, reason: String },
 }
 
+/// The store does not delete objects. A cluster works without that, but its bucket only grows.
+#[derive(Clone, Debug, ThisError, PartialEq, Eq)]
+#[error("{url}: deleting an object failed ({reason}), so the bucket will only grow; allow this broker to delete there")]
+pub struct DeleteError {
+    url: String,
+    reason: String,
+}
+
 /// Result of a successful probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbeResult {
@@ -42,17 +50,21 @@ pub async fn probe(bucket: &Bucket) -> Result<ProbeResult, ProbeError> {
     let deleted = delete(bucket.clone(), paths);
     // After a success, the start does not wait for the deletion: some stores allow one change of an object per second.
     match probed {
-        Ok(_) => drop(tokio::spawn(deleted)),
-        Err(_) => deleted.await,
+        Ok(_) => drop(tokio::spawn(async {
+            if let Err(error) = deleted.await {
+                tracing::warn!(%error, "bucket refuses deletions");
+            }
+        })),
+        Err(_) => drop(deleted.await),
     }
     probed
 }
 
-/// Like [`probe`], for a process that ends afterwards: returns when its objects are deleted.
-pub async fn probe_and_delete(bucket: &Bucket) -> Result<ProbeResult, ProbeError> {
+/// Like [`probe`], for a process that ends afterwards: returns when its objects are deleted, or why they are not.
+pub async fn probe_and_delete(bucket: &Bucket) -> Result<(ProbeResult, Option<DeleteError>), ProbeError> {
     let (probed, paths) = try_conditions(bucket).await;
-    delete(bucket.clone(), paths).await;
-    probed
+    let deleted = delete(bucket.clone(), paths).await;
+    Ok((probed?, deleted.err()))
 }
 
 /// Returns the result, and the objects to delete.
@@ -66,11 +78,11 @@ async fn try_conditions(bucket: &Bucket) -> (Result<ProbeResult, ProbeError>, Ve
 }
 
 /// Objects that cannot be deleted now are deleted by a controller later.
-async fn delete(bucket: Bucket, paths: Vec<Path>) {
+async fn delete(bucket: Bucket, paths: Vec<Path>) -> Result<(), DeleteError> {
     let deleted = join_all(paths.iter().map(|path| bucket.store.delete(path))).await;
-    for error in deleted.into_iter().filter_map(Result::err) {
-        tracing::debug!(%error, "probe object not deleted");
-    }
+    // A repeated request does not find the object that its first attempt has deleted.
+    let failed = deleted.into_iter().filter_map(Result::err).find(|error| !matches!(error, Error::NotFound { .. }));
+    failed.map_or(Ok(()), |error| Err(DeleteError { url: bucket.url.clone(), reason: error.to_string() }))
 }
 
 struct Probe<'a> {

@@ -38,8 +38,17 @@ async fn store_with_conditional_writes_passes_and_probe_objects_are_deleted() {
 #[tokio::test]
 async fn probe_and_delete_leaves_no_objects() {
     let bucket = in_memory();
-    probe_and_delete(&bucket).await.expect("the store passes");
+    assert_eq!(probe_and_delete(&bucket).await.expect("the store passes").1, None);
     assert_eq!(stored_bytes(&*bucket.store, &bucket.prefix).await, 0);
+}
+
+#[tokio::test]
+async fn store_that_refuses_deletions_passes_with_a_warning() {
+    let store = TestStore::new(ConditionalWrites::Honored);
+    store.refuse_deletes(true);
+    let (_, warning) = probe_and_delete(&bucket_on(store)).await.expect("the store passes");
+    let warning = warning.expect("a warning").to_string();
+    assert!(warning.starts_with("memory://cluster: deleting an object failed") && warning.contains("429"), "{warning}");
 }
 
 #[tokio::test]

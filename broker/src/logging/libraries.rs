@@ -1,0 +1,43 @@
+//! Forwards warnings and errors of libraries that use the `log` crate, above all SlateDB, to the broker's log.
+
+use std::sync::LazyLock;
+use std::time::Instant;
+
+use lockgate_metrics::LogLimiter;
+use log::{Level, LevelFilter, Log, Metadata, Record, SetLoggerError};
+
+use super::limits::{LIBRARY_LOG_INTERVAL, LIBRARY_LOG_PLACES, LIBRARY_MESSAGE_CHARACTERS};
+
+/// Limits messages by their file and line.
+struct LibraryLog(LogLimiter<(Option<&'static str>, Option<u32>)>);
+
+/// Can be called only once.
+pub(super) fn forward() -> Result<(), SetLoggerError> {
+    static LOG: LazyLock<LibraryLog> =
+        LazyLock::new(|| LibraryLog(LogLimiter::new(LIBRARY_LOG_INTERVAL, LIBRARY_LOG_PLACES)));
+    log::set_logger(&*LOG)?;
+    log::set_max_level(LevelFilter::Warn);
+    Ok(())
+}
+
+impl Log for LibraryLog {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.level() <= Level::Warn
+    }
+
+    fn log(&self, record: &Record<'_>) {
+        let Some(suppressed) = self.0.admit((record.file_static(), record.line()), Instant::now()) else { return };
+        let text = record.args().to_string();
+        let one_line = text.chars().map(|character| if character.is_control() { ' ' } else { character });
+        let text: String = one_line.take(LIBRARY_MESSAGE_CHARACTERS).collect();
+        let module = record.target();
+        match (module.starts_with("slatedb"), record.level()) {
+            (true, Level::Error) => tracing::error!(target: "slatedb", module, suppressed, "{text}"),
+            (true, _) => tracing::warn!(target: "slatedb", module, suppressed, "{text}"),
+            // These are about the input of clients, such as handshakes and schemas, which get an error themselves.
+            (false, _) => tracing::debug!(target: "libraries", module, suppressed, "{text}"),
+        }
+    }
+
+    fn flush(&self) {}
+}
