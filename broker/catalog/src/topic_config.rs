@@ -1,6 +1,8 @@
 //! Topic configs under Kafka's names: their types, defaults, valid values and documentation. [`log_config`] makes the
 //! settings of a partition's log from them.
 
+pub mod min_insync;
+
 use std::collections::BTreeMap;
 
 use lockgate_storage::log::{CleanupPolicy, CompressionType, LogConfig, TimestampType};
@@ -44,6 +46,9 @@ pub enum ValidValues {
     ListOf(&'static [&'static str]),
     /// Empty, `*`, or a list of `partition:broker`.
     ThrottledReplicas,
+    /// Only this value, with which Kafka does not use the named feature either.
+    Unsupported(&'static str, &'static str),
+    Any,
 }
 
 /// The definition of a topic or group config.
@@ -73,8 +78,12 @@ const INT: i64 = i32::MAX as i64;
 const LONG: i64 = i64::MAX;
 const LONG_MAX: &str = "9223372036854775807";
 const THROTTLED: &str = "No effect; partitions have no replicas.";
-const ONE_WRITER: &str = "No effect; records are durable without replicas.";
 const OWN_FLUSH: &str = "No effect; records are flushed when producers wait for acknowledgements.";
+const TIERED: &str = "No effect; there is no tiered storage.";
+const OLD_FORMATS: &str = "No effect; records always have format 2. Kafka 4.0 removed this config.";
+const ONLY_DEFAULT: &str = "Only the default is accepted, so that topic definitions from Kafka can be used.";
+/// Kafka's default of `max.decompressed.message.bytes`, the size of Java's largest array.
+const NO_RECORD_LIMIT: &str = "2147483639";
 const GZIP_LEVEL: &str = "Level for compressing batches when `compression.type` is `gzip`; -1 is the codec's default.";
 const LZ4_LEVEL: &str = "No effect; batches are compressed with lz4's fast mode, as with Kafka's default level.";
 const ZSTD_LEVEL: &str = "Level for compressing batches when `compression.type` is `zstd`.";
@@ -88,10 +97,23 @@ const STRATEGIES: &[&str] = &[
     "io.confluent.kafka.serializers.subject.RecordNameStrategy",
 ];
 
+/// Beginnings of the configs that are described only if they are set: some releases of Apache Kafka refuse them, and
+/// tools copy configs there.
+const DESCRIBED_IF_SET: &[&str] = &[
+    "confluent.",
+    "errors.deadletterqueue.",
+    "local.retention.",
+    "max.decompressed.",
+    "message.downconversion.",
+    "message.format.",
+    "message.timestamp.difference.",
+    "remote.",
+];
+
 /// Every topic config, by name.
 pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
     use ConfigType::*;
-    use ValidValues::{ListOf, Number, NumberOr, OneOf, Ratio, ThrottledReplicas};
+    use ValidValues::{ListOf, Number, NumberOr, OneOf, Ratio, ThrottledReplicas, Unsupported};
     &[
         config(
             "cleanup.policy",
@@ -126,6 +148,14 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "Time for which a compacted topic keeps tombstones, so that slow consumers see the deletion (ms).",
         ),
         config(
+            "errors.deadletterqueue.group.enable",
+            "",
+            Boolean,
+            "false",
+            Unsupported("false", "share groups"),
+            ONLY_DEFAULT,
+        ),
+        config(
             "file.delete.delay.ms",
             "log.segment.delete.delay.ms",
             Long,
@@ -145,6 +175,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "No effect; the broker chooses the density of its indexes.",
         ),
         config("leader.replication.throttled.replicas", "", List, "", ThrottledReplicas, THROTTLED),
+        config("local.retention.bytes", "", Long, "-2", Number(-2, LONG), TIERED),
+        config("local.retention.ms", "", Long, "-2", Number(-2, LONG), TIERED),
         config(
             "max.compaction.lag.ms",
             "log.cleaner.max.compaction.lag.ms",
@@ -154,6 +186,14 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "Maximum time before a record of a compacted topic is compacted (ms).",
         ),
         config(
+            "max.decompressed.message.bytes",
+            "",
+            Int,
+            NO_RECORD_LIMIT,
+            Unsupported(NO_RECORD_LIMIT, "a topic's own limit for decompressed records"),
+            ONLY_DEFAULT,
+        ),
+        config(
             "max.message.bytes",
             "message.max.bytes",
             Int,
@@ -161,6 +201,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             Number(0, INT),
             "Maximum size of a record batch as sent by the producer (bytes).",
         ),
+        config("message.downconversion.enable", "", Boolean, "true", ValidValues::Boolean, OLD_FORMATS),
+        config("message.format.version", "", String, "3.0-IV1", ValidValues::Any, OLD_FORMATS),
         config(
             "message.timestamp.after.max.ms",
             "log.message.timestamp.after.max.ms",
@@ -176,6 +218,17 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             LONG_MAX,
             Number(0, LONG),
             "How far a record's own timestamp may be behind the broker's clock.",
+        ),
+        config(
+            "message.timestamp.difference.max.ms",
+            "",
+            Long,
+            LONG_MAX,
+            Unsupported(
+                LONG_MAX,
+                "this predecessor of message.timestamp.before.max.ms and message.timestamp.after.max.ms",
+            ),
+            ONLY_DEFAULT,
         ),
         config(
             "message.timestamp.type",
@@ -201,7 +254,14 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             Number(0, LONG),
             "Minimum time before a record of a compacted topic is compacted (ms).",
         ),
-        config("min.insync.replicas", "min.insync.replicas", Int, "1", Number(1, INT), ONE_WRITER),
+        config(
+            "min.insync.replicas",
+            "min.insync.replicas",
+            Int,
+            "1",
+            Number(1, INT),
+            "No effect; records are durable without replicas. Described as 1 with `mask_min_insync_replicas`.",
+        ),
         config(
             "preallocate",
             "log.preallocate",
@@ -210,6 +270,11 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             ValidValues::Boolean,
             "No effect; segment files grow as they are written.",
         ),
+        config("remote.copy.lag.bytes", "", Long, "-1", Number(-1, LONG), TIERED),
+        config("remote.copy.lag.ms", "", Long, "0", Number(-1, LONG), TIERED),
+        config("remote.log.copy.disable", "", Boolean, "false", ValidValues::Boolean, TIERED),
+        config("remote.log.delete.on.disable", "", Boolean, "false", ValidValues::Boolean, TIERED),
+        config("remote.storage.enable", "", Boolean, "false", Unsupported("false", "tiered storage"), ONLY_DEFAULT),
         config(
             "retention.bytes",
             "log.retention.bytes",
@@ -266,7 +331,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             Boolean,
             "false",
             ValidValues::Boolean,
-            ONE_WRITER,
+            "No effect; records are durable without replicas.",
         ),
     ]
 };
@@ -337,6 +402,11 @@ pub fn check_value(name: &str, kind: ConfigType, valid: ValidValues, value: &str
                 return Err(format!("Invalid value {item} for configuration {name}: {message}"));
             }
             Ok(())
+        }
+        ValidValues::Any => Ok(()),
+        ValidValues::Unsupported(accepted, _) if text.eq_ignore_ascii_case(accepted) => Ok(()),
+        ValidValues::Unsupported(accepted, feature) => {
+            invalid(&format!("Lockgate does not support {feature}; remove the config, or set it to {accepted}"))
         }
         ValidValues::ThrottledReplicas => {
             let pair = |item: &str| {
@@ -438,9 +508,9 @@ pub fn effective_configs<'a>(
     defaults: &TopicDefaults<'a>,
 ) -> impl Iterator<Item = EffectiveConfig<'a>> {
     let all = TOPIC_CONFIGS.iter().map(move |config| EffectiveConfig::of(config, configs, defaults));
-    // Tools copy configs to Apache Kafka, which refuses these.
     all.filter(|effective| {
-        effective.source != ConfigSource::Default || !effective.config.name.starts_with("confluent.")
+        effective.source != ConfigSource::Default
+            || !DESCRIBED_IF_SET.iter().any(|start| effective.config.name.starts_with(start))
     })
 }
 
@@ -613,6 +683,49 @@ mod tests {
             assert_eq!(validate(name, value), Ok(()));
         }
         assert!(validate("leader.replication.throttled.replicas", "0-1").is_err());
+    }
+
+    #[test]
+    fn kafkas_configs_that_ask_for_nothing_are_accepted_and_described_only_if_set() {
+        let none = BTreeMap::new();
+        let defaults = TopicDefaults { file: &none, dynamic: &none };
+        let described = |configs: &BTreeMap<String, String>, name: &str| {
+            effective_configs(configs, &defaults)
+                .find(|found| found.config.name == name)
+                .map(|found| found.value.to_owned())
+        };
+        for (name, value) in [
+            ("errors.deadletterqueue.group.enable", "false"),
+            ("local.retention.bytes", "-2"),
+            ("local.retention.ms", "1000"),
+            ("max.decompressed.message.bytes", "2147483639"),
+            ("message.downconversion.enable", "true"),
+            ("message.format.version", "2.8-IV1"),
+            ("message.timestamp.difference.max.ms", "9223372036854775807"),
+            ("remote.copy.lag.bytes", "-1"),
+            ("remote.copy.lag.ms", "0"),
+            ("remote.log.copy.disable", "false"),
+            ("remote.log.delete.on.disable", "false"),
+            ("remote.storage.enable", "False"),
+        ] {
+            assert_eq!(validate(name, value), Ok(()));
+            let configs = map(&[(name, value)]);
+            assert_eq!(log_config(&configs, &defaults, false), LogConfig::default(), "{name}");
+            assert_eq!((described(&configs, name).as_deref(), described(&none, name)), (Some(value), None));
+        }
+    }
+
+    #[test]
+    fn values_that_ask_for_an_unsupported_feature_are_refused_with_its_name() {
+        for (name, value, part) in [
+            ("remote.storage.enable", "true", "does not support tiered storage; remove the config, or set it to false"),
+            ("errors.deadletterqueue.group.enable", "true", "share groups"),
+            ("max.decompressed.message.bytes", "1000", "limit for decompressed records"),
+            ("message.timestamp.difference.max.ms", "1000", "message.timestamp.before.max.ms"),
+        ] {
+            let message = validate(name, value).expect_err("refused");
+            assert!(message.contains(part), "{message}");
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! runtime are the defaults of topics, see [`lockgate_catalog::topic_config`].
 
 use lockgate_catalog::topic_config::ConfigType;
+use lockgate_coordinator::group::limits::MAX_OFFSET_METADATA_BYTES;
 
 use super::{Config, ListenerSettings, SaslMechanism, SecurityProtocol};
 
@@ -47,6 +48,72 @@ const FIXED: &[(&str, ConfigType, ReadSetting, &str)] = &[
     ("default.replication.factor", ConfigType::Int, |_| "1".to_owned(), "Default replication factor of new topics."),
     ("delete.topic.enable", ConfigType::Boolean, |_| "true".to_owned(), "Topics can be deleted."),
     (
+        "group.consumer.assignors",
+        ConfigType::List,
+        |config| config.groups.consumer_assignors.join(","),
+        "Server-side assignors (setting `groups.consumer_assignors`).",
+    ),
+    (
+        "group.consumer.heartbeat.interval.ms",
+        ConfigType::Int,
+        |config| config.groups.consumer_heartbeat_interval_ms.to_string(),
+        "Heartbeat interval with the consumer protocol (setting `groups.consumer_heartbeat_interval_ms`).",
+    ),
+    (
+        "group.consumer.max.size",
+        ConfigType::Int,
+        |config| config.groups.consumer_max_size.to_string(),
+        "Members of a group with the consumer protocol (setting `groups.consumer_max_size`).",
+    ),
+    (
+        "group.consumer.migration.policy",
+        ConfigType::String,
+        |config| format!("{:?}", config.groups.consumer_migration_policy).to_lowercase(),
+        "How groups may change their protocol (setting `groups.consumer_migration_policy`).",
+    ),
+    (
+        "group.consumer.regex.refresh.interval.ms",
+        ConfigType::Int,
+        |config| config.groups.consumer_regex_refresh_interval_ms.to_string(),
+        "How often subscriptions by pattern are resolved (setting `groups.consumer_regex_refresh_interval_ms`).",
+    ),
+    (
+        "group.consumer.session.timeout.ms",
+        ConfigType::Int,
+        |config| config.groups.consumer_session_timeout_ms.to_string(),
+        "Session timeout with the consumer protocol (setting `groups.consumer_session_timeout_ms`).",
+    ),
+    (
+        "group.initial.rebalance.delay.ms",
+        ConfigType::Int,
+        |config| config.groups.initial_rebalance_delay_ms.to_string(),
+        "Delay of the first rebalance of an empty group (setting `groups.initial_rebalance_delay_ms`).",
+    ),
+    (
+        "group.max.session.timeout.ms",
+        ConfigType::Int,
+        |config| config.groups.max_session_timeout_ms.to_string(),
+        "Maximum session timeout of members (setting `groups.max_session_timeout_ms`).",
+    ),
+    (
+        "group.max.size",
+        ConfigType::Int,
+        |config| config.groups.max_size.to_string(),
+        "Members of a group with the classic protocol (setting `groups.max_size`).",
+    ),
+    (
+        "group.min.session.timeout.ms",
+        ConfigType::Int,
+        |config| config.groups.min_session_timeout_ms.to_string(),
+        "Minimum session timeout of members (setting `groups.min_session_timeout_ms`).",
+    ),
+    (
+        "inter.broker.protocol.version",
+        ConfigType::String,
+        |_| "4.0-IV3".to_owned(),
+        "The release in the feature `metadata.version`, for tools that look for it here.",
+    ),
+    (
         "listener.security.protocol.map",
         ConfigType::String,
         |config| {
@@ -74,6 +141,16 @@ const FIXED: &[(&str, ConfigType, ReadSetting, &str)] = &[
         "How often partitions are checked for retention (setting `maintenance_interval_ms`).",
     ),
     (
+        "max.connection.creation.rate",
+        ConfigType::Int,
+        |config| match config.limits.connection_creation_rate {
+            // Kafka's value for no limit.
+            0 => i32::MAX.to_string(),
+            rate => rate.to_string(),
+        },
+        "New connections per second (setting `limits.connection_creation_rate`).",
+    ),
+    (
         "max.connections",
         ConfigType::Int,
         |config| config.limits.connections.to_string(),
@@ -91,6 +168,24 @@ const FIXED: &[(&str, ConfigType, ReadSetting, &str)] = &[
         ConfigType::Int,
         |config| config.default_partitions.to_string(),
         "Default number of partitions of new topics (setting `default_partitions`).",
+    ),
+    (
+        "offset.metadata.max.bytes",
+        ConfigType::Int,
+        |_| MAX_OFFSET_METADATA_BYTES.to_string(),
+        "Longest metadata of a committed offset.",
+    ),
+    (
+        "offsets.retention.check.interval.ms",
+        ConfigType::Long,
+        |config| config.groups.offsets_retention_check_interval_ms.to_string(),
+        "How often offsets are checked for expiry (setting `groups.offsets_retention_check_interval_ms`).",
+    ),
+    (
+        "offsets.retention.minutes",
+        ConfigType::Int,
+        |config| config.groups.offsets_retention_minutes.to_string(),
+        "Time after which committed offsets expire (setting `groups.offsets_retention_minutes`).",
     ),
     (
         "queued.max.request.bytes",
@@ -116,6 +211,18 @@ const FIXED: &[(&str, ConfigType, ReadSetting, &str)] = &[
         |config| config.super_users.join(";"),
         "Principals that need no ACL (setting `super_users`).",
     ),
+    (
+        "transaction.max.timeout.ms",
+        ConfigType::Int,
+        |config| config.transactions.max_timeout_ms.to_string(),
+        "Maximum transaction timeout of producers (setting `transactions.max_timeout_ms`).",
+    ),
+    (
+        "transactional.id.expiration.ms",
+        ConfigType::Int,
+        |config| config.transactions.id_expiration_ms.to_string(),
+        "Time after which an unused transactional id expires (setting `transactions.id_expiration_ms`).",
+    ),
 ];
 
 /// All fixed configs of a broker, sorted by name.
@@ -133,6 +240,12 @@ pub fn fixed(config: &Config) -> impl Iterator<Item = FixedConfig> {
 /// Whether there is a fixed config with this name.
 pub fn is_fixed(name: &str) -> bool {
     FIXED.iter().any(|(known, ..)| *known == name)
+}
+
+/// The setting of the config file that a fixed config reports, as its documentation names it.
+pub fn setting_of(name: &str) -> Option<&'static str> {
+    let (.., doc) = FIXED.iter().find(|(known, ..)| *known == name)?;
+    doc.split_once("(setting `")?.1.strip_suffix("`).")
 }
 
 fn joined(items: impl Iterator<Item = String>) -> String {
@@ -179,6 +292,9 @@ mod tests {
         assert_eq!(find("advertised.listeners").value, "clients://broker.example.com:9093");
         assert_eq!(find("listener.security.protocol.map").value, "clients:SASL_SSL");
         assert_eq!(find("sasl.enabled.mechanisms").value, "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN");
+        assert_eq!(find("transaction.max.timeout.ms").value, "900000");
+        assert_eq!(find("group.min.session.timeout.ms").value, "6000");
+        assert_eq!(find("group.consumer.migration.policy").value, "bidirectional");
         assert!(is_fixed("super.users") && !is_fixed("log.retention.ms"));
         assert!(FIXED.is_sorted_by_key(|(name, ..)| *name));
     }

@@ -41,6 +41,8 @@ pub struct Config {
     pub auto_create_topics: bool,
     /// Number of partitions of topics that are created without one.
     pub default_partitions: i32,
+    /// Whether `min.insync.replicas` is described as 1. By default as decided when the cluster was created.
+    pub mask_min_insync_replicas: Option<bool>,
     /// Principals that need no ACLs, such as `User:admin`.
     pub super_users: Vec<String>,
     /// Time after which clients with SASL have to authenticate again (milliseconds). 0 disables this.
@@ -347,6 +349,7 @@ impl Default for Config {
             reserve_bytes: 256 << 20,
             auto_create_topics: false,
             default_partitions: 1,
+            mask_min_insync_replicas: None,
             super_users: vec!["User:admin".to_owned(), "User:terraform".to_owned()],
             connections_max_reauth_ms: 0,
             maintenance_interval_ms: 15_000,

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use lockgate_common::text;
 use toml::{Table, Value};
 
-use super::{ClusterSettings, Config, HttpSettings, ListenerSettings, OauthBearerSettings, validate};
+use super::{ClusterSettings, Config, HttpSettings, ListenerSettings, OauthBearerSettings, kafka_configs, validate};
 
 /// Prefix of variables that override settings: `LOCKGATE_LIMITS__CONNECTIONS` is `limits.connections`.
 const ENV_PREFIX: &str = "LOCKGATE_";
@@ -124,6 +124,7 @@ pub(super) fn all_settings() -> Table {
         http,
         schema_registry,
         cluster,
+        mask_min_insync_replicas: Some(true),
         ..Config::default()
     })
     .expect("settings can be serialized as TOML")
@@ -144,7 +145,7 @@ fn report_unknown_keys(
     for (key, value) in table {
         let full = join(prefix, key);
         let Some(known) = settings.get(key) else {
-            let nearest = suggest_key(prefix, key, settings);
+            let nearest = kafka_name_hint(&full, value).unwrap_or_else(|| suggest_key(prefix, key, settings));
             problems.push(format!("{} is not a setting{nearest}", origin.describe(&full)));
             continue;
         };
@@ -172,6 +173,15 @@ fn report_unknown_keys(
             }
             _ => {}
         }
+    }
+}
+
+/// The end of a sentence about an unknown key that is Kafka's name of a setting. Without quotes, TOML makes nested
+/// tables of such a name.
+fn kafka_name_hint(key: &str, value: &Value) -> Option<String> {
+    match value {
+        Value::Table(inner) => inner.iter().find_map(|(name, value)| kafka_name_hint(&join(key, name), value)),
+        _ => kafka_configs::setting_of(key).map(|setting| format!("; Kafka's `{key}` is `{setting}` here")),
     }
 }
 

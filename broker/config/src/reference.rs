@@ -37,6 +37,11 @@ const GENERAL: &[Setting] = &[
     ),
     setting("auto_create_topics", "Whether a Metadata request for a missing topic creates it."),
     setting("default_partitions", "Number of partitions of topics that are created without one."),
+    setting(
+        "mask_min_insync_replicas",
+        "Whether `min.insync.replicas` is [described as 1](topic-configs.md#mininsyncreplicas), so that tools do not take \
+         partitions for under-replicated. By default true, except in clusters and data folders that release 0.1.0 created.",
+    ),
     setting("super_users", "Principals that need no ACLs."),
     setting(
         "connections_max_reauth_ms",
@@ -384,6 +389,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::kafka_configs;
     use crate::load::all_settings;
 
     #[test]
@@ -404,6 +410,26 @@ mod tests {
             .flat_map(|(section, _, settings)| settings.iter().map(move |setting| format!("{section}.{}", setting.key)))
             .collect();
         assert_eq!(explained, known);
+    }
+
+    #[test]
+    fn kafkas_names_of_settings_are_fixed_configs_of_these_settings() {
+        let mut keys = BTreeSet::new();
+        for (section, _, settings) in SECTIONS {
+            for setting in *settings {
+                let key = format!("{section}.{}", setting.key).trim_start_matches('.').to_owned();
+                let name = setting.doc.split_once("Kafka's `").and_then(|(_, rest)| rest.split_once('`'));
+                if let Some((name, _)) = name.filter(|_| ["", "limits", "groups", "transactions"].contains(section)) {
+                    assert_eq!(kafka_configs::setting_of(name), Some(&*key), "{name}");
+                }
+                keys.insert(key);
+            }
+        }
+        for setting in
+            kafka_configs::fixed(&Config::default()).filter_map(|fixed| kafka_configs::setting_of(fixed.name))
+        {
+            assert!(keys.contains(setting), "{setting}");
+        }
     }
 
     #[test]

@@ -28,6 +28,17 @@ fn empty_file_loads_defaults() {
 }
 
 #[test]
+fn error_for_kafkas_name_of_a_setting_names_the_setting() {
+    for text in ["transaction.max.timeout.ms = 1", "'transaction.max.timeout.ms' = 1"] {
+        let problem = problem(text);
+        assert!(
+            problem.ends_with("Kafka's `transaction.max.timeout.ms` is `transactions.max_timeout_ms` here"),
+            "{problem}"
+        );
+    }
+}
+
+#[test]
 fn load_accepts_utf8_with_mark_and_utf16() {
     let text = "# Größe\r\nnode_id = 7\r\n";
     let utf16: Vec<u8> = "\u{feff}".encode_utf16().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect();

@@ -113,7 +113,7 @@ impl Authentication {
             return Err(ProtocolError::NotAuthenticated(request.api.key));
         }
         match request.api.key {
-            ApiKey::ApiVersions => Ok(api_versions_response(&request)?.into()),
+            ApiKey::ApiVersions => Ok(api_versions_response(&request, services)?.into()),
             ApiKey::SaslHandshake => self.handshake(&request, info, services),
             _ => self.token(&request, info, services).await,
         }
@@ -129,7 +129,7 @@ impl Authentication {
         let is_too_early =
             self.last_reauthentication.is_some_and(|last| last.elapsed() < limits::REAUTHENTICATION_INTERVAL);
         if info.sasl.is_none() || is_too_early {
-            return Ok(respond_after_authentication(request)?.into());
+            return Ok(respond_after_authentication(request, services)?.into());
         }
         self.last_reauthentication = Some(Instant::now());
         self.exchange = SaslExchange::start(info, services);
@@ -142,7 +142,9 @@ impl Authentication {
         info: &ConnectionInfo,
         services: &Services,
     ) -> Result<AuthenticationResponse, ProtocolError> {
-        let Some(exchange) = &mut self.exchange else { return Ok(respond_after_authentication(request)?.into()) };
+        let Some(exchange) = &mut self.exchange else {
+            return Ok(respond_after_authentication(request, services)?.into());
+        };
         let handshake: SaslHandshakeRequest = request.decode()?;
         let mechanisms = exchange.sasl.mechanisms().map(StrBytes::from_static_str).collect();
         let mut response = SaslHandshakeResponse::default().with_mechanisms(mechanisms);
@@ -171,7 +173,7 @@ impl Authentication {
         services: &Services,
     ) -> Result<AuthenticationResponse, ProtocolError> {
         if self.exchange.is_none() {
-            return Ok(respond_after_authentication(request)?.into());
+            return Ok(respond_after_authentication(request, services)?.into());
         }
         let message: SaslAuthenticateRequest = request.decode()?;
         let response = SaslAuthenticateResponse::default();
@@ -248,11 +250,14 @@ impl SaslExchange {
 }
 
 /// The response to ApiVersions and SASL requests when no exchange is in progress.
-pub(super) fn respond_after_authentication(request: &EncodedRequest) -> Result<EncodedResponse, ProtocolError> {
+pub(super) fn respond_after_authentication(
+    request: &EncodedRequest,
+    services: &Services,
+) -> Result<EncodedResponse, ProtocolError> {
     let error = ResponseError::IllegalSaslState;
     let message = StrBytes::from_static_str("this connection needs no (further) authentication");
     match request.api.key {
-        ApiKey::ApiVersions => api_versions_response(request),
+        ApiKey::ApiVersions => api_versions_response(request, services),
         ApiKey::SaslHandshake => {
             let response = SaslHandshakeResponse::default().with_error_code(error.code());
             encode(&response, request.version, request.correlation_id)

@@ -176,7 +176,7 @@ impl<T: Transport> Connection<T> {
                 PendingResponse { blocks_next: verifies_transaction, ..PendingResponse::new(api.key, response) }
             }
             Handler::Authentication => {
-                let response = respond_after_authentication(&request).map(ThrottledResponse::from);
+                let response = respond_after_authentication(&request, &self.services).map(ThrottledResponse::from);
                 PendingResponse::new(api.key, Box::pin(ready(response)))
             }
             Handler::Fetch | Handler::Service => {

@@ -4,12 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use kafka_protocol::messages::{ApiVersionsRequest, ProduceRequest};
+use kafka_protocol::messages::{ApiVersionsResponse, ProduceRequest};
 use lockgate_catalog::quota::QuotaKey;
 use lockgate_protocol::api::OnDisconnect;
+use lockgate_protocol::api_versions::{encode_response, expected_broker};
 use lockgate_protocol::throttle::set_throttle_time;
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
-use lockgate_service::{ProduceProgress, RequestContext, Services, ThrottledResponse, api_versions, dispatch, produce};
+use lockgate_service::{
+    ProduceProgress, RequestContext, Services, ThrottledResponse, api_versions, check_expected_broker, dispatch,
+    produce,
+};
 use tokio::time::Instant;
 
 use super::measured_future::MeasuredFuture;
@@ -123,11 +127,17 @@ pub(super) fn start_produce(
 }
 
 /// The response to ApiVersions. An unknown version is answered in version 0, with the list of known ones.
-pub(super) fn api_versions_response(request: &EncodedRequest) -> Result<EncodedResponse, ProtocolError> {
-    let is_supported = request.has_supported_version();
-    let version = if is_supported { request.version } else { 0 };
-    if is_supported {
-        request.decode::<ApiVersionsRequest>()?;
+pub(super) fn api_versions_response(
+    request: &EncodedRequest,
+    services: &Services,
+) -> Result<EncodedResponse, ProtocolError> {
+    if !request.has_supported_version() {
+        return encode(&api_versions(0, false), 0, request.correlation_id);
     }
-    encode(&api_versions(version, is_supported), version, request.correlation_id)
+    let (cluster, expected) = (&services.cluster, expected_broker(request)?);
+    let response = match check_expected_broker(expected, &cluster.id, cluster.membership.id()) {
+        Ok(()) => api_versions(request.version, true),
+        Err(error) => ApiVersionsResponse::default().with_error_code(error.code()),
+    };
+    encode_response(&response, request.version, request.correlation_id)
 }

@@ -9,7 +9,7 @@ use kafka_protocol::messages::ApiKey;
 ///
 /// Versions are listed when they are implemented and tested, at most those in the message's `VERSIONS`.
 /// `ApiKey::valid_versions()` of kafka-protocol 0.18 also reports versions that it cannot decode: OffsetCommit and
-/// OffsetFetch above 9, InitProducerId above 5.
+/// OffsetFetch above 9, InitProducerId above 5. ApiVersions 5 is decoded by [`crate::api_versions`].
 #[macro_export]
 macro_rules! for_each_api {
     ($callback:ident) => {
@@ -31,7 +31,7 @@ macro_rules! for_each_api {
         [DescribeGroups                0..=6   Service         SinceV1     Sequential  Cancel  Allowed  DescribeGroupsRequest]
         [ListGroups                    0..=5   Service         SinceV1     Sequential  Cancel  Allowed  ListGroupsRequest]
         [SaslHandshake                 0..=1   Authentication  Absent      Sequential  Cancel  Refused  SaslHandshakeRequest]
-        [ApiVersions                   0..=4   Authentication  AtEnd       Sequential  Cancel  Refused  ApiVersionsRequest]
+        [ApiVersions                   0..=5   Authentication  AtEnd       Sequential  Cancel  Refused  ApiVersionsRequest]
         [CreateTopics                  2..=7   Service         SinceV2     Sequential  Finish  Refused  CreateTopicsRequest]
         [DeleteTopics                  1..=6   Service         SinceV1     Sequential  Finish  Refused  DeleteTopicsRequest]
         [DeleteRecords                 0..=2   Service         SinceV0     Sequential  Finish  Allowed  DeleteRecordsRequest]
@@ -183,6 +183,9 @@ pub fn fuzz_request(frame: &[u8]) {
     let Ok(request) = super::EncodedRequest::parse(bytes::Bytes::copy_from_slice(frame)) else { return };
     if !request.has_supported_version() {
         return;
+    }
+    if request.api.key == ApiKey::ApiVersions {
+        return drop(super::api_versions::expected_broker(&request));
     }
     macro_rules! decode {
         ($([$key:ident $min:literal..=$max:literal $handler:ident $throttle_time:ident $pipelining:ident

@@ -4,6 +4,7 @@
 //! responses are encoded here, so that records stay in files or shared buffers until they are sent.
 
 pub mod api;
+pub mod api_versions;
 pub mod features;
 pub mod fetch;
 mod request;

@@ -6,6 +6,7 @@
 use lockgate_common::limits::REQUEST_ELEMENTS;
 use thiserror::Error;
 
+use super::api_versions;
 use super::schema_table::request_schema;
 
 /// Last version of fields that still exist.
@@ -96,7 +97,8 @@ pub(super) struct RequestSchema {
 
 /// Checks a request body before it is decoded.
 pub fn check(key: i16, version: i16, body: &[u8]) -> Result<(), MalformedRequest> {
-    let known = request_schema(key).filter(|schema| schema.first <= version && version <= schema.last);
+    let has_version = |schema: &RequestSchema| schema.first <= version && version <= schema.last;
+    let known = request_schema(key).filter(has_version).or_else(|| api_versions::schema(key).filter(has_version));
     let schema = known.ok_or(MalformedRequest::UnknownVersion { key, version })?;
     let mut checker = SchemaChecker::new(body, version, version >= schema.flexible);
     checker.check_fields(schema.fields)?;
@@ -131,7 +133,7 @@ pub fn check_header(header_version: i16, frame: &[u8]) -> Result<usize, Malforme
     Ok(frame.len() - checker.rest.len())
 }
 
-struct SchemaChecker<'a> {
+pub(super) struct SchemaChecker<'a> {
     rest: &'a [u8],
     version: i16,
     flexible: bool,
@@ -139,7 +141,7 @@ struct SchemaChecker<'a> {
 }
 
 impl<'a> SchemaChecker<'a> {
-    fn new(rest: &'a [u8], version: i16, flexible: bool) -> Self {
+    pub(super) fn new(rest: &'a [u8], version: i16, flexible: bool) -> Self {
         Self { rest, version, flexible, elements_left: REQUEST_ELEMENTS }
     }
 
@@ -247,7 +249,7 @@ impl<'a> SchemaChecker<'a> {
     }
 
     /// The length of a string, of bytes or of an array; `None` for null. `width` is its size in versions that are not flexible.
-    fn read_length(
+    pub(super) fn read_length(
         &mut self,
         name: &'static str,
         nullable: bool,
@@ -289,13 +291,13 @@ impl<'a> SchemaChecker<'a> {
         std::str::from_utf8(bytes).map(drop).map_err(|_| MalformedRequest::Text { field })
     }
 
-    fn read_array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], MalformedRequest> {
+    pub(super) fn read_array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], MalformedRequest> {
         let (head, rest) = self.rest.split_first_chunk().ok_or(MalformedRequest::Truncated { field })?;
         self.rest = rest;
         Ok(*head)
     }
 
-    fn take_bytes(&mut self, field: &'static str, size: usize) -> Result<&'a [u8], MalformedRequest> {
+    pub(super) fn take_bytes(&mut self, field: &'static str, size: usize) -> Result<&'a [u8], MalformedRequest> {
         let (head, rest) = self.rest.split_at_checked(size).ok_or(MalformedRequest::Truncated { field })?;
         self.rest = rest;
         Ok(head)

@@ -79,6 +79,7 @@ pub(super) fn build(
             authorizer: Authorizer::new(&config.super_users, Arc::new(AuditLog::new(clock.clone()))),
             quotas,
             fetch_sessions: Default::default(),
+            missing_topics: Default::default(),
         },
         admin: AdminServices {
             control: cluster_control(config, clock, storage),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use lockgate_bucket::{Bucket, ClusterUrl};
-use lockgate_catalog::topic_config::{TopicDefaults, log_config};
+use lockgate_catalog::topic_config::{TopicDefaults, log_config, min_insync};
 use lockgate_catalog::{CATALOG_PARTITION, Catalog, CatalogImage, PartitionCatalogLog};
 use lockgate_cluster::runtime::{AdvertisedListeners, ClusterBootstrap, JoinedCluster};
 use lockgate_cluster_state::Address;
@@ -76,6 +76,7 @@ impl BrokerStorage {
         let trust = Arc::new(trust::open_in_folder(&config.data, certificate_names, clock.clone()).await?);
         let store = open_store(config, file_system, clock.clone(), metrics)?;
         let (catalog, logs) = open_catalog(config, store.clone(), clock).await?;
+        min_insync::mask_in_new_catalog(&catalog).await.context("writing the catalog")?;
         trust.install_users(&catalog).await?;
         let membership = Membership::single_broker(config.node_id);
         Ok(Self { trust, store, catalog, logs, membership, joined: None })

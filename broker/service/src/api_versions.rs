@@ -5,6 +5,7 @@ use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_protocol::api::APIS;
+use lockgate_protocol::api_versions::ExpectedBroker;
 use lockgate_protocol::features::FEATURES;
 
 /// First version with features.
@@ -39,13 +40,37 @@ pub fn api_versions(version: i16, is_supported: bool) -> ApiVersionsResponse {
         .with_finalized_features(finalized.collect())
 }
 
+/// Tells a client to bootstrap again if it has reached another broker than it expects (KIP-1242): ids and addresses of
+/// brokers are reused.
+pub fn check_expected_broker(expected: ExpectedBroker, cluster_id: &str, node_id: i32) -> Result<(), ResponseError> {
+    match (expected.cluster_id, expected.node_id) {
+        (None, None) => Ok(()),
+        (Some(cluster), Some(node)) if cluster == cluster_id.as_bytes() && node == node_id => Ok(()),
+        (Some(_), Some(_)) => Err(ResponseError::RebootstrapRequired),
+        (Some(_), None) | (None, Some(_)) => Err(ResponseError::InvalidRequest),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
-    use kafka_protocol::messages::ApiVersionsRequest;
+    use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
     use kafka_protocol::protocol::{Encodable, Message};
 
     use super::*;
+
+    #[test]
+    fn metadata_version_is_that_of_kafka_4_and_cannot_be_updated() {
+        for version in [3, 4, 5] {
+            let response = api_versions(version, true);
+            let finalized = response.finalized_features.iter().find(|feature| &*feature.name == "metadata.version");
+            assert_eq!(finalized.map(|feature| feature.max_version_level), Some(25));
+            let supported = response.supported_features.iter().find(|feature| &*feature.name == "metadata.version");
+            assert_eq!(supported.map(|feature| (feature.min_version, feature.max_version)), Some((25, 25)));
+            let unserved = [ApiKey::UpdateFeatures as i16, ApiKey::DescribeQuorum as i16];
+            assert!(!response.api_keys.iter().any(|api| unserved.contains(&api.api_key)));
+        }
+    }
 
     #[test]
     fn api_versions_response_fits_every_version() {

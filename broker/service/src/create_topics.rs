@@ -9,6 +9,7 @@ use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::{ResponseError, messages};
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_catalog::topic_config::min_insync;
 use lockgate_catalog::{Topic, topic_config};
 
 use super::topics::{self, NewTopic, TopicError};
@@ -141,9 +142,12 @@ fn effective_configs(services: &Services, topic: &Topic) -> Vec<CreatableTopicCo
     let image = services.cluster.catalog.image();
     let defaults = services.topic_defaults(&image);
     let configs = topic_config::effective_configs(&topic.configs, &defaults).map(|effective| {
+        let setting = services.config.mask_min_insync_replicas;
+        let is_masked = min_insync::is_masked(effective.config.name, effective.value, setting, &image);
+        let value = if is_masked { min_insync::MASKED_VALUE } else { effective.value };
         CreatableTopicConfigs::default()
             .with_name(StrBytes::from_static_str(effective.config.name))
-            .with_value(Some(StrBytes::from_string(effective.value.to_owned())))
+            .with_value(Some(StrBytes::from_string(value.to_owned())))
             .with_read_only(false)
             .with_config_source(effective.source as i8)
             .with_is_sensitive(false)

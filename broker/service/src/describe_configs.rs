@@ -12,7 +12,7 @@ use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::group_config::{self, GROUP_CONFIGS};
 use lockgate_catalog::topic_config::{
-    ConfigDefinition, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicDefaults, effective_configs,
+    ConfigDefinition, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicDefaults, effective_configs, min_insync,
 };
 use lockgate_config::Config;
 use lockgate_config::kafka_configs;
@@ -87,26 +87,25 @@ fn describe_resource(
     let is_requested = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| &**key == name));
     let defaults = TopicDefaults { file: &config.topic_defaults, dynamic: &image.broker_configs };
     let dynamic = TOPIC_CONFIGS.iter().filter(|known| is_requested(known.broker_name) && !known.broker_name.is_empty());
+    let finish = |described: ConfigDescription| described.into_masked_result(config, image, options);
     Ok(match find_resource(image, node_id, requested.resource_type, &requested.resource_name)? {
         Resource::Topic(topic) => {
             let known = effective_configs(&topic.configs, &defaults)
                 .map(|effective| effective.config)
                 .filter(|known| is_requested(known.name));
             let own = Some(&topic.configs);
-            known
-                .map(|known| describe_own_config(own, ConfigSource::Topic, known, &defaults).into_result(options))
-                .collect()
+            known.map(|known| finish(describe_own_config(own, ConfigSource::Topic, known, &defaults))).collect()
         }
         Resource::Broker => {
             // In a cluster, the controller assigns the id.
             let config = &Config { node_id, ..config.clone() };
             let fixed = kafka_configs::fixed(config).filter(|fixed| is_requested(fixed.name));
             let fixed = fixed.map(|fixed| describe_fixed_config(fixed).into_result(options));
-            fixed.chain(dynamic.map(|known| describe_broker_config(known, &defaults).into_result(options))).collect()
+            fixed.chain(dynamic.map(|known| finish(describe_broker_config(known, &defaults)))).collect()
         }
         Resource::BrokerDefaults => {
             let set = dynamic.filter(|known| image.broker_configs.contains_key(known.broker_name));
-            set.map(|known| describe_broker_config(known, &defaults).into_result(options)).collect()
+            set.map(|known| finish(describe_broker_config(known, &defaults))).collect()
         }
         Resource::Group(group) => {
             let file = group_config::from_file(config.groups.consumer_times());
@@ -158,6 +157,24 @@ fn describe_fixed_config(fixed: FixedConfig) -> ConfigDescription {
 }
 
 impl ConfigDescription {
+    /// A masked value follows as the second synonym.
+    fn into_masked_result(
+        mut self,
+        config: &Config,
+        image: &CatalogImage,
+        options: DescribeOptions,
+    ) -> DescribeConfigsResourceResult {
+        let is_masked = |value: &str| min_insync::is_masked(self.name, value, config.mask_min_insync_replicas, image);
+        let Some((source, _, value)) = self.values.first_mut().filter(|(.., value)| is_masked(value)) else {
+            return self.into_result(options);
+        };
+        let configured = std::mem::replace(value, min_insync::MASKED_VALUE.to_owned());
+        let configured = (*source, min_insync::CONFIGURED_SYNONYM, configured);
+        self.values.insert(1, configured);
+        // Also without a request for synonyms, which would double the response for the sake of one value.
+        self.into_result(DescribeOptions { synonyms: true, ..options })
+    }
+
     fn into_result(self, options: DescribeOptions) -> DescribeConfigsResourceResult {
         let first = self.values.first();
         let source = first.map_or(ConfigSource::Default, |(source, ..)| *source);
@@ -244,10 +261,31 @@ mod tests {
         assert_eq!(synonyms, expected);
         assert!(configs[0].documentation.is_some());
         assert_eq!(configs[0].config_type, ConfigType::Long as i8);
-        assert_eq!(
-            describe(2, "orders", &[]).expect("the topic exists").len(),
-            TOPIC_CONFIGS.iter().filter(|known| !known.name.starts_with("confluent.")).count()
-        );
+        assert_eq!(describe(2, "orders", &[]).expect("the topic exists").len(), 28);
+    }
+
+    #[test]
+    fn masked_min_insync_replicas_is_1_and_has_the_configured_value_as_synonym() {
+        let mut image = image();
+        let name = "min.insync.replicas";
+        image.apply(&CatalogRecord::BrokerConfig { name: name.to_owned(), value: Some("2".to_owned()) });
+        for (kind, resource) in [(2, "orders"), (4, "1"), (4, "")] {
+            let requested = DescribeConfigsResource::default()
+                .with_resource_type(kind)
+                .with_resource_name(StrBytes::from_static_str(resource))
+                .with_configuration_keys(Some(vec![StrBytes::from_static_str(name)]));
+            let describe = |mask_min_insync_replicas| {
+                let config = Config { mask_min_insync_replicas, ..Config::default() };
+                let options = DescribeOptions { synonyms: false, documentation: false };
+                describe_resource(&image, &config, 1, &requested, options).expect("it exists").remove(0)
+            };
+            let masked = describe(Some(true));
+            assert_eq!((masked.value.as_deref(), masked.config_source), (Some("1"), 3));
+            let synonyms: Vec<_> = masked.synonyms.iter().map(|item| (&*item.name, item.value.as_deref())).collect();
+            assert_eq!(synonyms[..2], [(name, Some("1")), ("configured.min.insync.replicas", Some("2"))]);
+            let unmasked = describe(None);
+            assert_eq!((unmasked.value.as_deref(), unmasked.synonyms.len()), (Some("2"), 0));
+        }
     }
 
     #[test]

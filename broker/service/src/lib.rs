@@ -42,12 +42,14 @@ mod incremental_alter_configs;
 mod init_producer_id;
 mod join_group;
 mod leave_group;
+mod limits;
 mod list_config_resources;
 mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
 mod metadata;
+mod missing_topics;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
@@ -85,13 +87,14 @@ use lockgate_metrics::Metrics;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub use api_versions::api_versions;
+pub use api_versions::{api_versions, check_expected_broker};
 pub use cluster::ClusterServices;
 pub use cluster::LeaderLocation;
 pub use cluster_control::{ClusterControl, ControlError, SingleBrokerControl, encode_status, rotate_secret};
 pub use dispatch::{ThrottledResponse, dispatch};
 pub use fetch::fetch;
 pub use fetch_session::FetchSessions;
+pub use missing_topics::MissingTopicLog;
 pub use peers::PeerBrokers;
 pub use produce::{PendingProduce, ProduceProgress, produce};
 pub use producer_ids::ProducerIdAllocator;
@@ -122,6 +125,7 @@ pub struct ClientServices {
     pub authorizer: Authorizer,
     pub quotas: Arc<ClientQuotas>,
     pub fetch_sessions: FetchSessions,
+    pub missing_topics: MissingTopicLog,
 }
 
 /// Changes by administrators.

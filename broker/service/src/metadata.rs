@@ -32,17 +32,20 @@ impl RequestHandler for MetadataRequest {
             None => true,
             Some(topics) => context.version == 0 && topics.is_empty() && denied.is_empty(),
         };
-        let describer =
-            TopicDescriber { services, access: &access, operations: request.include_topic_authorized_operations };
+        let describer = TopicDescriber {
+            services,
+            context,
+            access: &access,
+            operations: request.include_topic_authorized_operations,
+        };
         let mut found: Vec<_> = denied.into_iter().map(|topic| describer.denied_topic(topic)).collect();
         if all {
             found.extend(describer.visible_topics());
         } else {
             let wanted = request.topics.unwrap_or_default();
             // Versions 0 to 3 have no such field and always allow it.
-            let may_create =
-                services.config.auto_create_topics && (context.version < 4 || request.allow_auto_topic_creation);
-            found.extend(describer.requested_topics(wanted, may_create).await);
+            let expects_creation = context.version < 4 || request.allow_auto_topic_creation;
+            found.extend(describer.requested_topics(wanted, expects_creation).await);
         }
         let brokers =
             services.cluster.membership.nodes(&context.listener, &context.advertised).into_iter().map(|node| {
@@ -72,6 +75,7 @@ impl RequestHandler for MetadataRequest {
 /// Describes topics for one client.
 struct TopicDescriber<'a> {
     services: &'a Services,
+    context: &'a RequestContext,
     access: &'a Access,
     operations: bool,
 }
@@ -97,7 +101,7 @@ impl TopicDescriber<'_> {
     async fn requested_topics(
         &self,
         wanted: Vec<MetadataRequestTopic>,
-        may_create: bool,
+        expects_creation: bool,
     ) -> Vec<MetadataResponseTopic> {
         let mut found = Vec::with_capacity(wanted.len());
         let mut missing = Vec::new();
@@ -112,10 +116,14 @@ impl TopicDescriber<'_> {
                 (None, None) => found.push(topic_error(None, topic.topic_id, ResponseError::UnknownTopicId)),
             }
         }
-        if may_create {
+        if expects_creation && self.services.config.auto_create_topics {
             found.extend(self.create_topics(missing).await);
         } else {
             found.extend(missing.into_iter().map(|name| {
+                if expects_creation {
+                    let reason = "`auto_create_topics` is false; create the topic, or change the setting";
+                    self.services.clients.missing_topics.log(&name, self.context, reason);
+                }
                 let error = match TopicName::parse(&name) {
                     Ok(_) => ResponseError::UnknownTopicOrPartition,
                     Err(_) => ResponseError::InvalidTopicException,
@@ -146,7 +154,10 @@ impl TopicDescriber<'_> {
             Ok(topic) => self.describe_topic(&topic),
             // Another request created it at the same time: the client retries and finds it.
             Err(TopicError::Exists(_)) => topic_error(Some(name), Uuid::nil(), ResponseError::LeaderNotAvailable),
-            Err(error) => topic_error(Some(name), Uuid::nil(), error.code()),
+            Err(error) => {
+                self.services.clients.missing_topics.log(&name, self.context, &error);
+                topic_error(Some(name), Uuid::nil(), error.code())
+            }
         });
         created.chain(refused).collect()
     }

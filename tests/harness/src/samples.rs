@@ -12,7 +12,7 @@ use kafka_protocol::protocol::{Request, StrBytes};
 
 use crate::batch::Batch;
 use crate::requests::{produce_request, topic_name};
-use crate::wire::frame;
+use crate::wire::{expected_broker_frame, frame};
 
 /// Topic of the samples. It does not have to exist.
 pub const TOPIC: &str = "sample";
@@ -58,6 +58,7 @@ pub fn samples(key: i16, version: i16) -> Vec<BytesMut> {
         ApiKey::SyncGroup => plain::<SyncGroupRequest>(version),
         ApiKey::DescribeGroups => plain::<DescribeGroupsRequest>(version),
         ApiKey::ListGroups => plain::<ListGroupsRequest>(version),
+        ApiKey::ApiVersions if version == 5 => expected_broker_frame(Some("sample"), 1, 1).into_iter().collect(),
         ApiKey::ApiVersions => plain::<ApiVersionsRequest>(version),
         ApiKey::DeleteTopics => plain::<DeleteTopicsRequest>(version),
         ApiKey::DeleteRecords => plain::<DeleteRecordsRequest>(version),

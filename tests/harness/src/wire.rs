@@ -159,12 +159,36 @@ impl Connection {
         }
     }
 
+    /// Sends ApiVersions 5 with the broker that the client expects. The response is that of version 4.
+    pub fn expect_broker(&mut self, cluster_id: Option<&str>, node_id: i32) -> Result<ApiVersionsResponse> {
+        self.correlation += 1;
+        self.send_raw(&expected_broker_frame(cluster_id, node_id, self.correlation)?)?;
+        self.answer::<ApiVersionsRequest>(4, self.correlation)
+    }
+
     /// Every API that the broker offers, with its lowest and highest version.
     pub fn api_versions(&mut self) -> Result<Vec<(i16, i16, i16)>> {
         let answer: ApiVersionsResponse = self.call(&ApiVersionsRequest::default(), 0)?;
         check(answer.error_code, "ApiVersions")?;
         Ok(answer.api_keys.iter().map(|api| (api.api_key, api.min_version, api.max_version)).collect())
     }
+}
+
+/// ApiVersions 5, which the codec does not know: version 4 with two more fields before the tagged ones.
+pub fn expected_broker_frame(cluster_id: Option<&str>, node_id: i32, correlation: i32) -> Result<BytesMut> {
+    let request = ApiVersionsRequest::default()
+        .with_client_software_name(StrBytes::from_static_str("tests"))
+        .with_client_software_version(StrBytes::from_static_str("1.0"));
+    let mut frame = frame(&request, 4, correlation)?;
+    frame[6..8].copy_from_slice(&5i16.to_be_bytes());
+    frame.truncate(frame.len() - 1);
+    frame.put_i8(cluster_id.map_or(Ok(0), |id| i8::try_from(id.len() + 1))?);
+    frame.put_slice(cluster_id.unwrap_or_default().as_bytes());
+    frame.put_i32(node_id);
+    frame.put_u8(0);
+    let length = i32::try_from(frame.len() - 4)?;
+    frame[..4].copy_from_slice(&length.to_be_bytes());
+    Ok(frame)
 }
 
 fn tcp(address: SocketAddr) -> Result<TcpStream> {

@@ -148,3 +148,13 @@ fn group_configs_need_no_members() {
     let unknown = alter_group(&image, &[("share.session.timeout.ms", set("1"))], false).expect_err("unknown config");
     assert_eq!(unknown.0, ResponseError::InvalidConfig);
 }
+
+#[test]
+fn replacement_of_broker_defaults_keeps_what_the_broker_stores_for_itself() {
+    let mut image = CatalogImage::default();
+    for name in ["lockgate.mask.min.insync.replicas", "log.retention.ms"] {
+        image.apply(&CatalogRecord::BrokerConfig { name: name.to_owned(), value: Some("1".to_owned()) });
+    }
+    let records = decide_change(&image, &Config::default(), 1, &alteration(BROKER, "", &[], true));
+    assert_eq!(records, Ok(vec![CatalogRecord::BrokerConfig { name: "log.retention.ms".to_owned(), value: None }]));
+}

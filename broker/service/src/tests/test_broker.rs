@@ -173,6 +173,7 @@ impl TestBroker {
                 authorizer: Authorizer::new(&[ROOT.to_owned()], Arc::new(AuditLog::new(clock.clone()))),
                 quotas: Arc::new(ClientQuotas::new(clock)),
                 fetch_sessions: Default::default(),
+                missing_topics: Default::default(),
             },
             admin: AdminServices {
                 control: Arc::new(control),

@@ -100,6 +100,14 @@ impl ConfigEntry {
             }
     }
 
+    /// Lockgate describes `min.insync.replicas` as 1, and the value that was set as the synonym `configured.` and that name.
+    fn unmask(&mut self) {
+        let is_configured = |synonym: &&ConfigSynonym| synonym.name.strip_prefix("configured.") == Some(&self.name);
+        if let Some(configured) = self.synonyms.iter().find(is_configured) {
+            self.value = configured.value.clone();
+        }
+    }
+
     /// It is set neither here nor for the brokers.
     pub fn is_default(&self) -> bool {
         self.source == ConfigSource::Default
@@ -182,12 +190,15 @@ impl Admin {
         self.describe(resources, true).await
     }
 
-    /// The same without the values that those in effect hide, which are half of a long answer.
+    /// The same without the values that those in effect hide, which are half of a long answer. Values are as they were set,
+    /// also where Lockgate describes another one.
     pub async fn describe_config_values(
         &self,
         resources: &[ConfigResource],
     ) -> Result<Vec<(ConfigResource, Result<Vec<ConfigEntry>>)>> {
-        self.describe(resources, false).await
+        let mut described = self.describe(resources, false).await?;
+        described.iter_mut().flat_map(|(_, entries)| entries).flatten().for_each(ConfigEntry::unmask);
+        Ok(described)
     }
 
     async fn describe(

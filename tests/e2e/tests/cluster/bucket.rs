@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_client::admin::ConfigResource;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::kcat::{Kcat, KcatRecord};
@@ -99,6 +100,33 @@ fn ten_minutes_without_bucket_do_not_restart_brokers() -> Result<()> {
     ensure!(cluster.is_running(), "a broker exited");
     let count = flow.finish()?;
     each_once(&kcat.read(TOPIC)?, count)
+}
+
+#[test]
+fn refused_deletions_are_logged_and_counted() -> Result<()> {
+    let options = Options { cluster: vec!["garbage_age_ms = 1000".to_owned()], ..Options::default() };
+    let mut cluster = Cluster::start_on_store(1, &options)?;
+    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[("min.insync.replicas", "2")])?;
+    cluster.proxies[0].set(Faults { refuses_deletes: true, ..Faults::default() });
+    let broker = &mut cluster.brokers[0];
+    broker.stop()?;
+    broker.start_again()?;
+    for message in ["bucket refuses deletions", "slatedb: error deleting"] {
+        until(TIMEOUT, message, || broker.log_text().contains(message).then_some(()))
+            .with_context(|| broker.log_tail())?;
+    }
+    until_ready(broker, 200, "")?;
+    let metrics = broker.metrics()?;
+    let failed =
+        metrics.lines().find_map(|line| line.strip_prefix("lockgate_bucket_failed_requests_total{kind=\"delete\"} "));
+    ensure!(failed.is_some_and(|count| count != "0"), "{metrics}");
+
+    // The cluster still has the default with which it was created.
+    let operator = Operator::of(broker)?;
+    let described =
+        operator.wait(operator.admin().describe_configs(&[ConfigResource::Topic(TOPIC.to_owned())]))?.remove(0).1?;
+    ensure!(described.iter().any(|entry| entry.name == "min.insync.replicas" && entry.has_value("1")), "{described:?}");
+    Ok(())
 }
 
 #[test]

@@ -30,7 +30,10 @@ fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     // The cluster always has one replica, so another replication factor is no difference.
     let first = "partitions = 2\n  replication_factor = 3\n  config = { \"retention.ms\" = \"1000\" }";
     fixture.applies(&config(first), "1 added, 0 changed, 0 destroyed")?;
-    let second = config("partitions = 3\n  config = { \"retention.ms\" = \"2000\", \"segment.ms\" = \"60000\" }");
+    // Nor is `min.insync.replicas`, which the cluster describes as 1.
+    let from_kafka = "\"min.insync.replicas\" = \"2\", \"remote.storage.enable\" = \"false\"";
+    let own = "\"retention.ms\" = \"2000\", \"segment.ms\" = \"60000\"";
+    let second = config(&format!("partitions = 3\n  config = {{ {own}, {from_kafka} }}"));
     fixture.applies(&second, "0 added, 1 changed, 0 destroyed")?;
     fixture.imports("lockgate_topic.it", "orders")?;
     fixture.plans_nothing()?;
@@ -40,6 +43,8 @@ fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     fixture.plans_nothing()?;
     let changed = "0 to add, 1 to change, 0 to destroy";
     fixture.drifts(changed, "another value", |o| alter(o, "retention.ms", set("5")))?.includes("\"5\" -> \"2000\"")?;
+    let masked = fixture.drifts(changed, "a masked value", |o| alter(o, "min.insync.replicas", set("3")))?;
+    masked.includes("\"3\" -> \"2\"")?;
     fixture.drifts(changed, "a key gone", |o| alter(o, "segment.ms", ConfigChange::Delete))?;
     fixture.drifts("1 to add, 0 to change, 0 to destroy", "deleted by somebody else", delete)?;
     delete(&fixture.operator)?;

@@ -1,6 +1,7 @@
 //! The requests of Kafka's admin tools in every version, with and without permission, and the records and errors of
 //! `lockgate produce` and `lockgate consume`.
 
+mod other_programs;
 mod records;
 
 use std::collections::BTreeMap;

@@ -199,6 +199,7 @@ pub(super) fn versions(peer: &mut Peer) -> Result<()> {
             .with_client_software_version(text("1.0"));
         peer.ask_once("api versions", &if version >= 3 { named } else { ApiVersionsRequest::default() }, version)?;
     }
+    expected_brokers(peer)?;
     peer.ask_once("nameless", &ApiVersionsRequest::default(), 3)?;
     let bad =
         ApiVersionsRequest::default().with_client_software_name(text("a b")).with_client_software_version(text("?"));
@@ -225,6 +226,25 @@ pub(super) fn versions(peer: &mut Peer) -> Result<()> {
         peer.count(key, version);
         let answered = bodyless_request_error(peer, key, version)?;
         peer.note(&format!("key {key} in version {version}"), answered);
+    }
+    Ok(())
+}
+
+/// ApiVersions 5 with the right broker, wrong ones, and incomplete ones.
+fn expected_brokers(peer: &mut Peer) -> Result<()> {
+    let cluster = peer.call(&mut peer.admin()?, &DescribeClusterRequest::default(), 0)?;
+    let (id, node) = (Some(&*cluster.cluster_id), cluster.controller_id.0);
+    peer.count(ApiKey::ApiVersions as i16, 5);
+    for (step, id, node) in [
+        ("no broker", None, -1),
+        ("this broker", id, node),
+        ("another node", id, node + 1),
+        ("another cluster", Some("another"), node),
+        ("only a cluster", id, -1),
+        ("only a node", None, node),
+    ] {
+        let response = peer.admin()?.expect_broker(id, node)?;
+        peer.note(&format!("expected: {step}"), (response.error_code, response.api_keys.is_empty()));
     }
     Ok(())
 }

@@ -23,6 +23,7 @@ pub(super) fn of_topics(fixture: &mut ToolFixture<'_>) -> Result<()> {
         "kafka-configs --alter --topic @t --add-config retention.ms=soon",
         "kafka-configs --alter --topic @t --add-config retention.ms=-5",
         "kafka-configs --alter --topic @t --add-config min.insync.replicas=2",
+        "kafka-topics --describe --topic @t --under-min-isr-partitions",
         "kafka-configs --alter --topic @t --add-config compression.type=brotli",
         "kafka-configs --alter --topic @t --add-config min.compaction.lag.ms=9,max.compaction.lag.ms=5",
         "kafka-configs --alter --topic @t --add-config 'leader.replication.throttled.replicas=[0:1]'",

@@ -1,0 +1,95 @@
+//! ApiVersions version 5 (KIP-1242), in which a client names the broker that it expects. `kafka-protocol` ends at
+//! version 4, whose response is the same.
+
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
+
+use super::schema::FieldType::{Fixed, Text};
+use super::schema::{self, Field, LAST, MalformedRequest, RequestSchema, SchemaChecker, field};
+use super::{EncodedRequest, EncodedResponse, ProtocolError, encode};
+
+/// First version with the expected broker.
+const WITH_BROKER: i16 = 5;
+
+static FIELDS: [Field; 4] = [
+    field("ClientSoftwareName", Text, 3, LAST),
+    field("ClientSoftwareVersion", Text, 3, LAST),
+    field("ClusterId", Text, WITH_BROKER, LAST).nullable(WITH_BROKER, LAST),
+    field("NodeId", Fixed(4), WITH_BROKER, LAST),
+];
+
+/// The schema of version 5, if `key` is that of ApiVersions.
+pub(super) fn schema(key: i16) -> Option<RequestSchema> {
+    let schema = RequestSchema { first: WITH_BROKER, last: WITH_BROKER, flexible: 3, fields: &FIELDS };
+    (key == ApiKey::ApiVersions as i16).then_some(schema)
+}
+
+/// The broker that a client believes it is connected to. Empty for its first connection, and before version 5.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ExpectedBroker<'a> {
+    pub cluster_id: Option<&'a [u8]>,
+    pub node_id: Option<i32>,
+}
+
+/// Decodes a request of a supported version.
+pub fn expected_broker(request: &EncodedRequest) -> Result<ExpectedBroker<'_>, ProtocolError> {
+    let (key, version) = (request.api.key, request.version);
+    if version < WITH_BROKER {
+        return request.decode::<ApiVersionsRequest>().map(|_| ExpectedBroker::default());
+    }
+    decode(&request.body).map_err(|error| ProtocolError::Body { key, version, reason: error.to_string() })
+}
+
+fn decode(body: &[u8]) -> Result<ExpectedBroker<'_>, MalformedRequest> {
+    schema::check(ApiKey::ApiVersions as i16, WITH_BROKER, body)?;
+    let mut reader = SchemaChecker::new(body, WITH_BROKER, true);
+    let mut text =
+        |name| reader.read_length(name, true, 2)?.map(|length| reader.take_bytes(name, length as usize)).transpose();
+    text("ClientSoftwareName")?;
+    text("ClientSoftwareVersion")?;
+    let cluster_id = text("ClusterId")?;
+    let node_id = i32::from_be_bytes(reader.read_array("NodeId")?);
+    Ok(ExpectedBroker { cluster_id, node_id: (node_id != -1).then_some(node_id) })
+}
+
+/// Encodes a response of any supported version.
+pub fn encode_response(
+    response: &ApiVersionsResponse,
+    version: i16,
+    correlation_id: i32,
+) -> Result<EncodedResponse, ProtocolError> {
+    encode(response, version.min(WITH_BROKER - 1), correlation_id)
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn decode_returns_cluster_and_node() {
+        let named = ExpectedBroker { cluster_id: Some(b"abc"), node_id: Some(258) };
+        assert_eq!(decode(b"\x05java\x044.4\x04abc\0\0\x01\x02\0"), Ok(named));
+        assert_eq!(decode(b"\x05java\x044.4\0\xff\xff\xff\xff\0"), Ok(ExpectedBroker::default()));
+        assert_eq!(decode(b"\x05java\x044.4\0"), Err(MalformedRequest::Truncated { field: "NodeId" }));
+    }
+
+    #[test]
+    fn random_requests_are_decoded_and_their_prefixes_refused() {
+        let mut rng = StdRng::seed_from_u64(1242);
+        for _ in 0..500 {
+            let texts = ["n", "v", "c"].map(|letter| letter.repeat(rng.random_range(0..100)));
+            let node_id = rng.random_range(0..=i32::MAX);
+            let mut body: Vec<u8> =
+                texts.iter().flat_map(|text| [text.len() as u8 + 1].into_iter().chain(text.bytes())).collect();
+            body.extend(node_id.to_be_bytes().into_iter().chain([0]));
+            let expected = ExpectedBroker { cluster_id: Some(texts[2].as_bytes()), node_id: Some(node_id) };
+            assert_eq!(decode(&body), Ok(expected));
+            assert!(decode(&body[..rng.random_range(0..body.len())]).is_err());
+            let at = rng.random_range(0..body.len());
+            body[at] = rng.random();
+            assert_eq!(decode(&body).map(drop), schema::check(ApiKey::ApiVersions as i16, WITH_BROKER, &body));
+        }
+    }
+}

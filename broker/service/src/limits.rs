@@ -1,0 +1,8 @@
+//! Fixed limits of the request handlers, with their reasons.
+
+use std::time::Duration;
+
+/// Minimum time between two messages about one topic. Clients ask several times per second.
+pub(crate) const MISSING_TOPIC_LOG_INTERVAL: Duration = Duration::from_secs(300);
+/// Topics that are logged in this time. Clients can invent names.
+pub(crate) const MISSING_TOPICS_LOGGED: usize = 100;
