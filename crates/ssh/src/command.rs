@@ -1,28 +1,13 @@
 //! Commands on a host.
 
 use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use russh::client::Msg;
 use russh::{Channel, ChannelMsg, ChannelReadHalf, ChannelWriteHalf};
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use crate::stream::CloseOnDrop;
-
-/// Commands at once on one connection; others wait. It is the default of `MaxSessions` in OpenSSH's server.
-const PARALLEL_COMMANDS: usize = 10;
-
-/// How long a command waits for another one to end if the server allows fewer than [`PARALLEL_COMMANDS`]. Some never end.
-const SLOT_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The same if no command runs here: the server may not have noticed yet that the last one has ended.
-const IDLE_SLOT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A refused command is tried again after this time, or at once when another one ends.
-const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Output that is kept of one command, so that a mistake such as reading a device ends with an error and not without memory.
 const OUTPUT_BYTES: usize = 512 << 20;
@@ -47,58 +32,6 @@ pub(crate) enum CommandProblem {
     Refused,
     Input(std::io::Error),
     TooMuchOutput,
-}
-
-/// Limits how many commands run at once on a connection.
-pub(crate) struct CommandSlots {
-    free: Semaphore,
-    running: AtomicUsize,
-    ended: Notify,
-}
-
-/// The right to run one command.
-pub(crate) struct CommandSlot<'a> {
-    slots: &'a CommandSlots,
-    _free: SemaphorePermit<'a>,
-    counted: bool,
-}
-
-impl CommandSlots {
-    pub(crate) fn new() -> Self {
-        Self { free: Semaphore::new(PARALLEL_COMMANDS), running: AtomicUsize::new(0), ended: Notify::new() }
-    }
-
-    pub(crate) async fn take(&self) -> CommandSlot<'_> {
-        let free = self.free.acquire().await.expect("never closed");
-        CommandSlot { slots: self, _free: free, counted: false }
-    }
-}
-
-impl CommandSlot<'_> {
-    /// The server has accepted the command.
-    pub(crate) fn started(&mut self) {
-        self.counted = true;
-        self.slots.running.fetch_add(1, Ordering::AcqRel);
-    }
-
-    /// After the server had no free slot, for the first time at `refused`: waits for one. `false` if there will be none.
-    pub(crate) async fn wait_for_another(&self, refused: Instant) -> bool {
-        let is_alone = self.slots.running.load(Ordering::Acquire) == 0;
-        let is_in_time = refused.elapsed() < if is_alone { IDLE_SLOT_TIMEOUT } else { SLOT_TIMEOUT };
-        if is_in_time {
-            let _ = tokio::time::timeout(RETRY_INTERVAL, self.slots.ended.notified()).await;
-        }
-        is_in_time
-    }
-}
-
-impl Drop for CommandSlot<'_> {
-    fn drop(&mut self) {
-        if self.counted {
-            self.slots.running.fetch_sub(1, Ordering::AcqRel);
-            self.slots.ended.notify_waiters();
-        }
-    }
 }
 
 /// Runs a command on a new channel.

@@ -10,13 +10,20 @@ use tokio::process::Command;
 use crate::address::SshAddress;
 use crate::config_file;
 use crate::error::SshError;
+use crate::host_key::KnownHostsCommand;
+use crate::proxy_command::ProxyCommand;
 use crate::settings::SshSettings;
+use crate::tokens::{Tokens, words};
 
 /// Time for `ssh -G`, which may run commands of the config (`Match exec`).
 const OPENSSH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Keys that OpenSSH tries if the config names none.
 const DEFAULT_IDENTITY_FILES: [&str; 3] = ["~/.ssh/id_rsa", "~/.ssh/id_ecdsa", "~/.ssh/id_ed25519"];
+
+/// `ssh -G` replaces the tokens of `ControlPath`, which is not used here, and so tells those that only it knows: the hash of the connection,
+/// and the name and home folder of the local account.
+const TOKEN_QUERY: &str = "controlpath %C:%u:%d";
 
 /// The config of one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,14 +32,22 @@ pub(crate) struct HostConfig {
     pub(crate) port: u16,
     pub(crate) user: String,
     pub(crate) address_family: AddressFamily,
+    pub(crate) bind_address: Option<String>,
     pub(crate) identity_files: Vec<PathBuf>,
     pub(crate) certificate_files: Vec<PathBuf>,
     /// The agent may only use keys that `identity_files` names.
     pub(crate) identities_only: bool,
     pub(crate) agent_socket: Option<PathBuf>,
+    /// `PKCS11Provider`, whose keys can only be used through the agent.
+    pub(crate) smart_card_library: Option<String>,
     pub(crate) jump_hosts: Vec<SshAddress>,
+    pub(crate) proxy_command: Option<ProxyCommand>,
     /// The user's own first: new keys are added there.
     pub(crate) known_hosts_files: Vec<PathBuf>,
+    pub(crate) known_hosts_command: Option<KnownHostsCommand>,
+    pub(crate) revoked_keys_file: Option<PathBuf>,
+    /// `NoHostAuthenticationForLocalhost`
+    pub(crate) trusts_loopback: bool,
     pub(crate) host_key_alias: Option<String>,
     pub(crate) new_host_keys: NewHostKeys,
     pub(crate) hash_known_hosts: bool,
@@ -70,6 +85,11 @@ impl HostConfig {
         Lines { text: &lines, address }.config()
     }
 
+    /// Whether the connection is made from this machine to the host itself.
+    pub(crate) fn is_direct(&self, settings: &SshSettings) -> bool {
+        self.proxy_command.is_none() && settings.jump_hosts.as_ref().unwrap_or(&self.jump_hosts).is_empty()
+    }
+
     /// Lines that win over those of the config.
     fn set(address: &SshAddress, settings: &SshSettings) -> String {
         let mut lines = String::new();
@@ -90,7 +110,7 @@ impl HostConfig {
 /// What `ssh -G` prints. `None` if there is no such program.
 async fn openssh(address: &SshAddress, set: &str, file: Option<&Path>) -> Result<Option<String>, SshError> {
     let mut command = Command::new("ssh");
-    command.arg("-G").stdin(Stdio::null()).kill_on_drop(true);
+    command.args(["-G", "-T", "-o", TOKEN_QUERY]).stdin(Stdio::null()).kill_on_drop(true);
     if let Some(file) = file {
         command.arg("-F").arg(file);
     }
@@ -109,7 +129,11 @@ async fn openssh(address: &SshAddress, set: &str, file: Option<&Path>) -> Result
         Err(_) => return Err(problem(format!("`ssh -G` timed out after {} s", OPENSSH_TIMEOUT.as_secs()))),
     };
     if !output.status.success() {
-        return Err(problem(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
+        let reason = String::from_utf8_lossy(&output.stderr).trim().replace("\r\n", "\n").replace('\n', "; ");
+        // OpenSSH shows a byte order mark as octal numbers.
+        let has_mark = [r"\357\273\277", r"\377\376", r"\376\377"].iter().any(|mark| reason.contains(mark));
+        let advice = if has_mark { "; save the file as UTF-8 without a byte order mark (BOM)" } else { "" };
+        return Err(problem(reason + advice));
     }
     Ok(Some(String::from_utf8_lossy(&output.stdout).into_owned()))
 }
@@ -131,7 +155,12 @@ impl<'a> Lines<'a> {
     }
 
     fn yes(&self, keyword: &'a str) -> bool {
-        matches!(self.first(keyword), Some("yes" | "true"))
+        matches!(self.choice(keyword).as_str(), "yes" | "true")
+    }
+
+    /// A value of a fixed set, which may be written in any case.
+    fn choice(&self, keyword: &'a str) -> String {
+        self.first(keyword).unwrap_or_default().to_lowercase()
     }
 
     fn seconds(&self, keyword: &'a str) -> Option<Duration> {
@@ -144,124 +173,164 @@ impl<'a> Lines<'a> {
     }
 
     fn config(&self) -> Result<HostConfig, SshError> {
-        if let Some(command) = self.first("proxycommand") {
-            return Err(self.problem(&format!("ProxyCommand ({command}) is not supported; ProxyJump is")));
-        }
         let user = self.first("user").map(str::to_owned).or_else(config_file::local_user);
+        let user = user.ok_or_else(|| self.problem("no user is set there or in the address"))?;
         let port =
             self.first("port").map(str::parse).transpose().map_err(|_| self.problem("the port is not a number"))?;
-        let mut config = HostConfig {
-            host_name: self.first("hostname").unwrap_or(&self.address.host).to_owned(),
-            port: port.unwrap_or(22),
-            user: user.ok_or_else(|| self.problem("no user is set there or in the address"))?,
-            address_family: match self.first("addressfamily") {
-                Some("inet") => AddressFamily::V4,
-                Some("inet6") => AddressFamily::V6,
+        let (host_name, port) = (self.first("hostname").unwrap_or(&self.address.host), port.unwrap_or(22));
+        let tokens = &self.tokens(host_name, port, &user);
+        let mut identity_files = self.key_files(self.all("identityfile"), tokens);
+        if identity_files.is_empty() {
+            identity_files = self.key_files(DEFAULT_IDENTITY_FILES.into_iter(), tokens);
+        }
+        Ok(HostConfig {
+            host_name: host_name.to_owned(),
+            port,
+            user,
+            address_family: match self.choice("addressfamily").as_str() {
+                "inet" => AddressFamily::V4,
+                "inet6" => AddressFamily::V6,
                 _ => AddressFamily::Any,
             },
-            identity_files: Vec::new(),
-            certificate_files: Vec::new(),
+            bind_address: self.first("bindaddress").map(str::to_owned),
+            identity_files,
+            certificate_files: self.key_files(self.all("certificatefile"), tokens),
             identities_only: self.yes("identitiesonly"),
-            agent_socket: None,
-            jump_hosts: self.jump_hosts()?,
-            known_hosts_files: Vec::new(),
+            agent_socket: self.agent_socket(tokens),
+            smart_card_library: self.first("pkcs11provider").map(str::to_owned),
+            jump_hosts: self.jump_hosts(tokens)?,
+            proxy_command: self.proxy_command(tokens)?,
+            known_hosts_files: self.known_hosts_files(tokens),
+            known_hosts_command: self.known_hosts_command(tokens)?,
+            revoked_keys_file: self.first("revokedhostkeys").map(|file| path(file, tokens)),
+            trusts_loopback: self.yes("nohostauthenticationforlocalhost"),
             host_key_alias: self.first("hostkeyalias").map(str::to_owned),
-            new_host_keys: match self.first("stricthostkeychecking") {
-                Some("accept-new") => NewHostKeys::Add,
-                Some("no" | "off" | "false") => NewHostKeys::AcceptAll,
+            new_host_keys: match self.choice("stricthostkeychecking").as_str() {
+                "accept-new" => NewHostKeys::Add,
+                "no" | "off" | "false" => NewHostKeys::AcceptAll,
                 _ => NewHostKeys::Refuse,
             },
             hash_known_hosts: self.yes("hashknownhosts"),
             connect_timeout: self.seconds("connecttimeout"),
             keep_alive: self.seconds("serveraliveinterval"),
             keep_alive_count: self.first("serveralivecountmax").and_then(|count| count.parse().ok()),
-        };
-        config.certificate_files = self.all("certificatefile").map(|path| self.path(path, &config)).collect();
-        config.identity_files = self.all("identityfile").map(|path| self.path(path, &config)).collect();
-        if config.identity_files.is_empty() {
-            config.identity_files = DEFAULT_IDENTITY_FILES.map(|path| self.path(path, &config)).into();
-        }
-        config.known_hosts_files = self.known_hosts_files(&config);
-        config.agent_socket = self.agent_socket(&config);
-        Ok(config)
+        })
     }
 
-    fn jump_hosts(&self) -> Result<Vec<SshAddress>, SshError> {
-        let Some(hosts) = self.first("proxyjump") else { return Ok(Vec::new()) };
-        hosts
+    /// One of the values that [`TOKEN_QUERY`] asks for.
+    fn queried(&self, index: usize) -> Option<&'a str> {
+        // Old releases print the tokens themselves.
+        self.first("controlpath").filter(|values| !values.starts_with('%'))?.splitn(3, ':').nth(index)
+    }
+
+    fn tokens(&self, host_name: &str, port: u16, user: &str) -> Tokens {
+        let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let local_user = self.queried(1).map(str::to_owned).or_else(config_file::local_user);
+        let tokens = Tokens::default()
+            .with('d', std::env::home_dir().unwrap_or_default().display().to_string())
+            .with('h', host_name)
+            .with('i', rustix::process::getuid().as_raw().to_string())
+            .with('j', self.first("proxyjump").unwrap_or_default())
+            .with('k', self.first("hostkeyalias").unwrap_or(&self.address.host))
+            .with('L', machine.split('.').next().unwrap_or_default())
+            .with('l', &machine)
+            .with('n', &self.address.host)
+            .with('p', port.to_string())
+            .with('r', user)
+            .with('u', local_user.unwrap_or_default());
+        match self.queried(0) {
+            Some(hash) => tokens.with('C', hash),
+            None => tokens,
+        }
+    }
+
+    /// OpenSSH looks in the account's home folder, which containers and `sudo` often do not have in `HOME`. Both count.
+    fn key_files<'b>(&self, names: impl Iterator<Item = &'b str>, tokens: &Tokens) -> Vec<PathBuf> {
+        let of_account = self.queried(2).map(|home| tokens.clone().with('d', home));
+        let both =
+            |name| [Some(tokens), of_account.as_ref()].into_iter().flatten().map(move |tokens| path(name, tokens));
+        let mut files: Vec<_> = names.flat_map(both).collect();
+        files.dedup();
+        files
+    }
+
+    fn proxy_command(&self, tokens: &Tokens) -> Result<Option<ProxyCommand>, SshError> {
+        let Some(command) = self.proxy("proxycommand") else { return Ok(None) };
+        let text = tokens.shell_command(command).map_err(|reason| self.problem(&format!("ProxyCommand: {reason}")))?;
+        Ok(Some(ProxyCommand { text, passes_socket: self.yes("proxyusefdpass") }))
+    }
+
+    /// `ProxyCommand` or `ProxyJump`: the one that comes first excludes the other.
+    fn proxy(&self, keyword: &'a str) -> Option<&'a str> {
+        let mut keywords = self.text.lines().filter_map(|line| line.split(' ').next());
+        let first = keywords.find(|found| ["proxycommand", "proxyjump"].contains(found));
+        self.first(keyword).filter(|_| first == Some(keyword))
+    }
+
+    fn known_hosts_command(&self, tokens: &Tokens) -> Result<Option<KnownHostsCommand>, SshError> {
+        let Some(command) = self.first("knownhostscommand") else { return Ok(None) };
+        let mut words =
+            words(command).ok_or_else(|| self.problem("KnownHostsCommand: a quote is not closed"))?.into_iter();
+        Ok(words.next().map(|program| KnownHostsCommand {
+            program,
+            arguments: words.collect(),
+            tokens: tokens.clone(),
+        }))
+    }
+
+    fn jump_hosts(&self, tokens: &Tokens) -> Result<Vec<SshAddress>, SshError> {
+        let Some(hosts) = self.proxy("proxyjump") else { return Ok(Vec::new()) };
+        tokens
+            .expand(hosts)
             .split(',')
             .map(|host| host.parse().map_err(|error: String| self.problem(&format!("ProxyJump: {error}"))))
             .collect()
     }
 
-    fn known_hosts_files(&self, config: &HostConfig) -> Vec<PathBuf> {
+    fn known_hosts_files(&self, tokens: &Tokens) -> Vec<PathBuf> {
         let files = |keyword, default: &'static str| {
             // `none` stands for no file, and no line for the default.
             let files = self.all(keyword).next().unwrap_or(default);
-            files
-                .split_whitespace()
-                .filter(|file| *file != "none")
-                .map(|file| self.path(file, config))
-                .collect::<Vec<_>>()
+            file_names(files).iter().filter(|file| *file != "none").map(|file| path(file, tokens)).collect::<Vec<_>>()
         };
         let mut all = files("userknownhostsfile", "~/.ssh/known_hosts ~/.ssh/known_hosts2");
         all.extend(files("globalknownhostsfile", "/etc/ssh/ssh_known_hosts /etc/ssh/ssh_known_hosts2"));
         all
     }
 
-    fn agent_socket(&self, config: &HostConfig) -> Option<PathBuf> {
+    fn agent_socket(&self, tokens: &Tokens) -> Option<PathBuf> {
         let from_environment = |name: &str| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
         match self.all("identityagent").next() {
             None | Some("SSH_AUTH_SOCK") => from_environment("SSH_AUTH_SOCK"),
             Some("none") => None,
-            Some(path) => match path.strip_prefix('$') {
+            Some(socket) => match socket.strip_prefix('$') {
                 Some(name) if !name.starts_with('{') => from_environment(name),
-                _ => Some(self.path(path, config)),
+                _ => Some(path(socket, tokens)),
             },
         }
     }
-
-    /// Replaces `~` and the tokens that OpenSSH documents for file names, except for `%C`, which depends on its release.
-    fn path(&self, path: &str, config: &HostConfig) -> PathBuf {
-        let home = std::env::home_dir().unwrap_or_default().display().to_string();
-        let mut expanded = String::new();
-        let mut rest = path;
-        if let Some(inside) = path.strip_prefix("~/") {
-            expanded = format!("{home}/");
-            rest = inside;
-        }
-        while let Some(at) = rest.find(['%', '$']) {
-            expanded += &rest[..at];
-            let (token, after) = token(&rest[at..]);
-            match token {
-                "%%" => expanded.push('%'),
-                "%d" => expanded += &home,
-                "%h" => expanded += &config.host_name,
-                "%k" => expanded += config.host_key_alias.as_ref().unwrap_or(&self.address.host),
-                "%n" => expanded += &self.address.host,
-                "%p" => expanded += &config.port.to_string(),
-                "%r" => expanded += &config.user,
-                "%u" => expanded += &config_file::local_user().unwrap_or_default(),
-                _ => match token.strip_prefix("${").and_then(|name| name.strip_suffix('}')) {
-                    Some(name) => expanded += &std::env::var(name).unwrap_or_default(),
-                    None => expanded += token,
-                },
-            }
-            rest = after;
-        }
-        expanded += rest;
-        PathBuf::from(expanded)
-    }
 }
 
-/// Splits behind the `%x` or `${NAME}` at the start, or behind the first character if it is neither.
-fn token(text: &str) -> (&str, &str) {
-    let end = match text.strip_prefix("${").and_then(|name| name.find('}')) {
-        Some(end) => end + 3,
-        None if text.starts_with('%') => 1 + text[1..].chars().next().map_or(0, char::len_utf8),
-        None => 1,
-    };
-    text.split_at(end)
+/// Replaces `~` and the tokens in a file name.
+fn path(name: &str, tokens: &Tokens) -> PathBuf {
+    let name = name.strip_prefix("~/").map_or_else(|| name.to_owned(), |inside| format!("%d/{inside}"));
+    tokens.expand(&name).into()
+}
+
+/// Splits a list of files, which `ssh -G` prints without quotes. After an absolute path, a word that is neither another one nor an
+/// existing file continues a name with spaces.
+fn file_names(list: &str) -> Vec<String> {
+    let is_absolute = |name: &str| name.starts_with(['/', '~', '%', '$']);
+    let mut names: Vec<String> = Vec::new();
+    for word in list.split(' ') {
+        match names.last_mut() {
+            Some(name) if is_absolute(name) && !is_absolute(word) && !Path::new(word).is_file() => {
+                *name += &format!(" {word}");
+            }
+            _ => names.push(word.to_owned()),
+        }
+    }
+    names
 }
 
 #[cfg(test)]
@@ -298,6 +367,12 @@ mod tests {
             port: 2222,
             user: "admin".to_owned(),
             address_family: AddressFamily::Any,
+            bind_address: None,
+            smart_card_library: None,
+            proxy_command: None,
+            known_hosts_command: None,
+            revoked_keys_file: None,
+            trusts_loopback: false,
             identity_files: vec![path("~/.ssh/with space 10.0.0.9-admin-%"), path("/b")],
             certificate_files: vec![path("~/db.alias")],
             identities_only: true,
@@ -315,9 +390,29 @@ mod tests {
     }
 
     #[test]
-    fn config_with_a_proxy_command_is_refused() {
-        let error = config("proxycommand nc %h %p").expect_err("unsupported");
-        assert!(error.to_string().contains("ProxyCommand (nc %h %p) is not supported"), "{error}");
+    fn proxy_command_and_jump_host_get_their_tokens_and_the_first_one_counts() {
+        let (command, jump) = ("proxycommand tsh proxy ssh %r@%h:%p %n %%\n", "proxyjump %r@gateway-%n\n");
+        let found = config(&format!("hostname i-0ab\n{command}{jump}")).expect("a config");
+        let text = found.proxy_command.map(|command| command.text);
+        assert_eq!((text.as_deref(), found.jump_hosts), (Some("tsh proxy ssh admin@i-0ab:22 db %"), vec![]));
+        let found = config(&format!("{jump}{command}")).expect("a config");
+        assert_eq!((found.proxy_command, found.jump_hosts), (None, vec!["admin@gateway-db".parse().expect("one")]));
+    }
+
+    #[test]
+    fn proxy_command_with_a_host_name_that_is_not_plain_text_is_refused() {
+        let error = config("hostname a;b\nproxycommand nc %h %p").expect_err("a command");
+        assert!(error.to_string().contains("ProxyCommand: %h is \"a;b\""), "{error}");
+    }
+
+    #[test]
+    fn file_names_may_have_spaces_and_the_tokens_of_the_account() {
+        let text = "controlpath 0af:me:/account\nidentityfile ~/%C-%u\nidentityfile /%i\nglobalknownhostsfile none\n\
+                    userknownhostsfile /Users/Jo Doe/known hosts /b";
+        let found = config(text).expect("a config");
+        let (home, id) = (std::env::home_dir().expect("a home"), rustix::process::getuid().as_raw());
+        assert_eq!(found.identity_files, [home.join("0af-me"), "/account/0af-me".into(), format!("/{id}").into()]);
+        assert_eq!(found.known_hosts_files, ["/Users/Jo Doe/known hosts", "/b"].map(PathBuf::from));
     }
 
     #[test]

@@ -1,16 +1,18 @@
 //! `~/.ssh/config` on machines without OpenSSH's client: the common keywords. Others that apply to the host are reported, because
 //! without them the connection could go elsewhere.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use crate::error::SshError;
 use crate::known_hosts::matches;
+use crate::text_file;
+use crate::tokens::words;
 
 /// Keywords that [`HostConfig`](crate::config::HostConfig) reads.
-const SUPPORTED: [&str; 18] = [
+const SUPPORTED: [&str; 23] = [
     "addressfamily",
+    "bindaddress",
     "certificatefile",
     "connecttimeout",
     "globalknownhostsfile",
@@ -20,9 +22,13 @@ const SUPPORTED: [&str; 18] = [
     "identitiesonly",
     "identityagent",
     "identityfile",
+    "knownhostscommand",
+    "nohostauthenticationforlocalhost",
     "port",
     "proxycommand",
     "proxyjump",
+    "proxyusefdpass",
+    "revokedhostkeys",
     "serveralivecountmax",
     "serveraliveinterval",
     "stricthostkeychecking",
@@ -69,8 +75,8 @@ pub(crate) fn lines_for(host: &str, file: Option<&Path>) -> Result<String, SshEr
         None => own.into_iter().chain([PathBuf::from("/etc/ssh/ssh_config")]).collect(),
     };
     for path in files {
-        match fs::read(&path) {
-            Ok(text) => lines += &applying(&String::from_utf8_lossy(&text), &path, host)?,
+        match text_file::read(&path) {
+            Ok(text) => lines += &applying(&text, &path, host)?,
             Err(error) if error.kind() == ErrorKind::NotFound && file.is_none() => {}
             Err(error) => {
                 return Err(SshError::Settings(format!("the SSH config {} cannot be read: {error}", path.display())));
@@ -91,11 +97,20 @@ fn applying(text: &str, file: &Path, host: &str) -> Result<String, SshError> {
         if keyword.starts_with('#') {
             continue;
         }
+        let arguments = || {
+            let problem = || SshError::Settings(format!("{} line {number}: a quote is not closed", file.display()));
+            words(value).ok_or_else(problem)
+        };
         if keyword == "host" {
-            applies = names_host(value, host);
+            applies = names_host(&arguments()?, host);
         } else if applies && SUPPORTED.contains(&keyword.as_str()) {
-            let value = if keyword == "hostname" { value.replace("%h", host) } else { value.to_owned() };
-            lines += &format!("{keyword} {}\n", value.replace('"', ""));
+            let value = match keyword.as_str() {
+                // The quotes of a command are its own.
+                "proxycommand" | "knownhostscommand" => value.to_owned(),
+                "hostname" => arguments()?.join(" ").replace("%h", host),
+                _ => arguments()?.join(" "),
+            };
+            lines += &format!("{keyword} {value}\n");
         } else if keyword == "match" || (applies && !IGNORED_KEYWORDS.contains(&keyword.as_str())) {
             return Err(SshError::Settings(format!(
                 "{} line {number}: {} needs the program `ssh`, which is missing: install OpenSSH's client",
@@ -108,8 +123,8 @@ fn applying(text: &str, file: &Path, host: &str) -> Result<String, SshError> {
 }
 
 /// Whether the patterns of a `Host` line include a host. An exception holds, wherever it stands.
-fn names_host(patterns: &str, host: &str) -> bool {
-    let patterns = || patterns.split_whitespace().map(|pattern| pattern.trim_matches('"'));
+fn names_host(patterns: &[String], host: &str) -> bool {
+    let patterns = || patterns.iter();
     let excepted = patterns().filter_map(|pattern| pattern.strip_prefix('!')).any(|pattern| matches(pattern, host));
     !excepted && patterns().any(|pattern| matches(pattern, host))
 }
@@ -134,6 +149,18 @@ mod tests {
         let expected = "user all\nhostname db1.example.com\nidentityfile ~/a b\nport 2222\n";
         assert_eq!(lines(text, "db1").as_deref(), Ok(expected));
         assert_eq!(lines(text, "db9").as_deref(), Ok("user all\nport 2222\n"));
+    }
+
+    #[test]
+    fn file_is_read_as_editors_save_it() {
+        let text = "\u{feff}Host db # not web\r\n Port 2222 # forwarded\r\n ProxyCommand sh -c \"nc %h %p\"";
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = folder.path().join("config");
+        for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+            std::fs::write(&file, bytes).expect("written");
+            assert_eq!(lines_for("db", Some(&file)).as_deref(), Ok("port 2222\nproxycommand sh -c \"nc %h %p\"\n"));
+            assert_eq!(lines_for("web", Some(&file)).as_deref(), Ok(""));
+        }
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! The steps of a connection: config, jump host, TCP, handshake with the check of the host's key, login.
+//! The steps of a connection: config, jump host, proxy command or TCP, handshake with the check of the host's key, login.
 
 use std::borrow::Cow;
 use std::io::ErrorKind;
-use std::net::SocketAddr;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -12,18 +12,18 @@ use parking_lot::Mutex;
 use russh::client::{self, DisconnectReason, Handle};
 use russh::keys::{PublicKey, PublicKeyOrCertificate};
 use russh::{Preferred, SshId, cipher, kex};
-use tokio::net::{TcpStream, lookup_host};
 
 use crate::address::SshAddress;
-use crate::command::CommandSlots;
-use crate::config::{AddressFamily, HostConfig};
+use crate::config::HostConfig;
 use crate::error::SshError;
 use crate::host_key::{HostKeyCheck, host_key_text};
 use crate::jump_host::JumpHost;
 use crate::login::{Attempt, Keys, Login};
 use crate::prompt_socket::PromptSocket;
-use crate::session::SshSession;
+use crate::proxy_command::ProxyReport;
+use crate::session::{Link, SshSession};
 use crate::settings::{HostKeyPolicy, SshSettings};
+use crate::tcp;
 use crate::transport::{Transport, WRITE_TIMEOUT, WatchedTransport};
 
 /// For each step, if neither the settings nor the config say another time.
@@ -46,12 +46,14 @@ pub(crate) struct Connection {
     host_key: OnceLock<Result<PublicKey, SshError>>,
     /// Why the connection has ended.
     end: Mutex<Option<String>>,
+    proxy: Option<ProxyReport>,
 }
 
 impl Connection {
     pub(crate) fn lost(&self) -> SshError {
         let reason = self.end.lock().as_ref().map_or_else(String::new, |end| format!(": {end}"));
-        SshError::Disconnected(format!("the SSH connection to {} was lost{reason}", self.host))
+        let messages = self.proxy.as_ref().map(ProxyReport::messages).unwrap_or_default();
+        SshError::Disconnected(format!("the SSH connection to {} was lost{reason}{messages}", self.host))
     }
 }
 
@@ -62,7 +64,7 @@ impl client::Handler for Events {
     type Error = russh::Error;
 
     async fn check_server_key(&mut self, presented: &PublicKeyOrCertificate) -> Result<bool, russh::Error> {
-        let checked = self.0.check.check(presented);
+        let checked = self.0.check.verify(presented).await;
         let accepted = checked.is_ok();
         let _ = self.0.host_key.set(checked);
         Ok(accepted)
@@ -94,6 +96,15 @@ pub(crate) async fn connect(
     settings: &SshSettings,
     behind: &[SshAddress],
 ) -> Result<SshSession, SshError> {
+    Ok(SshSession::new(link(address, settings, behind).await?, address, settings))
+}
+
+/// One connection of a session.
+pub(crate) async fn link(
+    address: &SshAddress,
+    settings: &SshSettings,
+    behind: &[SshAddress],
+) -> Result<Link, SshError> {
     let mut address = address.clone();
     address.user = address.user.or_else(|| settings.user.clone());
     address.check().map_err(|problem| {
@@ -102,26 +113,28 @@ pub(crate) async fn connect(
     let mut config = HostConfig::read(&address, settings).await?;
     if let Some(file) = &settings.known_hosts_file {
         config.known_hosts_files = vec![with_home(file)];
+        config.known_hosts_command = None;
     }
     let host = address.to_string();
-    let check = HostKeyCheck::read(&host, &config, &settings.host_key)?;
+    let check = HostKeyCheck::read(&host, &config, host_key_policy(settings, &config))?;
     let keys = read_keys(settings, &config, !behind.is_empty()).await?;
     let step_timeout = settings.connect_timeout.or(config.connect_timeout).unwrap_or(STEP_TIMEOUT);
-    let library = Arc::new(library_config(&config, &check));
-    let connection = Arc::new(Connection { host, check, host_key: OnceLock::new(), end: Mutex::new(None) });
+    let library = Arc::new(library_config(&config, &check.with_command_keys(None).await?));
 
     let jump_host = jump_host(settings, &config, behind).await?;
     let step = |name, host: &str| {
         let message = format!("{host} is unreachable: {name} timed out after {} s", step_timeout.as_secs());
         move |_| SshError::Unreachable(message)
     };
-    let stream: Box<dyn Transport> = match &jump_host {
-        Some(jump_host) => Box::new(jump_host.session().open_tcp(&config.host_name, config.port).await?),
-        None => {
-            let connecting = tokio::time::timeout(step_timeout, connect_tcp(&connection.host, &config));
-            Box::new(PromptSocket(connecting.await.map_err(step("TCP connection", &connection.host))??))
+    let (stream, proxy): (Box<dyn Transport>, _) = match (&jump_host, &config.proxy_command) {
+        (Some(jump_host), _) => (Box::new(jump_host.session().open_tcp(&config.host_name, config.port).await?), None),
+        (None, Some(command)) => {
+            let (stream, report) = command.start(&host, step_timeout).await?;
+            (Box::new(stream), Some(report))
         }
+        (None, None) => (Box::new(PromptSocket(tcp::connect(&host, &config, step_timeout).await?)), None),
     };
+    let connection = Arc::new(Connection { host, check, host_key: OnceLock::new(), end: Mutex::new(None), proxy });
     let is_logged_in = Arc::new(AtomicBool::new(false));
     let stream =
         WatchedTransport::new(stream, WRITE_TIMEOUT, step_timeout * 2 + DISCONNECT_TIMEOUT, is_logged_in.clone());
@@ -133,15 +146,46 @@ pub(crate) async fn connect(
         Some(Ok(key)) => host_key_text(key),
         None => String::new(),
     };
-    let handshake = handshake.map_err(step("SSH handshake", &connection.host))?;
-    let mut handle = handshake.map_err(|error| handshake_problem(&connection.host, &error))?;
+    let host = &connection.host;
+    let mut handle = match (handshake, &connection.proxy) {
+        (Ok(Ok(handle)), _) => handle,
+        (Ok(Err(error @ russh::Error::NoCommonAlgo { .. })), _) | (Ok(Err(error)), None) => {
+            return Err(handshake_problem(host, &error));
+        }
+        (Ok(Err(_)), Some(proxy)) => return Err(proxy.failure(host, "reached no SSH server").await),
+        (Err(_), Some(proxy)) => {
+            let event = format!("timed out after {} s; ConnectTimeout allows more", step_timeout.as_secs());
+            return Err(proxy.failure(host, &event).await);
+        }
+        (Err(elapsed), None) => return Err(step("SSH handshake", host)(elapsed)),
+    };
 
     let login = log_in(&mut handle, &config.user, &keys, &connection);
     tokio::time::timeout(step_timeout, login).await.map_err(step("SSH login", &connection.host))??;
     is_logged_in.store(true, Ordering::Relaxed);
     tracing::debug!(host = connection.host, user = config.user, "SSH session opened");
-    let (handle, slots) = (Arc::new(handle), CommandSlots::new());
-    Ok(SshSession { handle, connection, host_key, step_timeout, slots, _jump_host: jump_host })
+    let host_name = connection.proxy.is_none().then_some(config.host_name);
+    Ok(Link {
+        handle: Arc::new(handle),
+        connection,
+        host_name,
+        host_key,
+        step_timeout,
+        commands: 0.into(),
+        _jump_host: jump_host,
+    })
+}
+
+/// `NoHostAuthenticationForLocalhost` is for virtual machines behind a local port, whose keys change.
+fn host_key_policy<'a>(settings: &'a SshSettings, config: &HostConfig) -> &'a HostKeyPolicy {
+    let is_loopback =
+        config.host_name == "localhost" || config.host_name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let is_trusted =
+        config.trusts_loopback && is_loopback && config.is_direct(settings) && config.host_key_alias.is_none();
+    match &settings.host_key {
+        HostKeyPolicy::KnownHosts if is_trusted && settings.known_hosts_file.is_none() => &HostKeyPolicy::First,
+        policy => policy,
+    }
 }
 
 /// Decrypting keys takes long on purpose, so it does not happen among other tasks.
@@ -201,31 +245,6 @@ async fn jump_host(
         ..settings.clone()
     };
     JumpHost::connect(last, &settings, behind).await.map(Some)
-}
-
-async fn connect_tcp(host: &str, config: &HostConfig) -> Result<TcpStream, SshError> {
-    let HostConfig { host_name, port, .. } = config;
-    let place = if host.contains(host_name) { String::new() } else { format!(" ({host_name})") };
-    let problem = |reason: String| SshError::Unreachable(format!("cannot connect over SSH to {host}{place}: {reason}"));
-    let addresses = lookup_host((host_name.as_str(), *port)).await.map_err(|error| problem(error.to_string()))?;
-    let wanted = |address: &SocketAddr| match config.address_family {
-        AddressFamily::Any => true,
-        AddressFamily::V4 => address.is_ipv4(),
-        AddressFamily::V6 => address.is_ipv6(),
-    };
-    let mut reason = "the name resolves to no address".to_owned();
-    for address in addresses.filter(wanted) {
-        match TcpStream::connect(address).await {
-            Ok(stream) => {
-                // Requests are small, and the client waits for each response.
-                let _ = stream.set_nodelay(true);
-                return Ok(stream);
-            }
-            Err(error) if host.contains(&address.ip().to_string()) => reason = error.to_string(),
-            Err(error) => reason = format!("{address}: {error}"),
-        }
-    }
-    Err(problem(reason))
 }
 
 fn handshake_problem(host: &str, error: &russh::Error) -> SshError {

@@ -1,5 +1,7 @@
 //! Which key a host may have, and whether it has that one.
 
+mod programs;
+
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -11,6 +13,9 @@ use crate::config::{HostConfig, NewHostKeys};
 use crate::error::SshError;
 use crate::known_hosts::{self, KeyRole, KnownKey, key_text, keys_of, line_for, listed_name, public_key};
 use crate::settings::HostKeyPolicy;
+use crate::text_file;
+
+pub(crate) use programs::KnownHostsCommand;
 
 /// What is asked for if nothing is known about a host: OpenSSH's defaults.
 const ALGORITHMS: [Algorithm; 6] = [
@@ -23,11 +28,14 @@ const ALGORITHMS: [Algorithm; 6] = [
 ];
 
 /// Everything that decides about one host's key, read before the connection is made.
+#[derive(Clone)]
 pub(crate) struct HostKeyCheck {
     /// For messages.
     host: String,
     /// In `known_hosts`.
     name: String,
+    /// The same without the port, if that is not 22.
+    name_without_port: Option<String>,
     /// In certificates.
     principal: String,
     rule: Rule,
@@ -37,10 +45,13 @@ pub(crate) struct HostKeyCheck {
     /// Lines for this host that cannot be used, for the message.
     unusable: Vec<String>,
     files: Vec<PathBuf>,
+    command: Option<KnownHostsCommand>,
+    revoked_keys_file: Option<PathBuf>,
     new_keys: NewHostKeys,
     hash_names: bool,
 }
 
+#[derive(Clone)]
 enum Rule {
     Known,
     KnownOr(Box<PublicKey>),
@@ -48,20 +59,26 @@ enum Rule {
     Any,
 }
 
+#[derive(Clone)]
 struct FileKey {
-    file: PathBuf,
+    /// `None` for the output of `KnownHostsCommand`.
+    file: Option<PathBuf>,
     known: KnownKey,
 }
 
 impl FileKey {
     fn place(&self) -> String {
-        format!("{} line {}", self.file.display(), self.known.line)
+        place(self.file.as_deref(), self.known.line)
     }
+}
+
+fn place(file: Option<&Path>, line: usize) -> String {
+    format!("{} line {line}", file.unwrap_or(Path::new("the output of KnownHostsCommand")).display())
 }
 
 impl HostKeyCheck {
     pub(crate) fn read(host: &str, config: &HostConfig, policy: &HostKeyPolicy) -> Result<Self, SshError> {
-        let (name, plain) = match &config.host_key_alias {
+        let (name, name_without_port) = match &config.host_key_alias {
             Some(alias) => (alias.to_lowercase(), None),
             None => {
                 let name = listed_name(&config.host_name, config.port);
@@ -76,24 +93,44 @@ impl HostKeyCheck {
             known_without_port: Vec::new(),
             unusable: Vec::new(),
             files: config.known_hosts_files.clone(),
+            command: config.known_hosts_command.clone(),
+            revoked_keys_file: config.revoked_keys_file.clone(),
             new_keys: config.new_host_keys,
             hash_names: config.hash_known_hosts,
             name,
+            name_without_port,
         };
         for file in &config.known_hosts_files {
-            let text = match fs::read(file) {
+            let text = match text_file::read(file) {
                 Ok(text) => text,
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 Err(error) => return Err(unreadable(file, &error)),
             };
-            let text = String::from_utf8_lossy(&text);
-            let found = keys_of(&text, &check.name);
-            check.unusable.extend(found.unusable.iter().map(|line| format!("{} line {line}", file.display())));
-            let of_file = |known| FileKey { file: file.clone(), known };
-            check.known.extend(found.keys.into_iter().map(of_file));
-            if let Some(plain) = &plain {
-                check.known_without_port.extend(keys_of(&text, plain).keys.into_iter().map(of_file));
-            }
+            check.add(&text, Some(file));
+        }
+        Ok(check)
+    }
+
+    fn add(&mut self, text: &str, file: Option<&Path>) {
+        let found = keys_of(text, &self.name);
+        self.unusable.extend(found.unusable.iter().map(|line| place(file, *line)));
+        let of_file = |known| FileKey { file: file.map(Path::to_owned), known };
+        self.known.extend(found.keys.into_iter().map(of_file));
+        if let Some(name) = &self.name_without_port {
+            self.known_without_port.extend(keys_of(text, name).keys.into_iter().map(of_file));
+        }
+    }
+
+    /// The same with the keys that `KnownHostsCommand` prints, before the host has shown its key or after.
+    pub(crate) async fn with_command_keys(&self, key: Option<&PublicKey>) -> Result<Self, SshError> {
+        let mut check = self.clone();
+        let (Some(command), Rule::Known | Rule::KnownOr(_)) = (&self.command, &self.rule) else { return Ok(check) };
+        let problem = |reason| SshError::Settings(format!("the KnownHostsCommand for {} failed: {reason}", self.host));
+        check.add(&command.lines(&self.name, key).await.map_err(problem)?, None);
+        if let Some(name) = &self.name_without_port
+            && check.known.is_empty()
+        {
+            check.add(&command.lines(name, key).await.map_err(problem)?, None);
         }
         Ok(check)
     }
@@ -112,13 +149,33 @@ impl HostKeyCheck {
 
     /// Certificates are asked for if an authority is known that may have signed them.
     pub(crate) fn certificate_algorithms(&self) -> Vec<Algorithm> {
-        let authority =
-            matches!(self.rule, Rule::Known | Rule::KnownOr(_)) && self.listed(KeyRole::Authority).next().is_some();
-        if authority { ALGORITHMS.to_vec() } else { Vec::new() }
+        if self.listed(KeyRole::Authority).next().is_none() {
+            return Vec::new();
+        }
+        // Also for a key that is set, because some servers show theirs in a certificate only.
+        let wanted = |algorithm: &Algorithm| match &self.rule {
+            Rule::Exactly(key) => same_kind(&key.algorithm(), algorithm),
+            Rule::Known | Rule::KnownOr(_) | Rule::Any => true,
+        };
+        ALGORITHMS.into_iter().filter(wanted).collect()
     }
 
     /// The host's key, if it is the right one.
-    pub(crate) fn check(&self, presented: &PublicKeyOrCertificate) -> Result<PublicKey, SshError> {
+    pub(crate) async fn verify(&self, presented: &PublicKeyOrCertificate) -> Result<PublicKey, SshError> {
+        let key = presented.public_key();
+        if let Some(file) = &self.revoked_keys_file {
+            let name = file.display().to_string();
+            let problem = |reason| {
+                SshError::Settings(format!("the RevokedHostKeys for {} in {name} cannot be read: {reason}", self.host))
+            };
+            if programs::is_revoked(file, presented).await.map_err(problem)? {
+                return Err(self.revoked(&name, &key));
+            }
+        }
+        self.with_command_keys(Some(&key)).await?.check(presented)
+    }
+
+    fn check(&self, presented: &PublicKeyOrCertificate) -> Result<PublicKey, SshError> {
         let key = presented.public_key();
         match &self.rule {
             Rule::Exactly(expected) if expected.key_data() == key.key_data() => return Ok(key),
@@ -130,7 +187,7 @@ impl HostKeyCheck {
             listed.known.key.key_data() == key.key_data() || Some(listed.known.key.key_data()) == authority
         };
         if let Some(listed) = self.listed(KeyRole::Revoked).find(revoked) {
-            return Err(self.revoked(listed, &key));
+            return Err(self.revoked(&listed.place(), &key));
         }
         match &self.rule {
             Rule::Any => return Ok(key),
@@ -208,16 +265,18 @@ impl HostKeyCheck {
 
     fn changed(&self, other: &FileKey, key: &PublicKey) -> SshError {
         let (host, place, actual, name) = (&self.host, other.place(), fingerprint(key), &self.name);
+        let advice = match &other.file {
+            Some(file) => format!("remove the old key with `ssh-keygen -f '{}' -R '{name}'`", file.display()),
+            None => "replace the key at its source".to_owned(),
+        };
         SshError::HostKey(format!(
             "the host key of {host} has changed: it is {actual}, but {place} lists another one. Either the connection is \
-             being intercepted, or the host was reinstalled; in that case, remove the old key with `ssh-keygen -f '{}' \
-             -R '{name}'`",
-            other.file.display()
+             being intercepted, or the host was reinstalled; in that case, {advice}"
         ))
     }
 
-    fn revoked(&self, listed: &FileKey, key: &PublicKey) -> SshError {
-        let (host, place, actual) = (&self.host, listed.place(), fingerprint(key));
+    fn revoked(&self, place: &str, key: &PublicKey) -> SshError {
+        let (host, actual) = (&self.host, fingerprint(key));
         SshError::HostKey(format!(
             "the host key {actual} of {host} is revoked in {place}, so it does not identify the host. The host needs a new key"
         ))
@@ -225,7 +284,10 @@ impl HostKeyCheck {
 
     fn unknown(&self, key: &PublicKey) -> SshError {
         let (host, actual, line) = (&self.host, fingerprint(key), line_for(&self.name, key, false));
-        let file = self.files.first().map_or_else(|| "known_hosts".to_owned(), |file| file.display().to_string());
+        let file = match self.files.first().filter(|file| *file != Path::new("/dev/null")) {
+            Some(file) => file.display().to_string(),
+            None => "a file, and name that as UserKnownHostsFile in the SSH config".to_owned(),
+        };
         let kind = match key.algorithm() {
             Algorithm::Ed25519 => "ed25519",
             Algorithm::Ecdsa { .. } => "ecdsa",
@@ -287,10 +349,9 @@ fn append(file: &Path, line: &str) -> io::Result<()> {
     {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     }
-    let complete = fs::read(file).map_or(true, |text| text.last().is_none_or(|last| *last == b'\n'));
-    let separator = if complete { "" } else { "\n" };
+    let bytes = text_file::next_line(&fs::read(file).unwrap_or_default(), line);
     let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(file)?;
-    file.write_all(format!("{separator}{line}\n").as_bytes())
+    file.write_all(&bytes)
 }
 
 #[cfg(test)]

@@ -100,7 +100,7 @@ fn next_field(line: &str) -> (&str, &str) {
 
 /// Type, key and perhaps a comment, as in public key files. `None` if it is damaged or of an unsupported type.
 pub(crate) fn public_key(text: &str) -> Option<PublicKey> {
-    let mut fields = text.split_ascii_whitespace();
+    let mut fields = text.trim_start_matches('\u{feff}').split_ascii_whitespace();
     let key_type = fields.next().filter(|key_type| KEY_TYPES.contains(key_type))?;
     let key = parse_public_key_base64(fields.next()?).ok()?;
     (key.algorithm().as_str() == key_type).then_some(key)

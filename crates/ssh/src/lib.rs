@@ -1,6 +1,8 @@
-//! SSH connections to hosts, as OpenSSH makes them: host keys are checked, `~/.ssh/config` applies, and jump hosts are passed.
+//! SSH connections to hosts, as OpenSSH makes them: host keys are checked, `~/.ssh/config` applies, and jump hosts and proxy
+//! commands are used.
 
 mod address;
+mod certificate;
 mod command;
 mod config;
 mod config_file;
@@ -9,12 +11,17 @@ mod error;
 mod host_key;
 mod jump_host;
 pub mod known_hosts;
+mod limits;
 mod login;
 mod private_key;
 mod prompt_socket;
+mod proxy_command;
 mod session;
 mod settings;
 mod stream;
+mod tcp;
+mod text_file;
+pub mod tokens;
 mod transport;
 
 pub use address::SshAddress;

@@ -1,6 +1,5 @@
 //! Logging in with keys: the one that is set, else those of the agent and of `~/.ssh`.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,18 +10,21 @@ use russh::client::{AuthResult, Handle, Handler};
 use russh::keys::agent::AgentIdentity;
 use russh::keys::agent::client::AgentClient;
 use russh::keys::{Algorithm, Certificate, HashAlg, PrivateKey, PrivateKeyWithHashAlg, PublicKey};
-use russh::{MethodKind, MethodSet};
-use tokio::net::UnixStream;
+use russh::{AgentAuthError, MethodKind, MethodSet};
 
+use crate::certificate::{AgentKey, CertificateFile};
 use crate::config::HostConfig;
 use crate::error::SshError;
 use crate::host_key::fingerprint;
-use crate::known_hosts;
 use crate::private_key::{self, KeyProblem};
 use crate::settings::SshSettings;
+use crate::text_file;
 
 /// Time for the agent to list its keys, which needs no consent of the user.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// OpenSSH looks for the certificate of a key in the file with this suffix.
+const CERTIFICATE_SUFFIX: &str = "-cert.pub";
 
 /// A key that may be tried, read before the connection is made.
 pub(crate) struct KeyFile {
@@ -31,7 +33,6 @@ pub(crate) struct KeyFile {
     key: Result<Arc<PrivateKey>, KeyProblem>,
     /// Known even for some keys that cannot be used, which an agent may have.
     public_key: Option<PublicKey>,
-    certificate: Option<Certificate>,
 }
 
 /// The keys to try.
@@ -40,6 +41,10 @@ pub(crate) struct Keys {
     set: Option<KeyFile>,
     /// Those of `~/.ssh`.
     own: Vec<KeyFile>,
+    /// Each is tried with its key, wherever that is.
+    certificates: Vec<CertificateFile>,
+    /// What the config names and cannot be used, for the message.
+    unusable: Vec<String>,
     /// `None` if it is not needed.
     agent_socket: Option<PathBuf>,
     /// The agent may only use the keys above.
@@ -50,7 +55,6 @@ impl Keys {
     /// Reads the key files; decrypting them takes a moment. Jump hosts of the SSH config may need other keys than the one that is set, so
     /// `own_too` adds those.
     pub(crate) fn read(settings: &SshSettings, config: &HostConfig, own_too: bool) -> Result<Self, SshError> {
-        let certificates: Vec<_> = config.certificate_files.iter().filter_map(|file| certificate(file)).collect();
         let passphrase = settings.passphrase.as_ref();
         let set = match (&settings.private_key, &settings.private_key_file) {
             (Some(_), Some(file)) => {
@@ -58,7 +62,7 @@ impl Keys {
                 return Err(SshError::Settings(format!("both an SSH key and the key file {file} are set: remove one")));
             }
             (Some(text), None) => Some(KeyFile::new("the SSH key that is set".to_owned(), text.expose(), passphrase)),
-            (None, Some(file)) => Some(KeyFile::read(file, passphrase, &certificates).map_err(|error| {
+            (None, Some(file)) => Some(KeyFile::read(file, passphrase).map_err(|error| {
                 SshError::Settings(format!("the SSH key {} cannot be read: {error}", file.display()))
             })?),
             (None, None) => None,
@@ -70,11 +74,36 @@ impl Keys {
             return Err(SshError::Settings(format!("{kind}{name} {problem}")));
         }
         let with_own = set.is_none() || own_too;
-        let own = if with_own { KeyFile::all_of(config, passphrase, &certificates) } else { Vec::new() };
+        let own = if with_own { KeyFile::all_of(config, passphrase) } else { Vec::new() };
         // A key that is set may be one that only the agent can use.
         let needs_agent = with_own || set.as_ref().is_some_and(|set| set.key.is_err());
         let agent_socket = config.agent_socket.clone().filter(|_| needs_agent);
-        Ok(Self { set, own, agent_socket, only_listed: config.identities_only || !with_own })
+        let key_files = settings.private_key_file.iter().chain(config.identity_files.iter().filter(|_| with_own));
+        // An `IdentityFile` may also be a certificate itself.
+        let of_key = |file: &PathBuf| match file.to_string_lossy().ends_with(CERTIFICATE_SUFFIX) {
+            true => file.clone(),
+            false => beside(file, CERTIFICATE_SUFFIX),
+        };
+        let (mut certificates, mut unusable) = (Vec::new(), Vec::new());
+        for file in config.certificate_files.iter().cloned().chain(key_files.map(of_key)) {
+            match CertificateFile::read(&file) {
+                Some(Ok(certificate)) => certificates.push(certificate),
+                Some(Err(problem)) => unusable.push(problem),
+                None => {}
+            }
+        }
+        if let Some(library) = config.smart_card_library.as_ref().filter(|_| with_own) {
+            unusable.push(format!("keys of PKCS11Provider, unless `ssh-add -s {library}` adds them to the SSH agent"));
+        }
+        let only_listed = config.identities_only || !with_own;
+        Ok(Self { set, own, certificates, unusable, agent_socket, only_listed })
+    }
+
+    /// Where the config or the settings name a key: lower is earlier. Without a key that is set, a certificate names its key too.
+    fn place(&self, key: &PublicKey) -> Option<usize> {
+        let is_same = |file: &KeyFile| file.public_key.as_ref().is_some_and(|own| own.key_data() == key.key_data());
+        let is_certified = self.set.is_none() && self.certificates.iter().any(|file| file.is_of(key));
+        self.all().position(is_same).or(is_certified.then_some(self.own.len()))
     }
 
     fn all(&self) -> impl Iterator<Item = &KeyFile> {
@@ -88,53 +117,52 @@ impl KeyFile {
         let public_key = match &key {
             Ok(key) => Some(key.public_key().clone()),
             // An `IdentityFile` may be a public key, to choose one of the agent's.
-            Err(KeyProblem::PublicKey) => known_hosts::public_key(text),
+            Err(KeyProblem::PublicKey) => public_key(text),
             Err(problem) => problem.public_key().cloned(),
         };
-        Self { name, key, public_key, certificate: None }
+        Self { name, key, public_key }
     }
 
     /// Those that the config names and that exist.
-    fn all_of(config: &HostConfig, passphrase: Option<&Secret>, certificates: &[Certificate]) -> Vec<Self> {
-        let read = |file: &PathBuf| match Self::read(file, passphrase, certificates) {
+    fn all_of(config: &HostConfig, passphrase: Option<&Secret>) -> Vec<Self> {
+        let read = |file: &PathBuf| match Self::read(file, passphrase) {
             Ok(key) => Some(key),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => {
                 let key = Err(KeyProblem::Unreadable(error.to_string()));
-                Some(Self { name: file.display().to_string(), key, public_key: None, certificate: None })
+                Some(Self { name: file.display().to_string(), key, public_key: None })
             }
         };
         config.identity_files.iter().filter_map(read).collect()
     }
 
-    fn read(file: &Path, passphrase: Option<&Secret>, certificates: &[Certificate]) -> std::io::Result<Self> {
-        let beside = |suffix: &str| {
-            let mut path = file.as_os_str().to_owned();
-            path.push(suffix);
-            PathBuf::from(path)
-        };
-        let public_text = fs::read_to_string(beside(".pub"));
+    fn read(file: &Path, passphrase: Option<&Secret>) -> std::io::Result<Self> {
+        let public_text = text_file::read(&beside(file, ".pub"));
         let name = file.display().to_string();
-        let mut key = match fs::read(file) {
-            Ok(text) => Self::new(name, &String::from_utf8_lossy(&text), passphrase),
+        let mut key = match text_file::read(file) {
+            Ok(text) => Self::new(name, &text, passphrase),
             // Perhaps the agent has the private part.
             Err(error) if error.kind() == ErrorKind::NotFound && public_text.is_ok() => {
-                Self { name, key: Err(KeyProblem::Missing), public_key: None, certificate: None }
+                Self { name, key: Err(KeyProblem::Missing), public_key: None }
             }
             Err(error) => return Err(error),
         };
-        key.public_key = key.public_key.or_else(|| known_hosts::public_key(&public_text.ok()?));
-        let certificates = certificates.iter().cloned().chain(certificate(&beside("-cert.pub")));
-        let of_this_key = |certificate: &Certificate| {
-            key.public_key.as_ref().is_some_and(|key| key.key_data() == certificate.public_key())
-        };
-        key.certificate = certificates.into_iter().find(of_this_key);
+        key.public_key = key.public_key.or_else(|| public_key(&public_text.ok()?));
         Ok(key)
     }
 }
 
-fn certificate(file: &Path) -> Option<Certificate> {
-    Certificate::from_openssh(fs::read_to_string(file).ok()?.trim()).ok()
+fn beside(file: &Path, suffix: &str) -> PathBuf {
+    let mut path = file.as_os_str().to_owned();
+    path.push(suffix);
+    path.into()
+}
+
+/// The key of a public key file or a certificate. It may be of any type that an agent has, such as that of a security key.
+fn public_key(text: &str) -> Option<PublicKey> {
+    let line = text.trim_start_matches('\u{feff}').split_whitespace().take(2).collect::<Vec<_>>().join(" ");
+    let certified = || Certificate::from_openssh(&line).map(|found| PublicKey::new(found.public_key().clone(), ""));
+    PublicKey::from_openssh(&line).or_else(|_| certified()).ok()
 }
 
 /// Tries one key after the other.
@@ -143,6 +171,9 @@ pub(crate) struct Login<'a, H: Handler> {
     user: &'a str,
     /// Names with fingerprints.
     tried: Vec<String>,
+    /// Files and the agent may have the same keys and certificates, and servers allow few attempts.
+    tried_keys: Vec<String>,
+    tried_certificates: Vec<Certificate>,
     unusable: Vec<String>,
     /// What the server accepts.
     methods: MethodSet,
@@ -163,7 +194,18 @@ pub(crate) enum Attempt {
 impl<'a, H: Handler> Login<'a, H> {
     pub(crate) fn new(handle: &'a mut Handle<H>, user: &'a str) -> Self {
         let (tried, unusable, methods) = (Vec::new(), Vec::new(), MethodSet::empty());
-        Self { handle, user, tried, unusable, methods, more_wanted: false, rsa_hash: None }
+        let (tried_keys, tried_certificates) = (Vec::new(), Vec::new());
+        Self {
+            handle,
+            user,
+            tried,
+            tried_keys,
+            tried_certificates,
+            unusable,
+            methods,
+            more_wanted: false,
+            rsa_hash: None,
+        }
     }
 
     /// `Refused` if no key is left.
@@ -178,7 +220,7 @@ impl<'a, H: Handler> Login<'a, H> {
         if let Some(file) = &keys.set
             && state == Attempt::Refused
         {
-            state = self.try_file(file).await;
+            state = self.try_file(file, keys).await;
         }
         if state == Attempt::Refused {
             state = self.try_agent(keys).await;
@@ -187,8 +229,14 @@ impl<'a, H: Handler> Login<'a, H> {
             // A file without a private key only chooses one of the agent's.
             let chooses = matches!(file.key, Err(KeyProblem::PublicKey | KeyProblem::Missing));
             if state == Attempt::Refused && !chooses {
-                state = self.try_file(file).await;
+                state = self.try_file(file, keys).await;
             }
+        }
+        if state == Attempt::Refused {
+            let unused = keys.certificates.iter().filter(|file| !self.tried_certificates.contains(&file.certificate));
+            let advice = "has no usable private key in a file or in the SSH agent";
+            self.unusable.extend(unused.map(|file| format!("{} {advice}", file.description())));
+            self.unusable.extend_from_slice(&keys.unusable);
         }
         state
     }
@@ -205,7 +253,7 @@ impl<'a, H: Handler> Login<'a, H> {
         }
     }
 
-    async fn try_file(&mut self, file: &KeyFile) -> Attempt {
+    async fn try_file(&mut self, file: &KeyFile, keys: &Keys) -> Attempt {
         let key = match &file.key {
             Ok(key) => key,
             Err(problem) => {
@@ -215,16 +263,15 @@ impl<'a, H: Handler> Login<'a, H> {
         };
         let fingerprint = fingerprint(key.public_key());
         let hash = self.rsa_hash(&key.algorithm()).await;
-        if let Some(certificate) = &file.certificate {
-            self.tried.push(format!("the certificate of {}", file.name));
+        while let Some(certificate) = self.next_certificate(key.public_key(), keys) {
             let key = PrivateKeyWithHashAlg::new(key.clone(), hash);
-            let result = self.handle.authenticate_openssh_cert(self.user, key, certificate.clone()).await;
+            let result = self.handle.authenticate_openssh_cert(self.user, key, certificate).await;
             let state = self.outcome(result);
             if state != Attempt::Refused {
                 return state;
             }
         }
-        if self.has_tried(&fingerprint) {
+        if !self.is_new_key(&fingerprint) {
             return Attempt::Refused;
         }
         self.tried.push(format!("{} ({fingerprint})", file.name));
@@ -256,7 +303,7 @@ impl<'a, H: Handler> Login<'a, H> {
             }
         };
         for identity in in_order(identities, keys) {
-            let state = self.try_agent_key(&mut agent, identity).await;
+            let state = self.try_agent_key(AgentKey { agent: &mut agent, identity: &identity }, keys).await;
             if state != Attempt::Refused {
                 return state;
             }
@@ -264,21 +311,38 @@ impl<'a, H: Handler> Login<'a, H> {
         Attempt::Refused
     }
 
-    async fn try_agent_key(&mut self, agent: &mut AgentClient<UnixStream>, identity: AgentIdentity) -> Attempt {
-        let (comment, fingerprint) = (identity.comment().to_owned(), fingerprint(&identity.public_key()));
-        if matches!(identity, AgentIdentity::PublicKey { .. }) && self.has_tried(&fingerprint) {
-            return Attempt::Refused;
+    /// Tries the certificates in files that belong to one of the agent's keys, then the key as the agent has it.
+    async fn try_agent_key(&mut self, mut signer: AgentKey<'_>, keys: &Keys) -> Attempt {
+        let identity = signer.identity;
+        let (key, comment) = (identity.public_key().into_owned(), identity.comment());
+        let (fingerprint, hash) = (fingerprint(&key), self.rsa_hash(&key.algorithm()).await);
+        while let Some(certificate) = self.next_certificate(&key, keys) {
+            let result = self.handle.authenticate_certificate_with(self.user, certificate, hash, &mut signer).await;
+            let state = self.agent_outcome(result, comment);
+            if state != Attempt::Refused {
+                return state;
+            }
         }
-        self.tried.push(format!("key {comment:?} of the agent ({fingerprint})"));
-        let hash = self.rsa_hash(&identity.public_key().algorithm()).await;
         let result = match identity {
-            AgentIdentity::PublicKey { key, .. } => {
-                self.handle.authenticate_publickey_with(self.user, key, hash, agent).await
+            AgentIdentity::PublicKey { .. } => {
+                if !self.is_new_key(&fingerprint) {
+                    return Attempt::Refused;
+                }
+                self.tried.push(format!("key {comment:?} of the agent ({fingerprint})"));
+                self.handle.authenticate_publickey_with(self.user, key, hash, &mut signer).await
             }
             AgentIdentity::Certificate { certificate, .. } => {
-                self.handle.authenticate_certificate_with(self.user, certificate, hash, agent).await
+                if self.tried_certificates.contains(certificate) {
+                    return Attempt::Refused;
+                }
+                self.tried.push(format!("certificate {comment:?} of the agent ({fingerprint})"));
+                self.handle.authenticate_certificate_with(self.user, certificate.clone(), hash, &mut signer).await
             }
         };
+        self.agent_outcome(result, comment)
+    }
+
+    fn agent_outcome(&mut self, result: Result<AuthResult, AgentAuthError>, comment: &str) -> Attempt {
         if let Err(error) = &result
             && !self.handle.is_closed()
         {
@@ -288,9 +352,20 @@ impl<'a, H: Handler> Login<'a, H> {
         self.outcome(result)
     }
 
-    /// Files and the agent may have the same key.
-    fn has_tried(&self, fingerprint: &str) -> bool {
-        self.tried.iter().any(|tried| tried.contains(fingerprint))
+    /// A certificate of this key that was not tried yet. It counts as tried from here on.
+    fn next_certificate(&mut self, key: &PublicKey, keys: &Keys) -> Option<Certificate> {
+        let is_next = |file: &&CertificateFile| file.is_of(key) && !self.tried_certificates.contains(&file.certificate);
+        let file = keys.certificates.iter().find(is_next)?;
+        self.tried.push(file.description());
+        self.tried_certificates.push(file.certificate.clone());
+        Some(file.certificate.clone())
+    }
+
+    /// Whether a key was not tried yet. It counts as tried from here on.
+    fn is_new_key(&mut self, fingerprint: &str) -> bool {
+        let is_new = !self.tried_keys.iter().any(|tried| tried == fingerprint);
+        self.tried_keys.push(fingerprint.to_owned());
+        is_new
     }
 
     /// RSA keys sign with a hash that the server has to support.
@@ -338,11 +413,13 @@ impl<'a, H: Handler> Login<'a, H> {
 
 /// Those that the config names come first, since servers allow few attempts.
 fn in_order(identities: Vec<AgentIdentity>, keys: &Keys) -> Vec<AgentIdentity> {
-    let place = |identity: &AgentIdentity| {
-        let key = identity.public_key().into_owned();
-        keys.all().position(|file| file.public_key.as_ref().is_some_and(|public| public.key_data() == key.key_data()))
-    };
-    let mut placed: Vec<_> = identities.into_iter().map(|identity| (place(&identity), identity)).collect();
+    let mut placed: Vec<_> = identities
+        .into_iter()
+        .map(|identity| {
+            let place = keys.place(&identity.public_key());
+            (place, identity)
+        })
+        .collect();
     if keys.only_listed {
         placed.retain(|(place, _)| place.is_some());
     }

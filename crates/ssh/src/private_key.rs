@@ -68,14 +68,14 @@ impl SshKeyPair {
 /// A key in any of the formats that OpenSSH, OpenSSL and PuTTY write.
 pub(crate) fn read(text: &str, passphrase: Option<&Secret>) -> Result<PrivateKey, KeyProblem> {
     let text = text.replace("\\r", "").replace("\\n", "\n").replace("\r\n", "\n");
-    let text = text.trim();
+    let text = text.trim_start_matches('\u{feff}').trim();
     let passphrase = passphrase.map(Secret::expose).filter(|passphrase| !passphrase.is_empty());
     if text.starts_with("PuTTY-User-Key-File-") {
         let encrypted = !text.contains("\nEncryption: none");
         return decode(text, encrypted, None, passphrase);
     }
     let block = Block::find(text).ok_or_else(|| match text.split_whitespace().next() {
-        Some(first) if first.starts_with("ssh-") || first.starts_with("ecdsa-") => KeyProblem::PublicKey,
+        Some(first) if ["ssh-", "ecdsa-", "sk-"].iter().any(|kind| first.starts_with(kind)) => KeyProblem::PublicKey,
         _ if text.contains("-----BEGIN ") => KeyProblem::Damaged,
         _ => KeyProblem::NotAKey,
     })?;
@@ -161,7 +161,10 @@ fn decode(
     }
     let passphrase = passphrase.ok_or(KeyProblem::Encrypted(public_key))?;
     // With a wrong passphrase, the content is noise, and any error may come of it.
-    decode_secret_key(text, Some(passphrase)).map_err(|_| KeyProblem::WrongPassphrase)
+    let decrypt = |passphrase| decode_secret_key(text, Some(passphrase)).map_err(|_| KeyProblem::WrongPassphrase);
+    // A passphrase that was read from a file may still have the end of its line.
+    let line = passphrase.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    decrypt(passphrase).or_else(|problem| if line == passphrase { Err(problem) } else { decrypt(line) })
 }
 
 #[cfg(test)]
@@ -223,6 +226,7 @@ mod tests {
             assert_eq!(read(&text, Some(&Secret::new("other"))), Err(KeyProblem::WrongPassphrase));
             assert!(matches!(read(&text, None), Err(KeyProblem::Encrypted(_))));
         }
+        assert!(read(&encrypted[1], Some(&Secret::new("hunter2\r\n"))).is_ok());
         let problem = read(&encrypted[0], Some(&Secret::new(""))).expect_err("encrypted");
         assert_eq!(problem.public_key().map(PublicKey::key_data), Some(key.public_key().key_data()));
     }
@@ -236,6 +240,7 @@ mod tests {
             ("", KeyProblem::NotAKey),
             ("~/.ssh/id_ed25519", KeyProblem::NotAKey),
             (public.as_str(), KeyProblem::PublicKey),
+            ("\u{feff}sk-ssh-ed25519@openssh.com AAAA", KeyProblem::PublicKey),
             ("-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----", KeyProblem::PublicKey),
             (&text[..text.len() / 2], KeyProblem::Damaged),
             ("-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----", KeyProblem::Damaged),

@@ -3,38 +3,84 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use russh::ChannelOpenFailure;
-use russh::client::Handle;
+use parking_lot::Mutex;
+use russh::client::{Handle, Msg};
+use russh::{Channel, ChannelOpenFailure};
 use tokio::io::AsyncRead;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::address::SshAddress;
-use crate::command::{self, CommandOutput, CommandProblem, CommandSlots};
+use crate::command::{self, CommandOutput, CommandProblem};
 use crate::connect::{self, Connection, Events};
 use crate::error::SshError;
 use crate::jump_host::JumpHost;
-use crate::settings::SshSettings;
+use crate::limits::CONNECTIONS_PER_HOST;
+use crate::settings::{HostKeyPolicy, SshSettings};
 use crate::stream::SshStream;
+
+/// Commands at once on one host; others wait. It is the default of `MaxSessions` in OpenSSH's server.
+const PARALLEL_COMMANDS: usize = 10;
+
+/// How long a command waits for another one to end if the host allows no further one. Some never end.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// The same if a connection has no command: the server may not have noticed yet that the last one has ended.
+const IDLE_SLOT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A refused command is tried again after this time, or at once when another one ends. If it is still refused, it gets a connection.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Boxed, because the body of an `async fn` is compiled again in each crate that awaits it, here with most of russh.
 type SshFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SshError>> + Send + 'a>>;
 
 /// A connection to one host, over which commands and tunnels run in parallel. Closed when it and its tunnels are dropped.
+///
+/// If the server allows too few commands on one connection (`MaxSessions`), the session opens further ones. It ends with any of them.
 pub struct SshSession {
+    first: Arc<Link>,
+    /// The first one and further ones.
+    links: Mutex<Vec<Arc<Link>>>,
+    /// Held while a further connection is made. Has the error of one that has failed, after which none is tried.
+    adding: tokio::sync::Mutex<Option<SshError>>,
+    address: SshAddress,
+    settings: SshSettings,
+    slots: Semaphore,
+    command_ended: Notify,
+}
+
+/// One SSH connection.
+pub(crate) struct Link {
     pub(crate) handle: Arc<Handle<Events>>,
     pub(crate) connection: Arc<Connection>,
+    pub(crate) host_name: Option<String>,
     pub(crate) host_key: String,
     /// For one step, such as a TCP connection from there.
     pub(crate) step_timeout: Duration,
-    pub(crate) slots: CommandSlots,
+    /// Those that are running.
+    pub(crate) commands: AtomicUsize,
     /// Carries this connection.
     pub(crate) _jump_host: Option<Arc<JumpHost>>,
 }
 
+/// Counts a command until it is dropped.
+struct RunningCommand<'a> {
+    link: Arc<Link>,
+    ended: &'a Notify,
+}
+
+impl Drop for RunningCommand<'_> {
+    fn drop(&mut self) {
+        self.link.commands.fetch_sub(1, Ordering::AcqRel);
+        self.ended.notify_waiters();
+    }
+}
+
 impl fmt::Debug for SshSession {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SshSession({})", self.connection.host)
+        write!(f, "SshSession({})", self.first.connection.host)
     }
 }
 
@@ -44,29 +90,32 @@ impl SshSession {
         Box::pin(connect::connect(address, settings, &[]))
     }
 
+    pub(crate) fn new(first: Link, address: &SshAddress, settings: &SshSettings) -> Self {
+        let mut settings = settings.clone();
+        if settings.host_key == HostKeyPolicy::First {
+            settings.host_key = HostKeyPolicy::Exactly(first.host_key.clone());
+        }
+        let first = Arc::new(first);
+        Self {
+            links: Mutex::new(vec![first.clone()]),
+            first,
+            adding: tokio::sync::Mutex::default(),
+            address: address.clone(),
+            settings,
+            slots: Semaphore::new(PARALLEL_COMMANDS),
+            command_ended: Notify::new(),
+        }
+    }
+
     /// Runs a command in the user's shell, with `input` as its standard input. If the returned future is dropped, the command's input and
     /// output are closed.
     pub async fn run(&self, command: &str, input: impl AsyncRead + Send + Unpin) -> Result<CommandOutput, SshError> {
-        let mut slot = self.slots.take().await;
-        let mut refused = None;
-        let channel = loop {
-            let handle = self.handle.clone();
-            match self.open(async move { handle.channel_open_session().await }).await? {
-                Ok(channel) => break channel,
-                Err(_) if slot.wait_for_another(*refused.get_or_insert_with(Instant::now)).await => {}
-                Err(reason) => {
-                    return Err(SshError::Other(format!(
-                        "{} refuses to open a session ({reason:?}): check `MaxSessions` in its sshd_config, and the \
-                         options of the key in authorized_keys",
-                        self.connection.host
-                    )));
-                }
-            }
-        };
-        slot.started();
-        let host = &self.connection.host;
+        let _slot = self.slots.acquire().await.expect("never closed");
+        let (channel, running) = self.command_channel().await?;
+        let connection = &running.link.connection;
+        let host = &connection.host;
         command::run(channel, command, input).await.map_err(|problem| match problem {
-            CommandProblem::Disconnected => self.connection.lost(),
+            CommandProblem::Disconnected => connection.lost(),
             CommandProblem::Refused => SshError::Other(format!("{host} does not let this user run commands")),
             CommandProblem::Input(error) => {
                 SshError::Other(format!("the input of a command on {host} cannot be read: {error}"))
@@ -77,11 +126,78 @@ impl SshSession {
         })
     }
 
-    /// Connects to `host:port` from there, where the name is also resolved.
-    pub fn open_tcp<'a>(&'a self, host: &'a str, port: u16) -> SshFuture<'a, SshStream> {
-        Box::pin(self.open_direct_tcpip(host, port))
+    fn command_channel(&self) -> SshFuture<'_, (Channel<Msg>, RunningCommand<'_>)> {
+        Box::pin(async move {
+            let mut first_refusal = None;
+            loop {
+                let mut links = self.links.lock().clone();
+                if let Some(closed) = links.iter().find(|link| link.handle.is_closed()) {
+                    return Err(closed.connection.lost());
+                }
+                links.sort_by_cached_key(|link| link.commands.load(Ordering::Acquire));
+                let handle = links[0].handle.clone();
+                let reason = match links[0].open(async move { handle.channel_open_session().await }).await? {
+                    Ok(channel) => {
+                        links[0].commands.fetch_add(1, Ordering::AcqRel);
+                        return Ok((channel, RunningCommand { link: links[0].clone(), ended: &self.command_ended }));
+                    }
+                    Err(reason) => reason,
+                };
+                let waited = first_refusal.get_or_insert_with(Instant::now).elapsed();
+                let is_busy = links.iter().all(|link| link.commands.load(Ordering::Acquire) > 0);
+                if is_busy && waited >= RETRY_INTERVAL && self.add_link(links.len()).await {
+                    first_refusal = None;
+                } else if waited < if is_busy { SLOT_TIMEOUT } else { IDLE_SLOT_TIMEOUT } {
+                    let _ = tokio::time::timeout(RETRY_INTERVAL, self.command_ended.notified()).await;
+                } else {
+                    let failed =
+                        self.adding.lock().await.as_ref().map(|error| format!(". Another connection failed: {error}"));
+                    return Err(SshError::Other(format!(
+                        "{} refuses to open a session ({reason:?}): check `MaxSessions` in its sshd_config, and the \
+                         options of the key in authorized_keys{}",
+                        self.first.connection.host,
+                        failed.unwrap_or_default()
+                    )));
+                }
+            }
+        })
     }
 
+    /// Opens a further connection, unless another command has just done so. Returns whether there are more than `known`.
+    async fn add_link(&self, known: usize) -> bool {
+        let mut failure = self.adding.lock().await;
+        if self.links.lock().len() == known && known < CONNECTIONS_PER_HOST && failure.is_none() {
+            match connect::link(&self.address, &self.settings, &[]).await {
+                Ok(link) if link.host_key == self.first.host_key => self.links.lock().push(Arc::new(link)),
+                Ok(_) => *failure = Some(SshError::HostKey("it reached a machine with another host key".to_owned())),
+                Err(error) => *failure = Some(error),
+            }
+        }
+        self.links.lock().len() > known
+    }
+
+    /// Connects to `host:port` from there, where the name is also resolved.
+    pub fn open_tcp<'a>(&'a self, host: &'a str, port: u16) -> SshFuture<'a, SshStream> {
+        Box::pin(self.first.open_direct_tcpip(host, port))
+    }
+
+    /// The name or address that this machine or a jump host has looked up: `HostName` of the config. `None` behind a `ProxyCommand`.
+    pub fn host_name(&self) -> Option<&str> {
+        self.first.host_name.as_deref()
+    }
+
+    /// The host's public key: `ssh-ed25519 AAAA…`.
+    pub fn host_key(&self) -> &str {
+        &self.first.host_key
+    }
+
+    /// Whether a connection has ended.
+    pub fn is_closed(&self) -> bool {
+        self.links.lock().iter().any(|link| link.handle.is_closed())
+    }
+}
+
+impl Link {
     async fn open_direct_tcpip(&self, host: &str, port: u16) -> Result<SshStream, SshError> {
         let (handle, target) = (self.handle.clone(), host.to_owned());
         let opening = self.open(async move {
@@ -108,23 +224,10 @@ impl SshSession {
         })
     }
 
-    /// The host's public key: `ssh-ed25519 AAAA…`.
-    pub fn host_key(&self) -> &str {
-        &self.host_key
-    }
-
-    /// Whether the connection has ended.
-    pub fn is_closed(&self) -> bool {
-        self.handle.is_closed()
-    }
-
     /// Opens a channel in a task, so that one that opens after its caller has given up is closed again.
-    async fn open<F>(
-        &self,
-        opening: F,
-    ) -> Result<Result<russh::Channel<russh::client::Msg>, ChannelOpenFailure>, SshError>
+    async fn open<F>(&self, opening: F) -> Result<Result<Channel<Msg>, ChannelOpenFailure>, SshError>
     where
-        F: Future<Output = Result<russh::Channel<russh::client::Msg>, russh::Error>> + Send + 'static,
+        F: Future<Output = Result<Channel<Msg>, russh::Error>> + Send + 'static,
     {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         tokio::spawn(async move {

@@ -1,4 +1,4 @@
-//! What carries an SSH connection: TCP, or a tunnel through a jump host.
+//! What carries an SSH connection: TCP, a tunnel through a jump host, or a proxy command.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;

@@ -186,3 +186,31 @@ fn new_key_is_added_only_if_the_config_says_so() {
     assert!(fixture.known(key.clone()).is_ok() && fixture.known(key).is_ok());
     assert!(fixture.known(host_key().0).expect_err("changed").contains("has changed"));
 }
+
+#[test]
+fn file_is_read_and_extended_in_the_encoding_that_it_was_saved_in() {
+    let ((key, text), (new, _)) = (host_key(), host_key());
+    let content = format!("\u{feff}db.example.com {text}\r\n");
+    let utf16 = |unit: fn(u16) -> [u8; 2]| content.encode_utf16().flat_map(unit).collect::<Vec<_>>();
+    let joined = [b"# J\xf6rg\n", content.as_bytes()].concat();
+    for bytes in [content.clone().into_bytes(), joined, utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+        let mut fixture = Fixture::new(2222, "");
+        fs::write(&fixture.config.known_hosts_files[0], bytes).expect("written");
+        assert_eq!(fixture.known(key.clone()), Ok(key.clone()));
+        for new_host_keys in [NewHostKeys::Add, NewHostKeys::Refuse] {
+            fixture.config.new_host_keys = new_host_keys;
+            assert_eq!(fixture.known(new.clone()), Ok(new.clone()));
+        }
+    }
+    let policy = HostKeyPolicy::Exactly(format!("\u{feff}{text}\r\n"));
+    assert_eq!(Fixture::new(22, "").check(&policy, key.clone()), Ok(key));
+}
+
+#[test]
+fn certificate_is_asked_for_if_the_key_is_set_and_an_authority_is_listed() {
+    let (_, text) = host_key();
+    let fixture = Fixture::new(22, &format!("@cert-authority * {}\n", host_key().1));
+    let asked = |policy| HostKeyCheck::read("db", &fixture.config, &policy).expect("readable").certificate_algorithms();
+    assert_eq!(asked(HostKeyPolicy::Exactly(text)), [Algorithm::Ed25519]);
+    assert_eq!(asked(HostKeyPolicy::First), ALGORITHMS);
+}

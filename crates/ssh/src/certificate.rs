@@ -1,0 +1,66 @@
+//! A user's certificates in files. Their private keys may be in files too, or in the agent.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use russh::keys::agent::AgentIdentity;
+use russh::keys::agent::client::AgentClient;
+use russh::keys::{Certificate, HashAlg, PublicKey};
+use russh::{AgentAuthError, Signer};
+use tokio::net::UnixStream;
+
+use crate::text_file;
+
+pub(crate) struct CertificateFile {
+    /// For messages.
+    name: String,
+    pub(crate) certificate: Certificate,
+}
+
+impl CertificateFile {
+    /// `None` if there is no such file. The error is a sentence that names it.
+    pub(crate) fn read(file: &Path) -> Option<Result<Self, String>> {
+        let name = file.display().to_string();
+        let certificate = match text_file::read(file) {
+            Ok(text) => {
+                Certificate::from_openssh(text.trim()).map_err(|_| format!("{name} is not a valid certificate"))
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => return None,
+            Err(error) => Err(format!("{name} cannot be read: {error}")),
+        };
+        Some(certificate.map(|certificate| Self { name, certificate }))
+    }
+
+    pub(crate) fn is_of(&self, key: &PublicKey) -> bool {
+        self.certificate.public_key() == key.key_data()
+    }
+
+    /// For messages. Certificates often last for hours only, so that is the usual reason for a refusal.
+    pub(crate) fn description(&self) -> String {
+        #[expect(clippy::disallowed_methods, reason = "the host compares it with the real time")]
+        let now = std::time::SystemTime::now();
+        let now = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        let state = if self.certificate.valid_before() <= now { " (expired)" } else { "" };
+        format!("the certificate {}{state}", self.name)
+    }
+}
+
+/// Signs with one of the agent's keys. The agent does not know a certificate from a file, and refuses a request that names it.
+pub(crate) struct AgentKey<'a> {
+    pub(crate) agent: &'a mut AgentClient<UnixStream>,
+    pub(crate) identity: &'a AgentIdentity,
+}
+
+impl Signer for AgentKey<'_> {
+    type Error = AgentAuthError;
+
+    async fn auth_sign(
+        &mut self,
+        _: &AgentIdentity,
+        hash: Option<HashAlg>,
+        data: Vec<u8>,
+    ) -> Result<Vec<u8>, AgentAuthError> {
+        Ok(self.agent.sign_request(self.identity, hash, data).await?)
+    }
+}

@@ -1,0 +1,87 @@
+//! What other programs know about a host's key: `KnownHostsCommand`, and `ssh-keygen` for a revocation list.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::process::{Output, Stdio};
+use std::time::Duration;
+
+use russh::keys::{PublicKey, PublicKeyOrCertificate};
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+
+use super::fingerprint;
+use crate::known_hosts::{key_text, public_key};
+use crate::text_file;
+use crate::tokens::Tokens;
+
+/// Time for one of the programs, which may ask a directory service.
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The start of a key revocation list, as `ssh-keygen -k` writes it.
+const REVOCATION_LIST_MARK: &str = "SSHKRL\n";
+
+/// A program that prints lines of `known_hosts`. No shell runs it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct KnownHostsCommand {
+    pub(crate) program: String,
+    pub(crate) arguments: Vec<String>,
+    pub(crate) tokens: Tokens,
+}
+
+impl KnownHostsCommand {
+    /// The lines for a listed name. Without a key, they decide which kinds of keys the host is asked for.
+    pub(super) async fn lines(&self, name: &str, key: Option<&PublicKey>) -> Result<String, String> {
+        let text = key.map(key_text);
+        let (kind, base64) = text.as_ref().and_then(|text| text.split_once(' ')).unwrap_or(("NONE", "NONE"));
+        let tokens = self.tokens.clone().with('H', name).with('t', kind).with('K', base64);
+        let tokens = match key {
+            Some(key) => tokens.with('I', "HOSTNAME").with('f', fingerprint(key)),
+            None => tokens.with('I', "ORDER").with('f', "NONE"),
+        };
+        let arguments = self.arguments.iter().map(|argument| tokens.expand(argument));
+        let output = run(Command::new(&self.program).args(arguments), "").await?;
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        } else {
+            Err(failure(&output))
+        }
+    }
+}
+
+/// Whether a file of `RevokedHostKeys`, with public keys or a revocation list, includes the key or its authority.
+pub(super) async fn is_revoked(file: &Path, presented: &PublicKeyOrCertificate) -> Result<bool, String> {
+    let text = text_file::read(file).map_err(|error| error.to_string())?;
+    let (key, certificate) = (presented.public_key(), presented.certificate());
+    if !text.starts_with(REVOCATION_LIST_MARK) {
+        let authority = certificate.map(|certificate| certificate.signature_key());
+        let mut listed = text.lines().filter_map(public_key);
+        return Ok(listed.any(|listed| listed.key_data() == key.key_data() || Some(listed.key_data()) == authority));
+    }
+    let line = match certificate {
+        Some(certificate) => certificate.to_openssh().map_err(|error| error.to_string())?,
+        None => key_text(&key),
+    };
+    let output = run(Command::new("ssh-keygen").arg("-Qf").arg(file).arg("/dev/stdin"), &line).await?;
+    match output.status.code() {
+        Some(0) => Ok(false),
+        Some(1) => Ok(true),
+        _ => Err(failure(&output)),
+    }
+}
+
+async fn run(command: &mut Command, input: &str) -> Result<Output, String> {
+    let program = command.as_std().get_program().to_string_lossy().into_owned();
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    let running = async {
+        let mut child = command.spawn()?;
+        // A program that ends without reading explains itself with its exit status.
+        let _ = child.stdin.take().expect("piped").write_all(input.as_bytes()).await;
+        child.wait_with_output().await
+    };
+    let output = tokio::time::timeout(PROGRAM_TIMEOUT, running).await.unwrap_or(Err(ErrorKind::TimedOut.into()));
+    output.map_err(|error| format!("{program}: {error}"))
+}
+
+fn failure(output: &Output) -> String {
+    format!("{} ({})", String::from_utf8_lossy(&output.stderr).trim(), output.status).trim_start().to_owned()
+}

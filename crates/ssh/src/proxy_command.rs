@@ -1,0 +1,206 @@
+//! `ProxyCommand`: a program that carries the connection, as those of Session Manager, IAP and Teleport do.
+
+use std::io::{self, IoSliceMut, IsTerminal, Write};
+use std::mem::MaybeUninit;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream as StdUnixStream;
+use std::pin::Pin;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
+use tokio::net::UnixStream;
+use tokio::process::{Child, ChildStderr, Command};
+use tokio::sync::{oneshot, watch};
+use tokio::time::timeout;
+
+use crate::error::SshError;
+use crate::limits::PROXY_STDERR_BYTES;
+use crate::transport::Transport;
+
+/// How long an error waits for the program's exit status and last messages. It is longer than [`WATCHDOG`] takes.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Time for the rest of the standard error of a program that has ended. Its children may keep the pipe open.
+const STDERR_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// When its input ends, sends SIGHUP as OpenSSH does, and SIGKILL a second later. A process of its own does this even if ours is
+/// killed, and some programs, such as `nc`, do not end with their input.
+const WATCHDOG: &str = r#"read -r line; kill -s HUP "$1"
+for n in 1 2 3 4 5 6 7 8 9 10; do sleep 0.1; kill -s 0 "$1" || exit; done; kill -s KILL "$1""#;
+
+/// Exit statuses of a shell that cannot run or find a program.
+const NOT_STARTED: [i32; 2] = [126, 127];
+
+/// The command of one host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ProxyCommand {
+    /// With its tokens replaced. It may contain a password, so no message shows it.
+    pub(crate) text: String,
+    /// `ProxyUseFdpass`: the program returns a connected socket and ends.
+    pub(crate) passes_socket: bool,
+}
+
+/// What the program has reported so far.
+#[derive(Clone)]
+pub(crate) struct ProxyReport {
+    stderr: Arc<Mutex<Vec<u8>>>,
+    /// Closed when the program has ended.
+    exit_status: watch::Receiver<Option<i32>>,
+}
+
+/// The connection through the program, which ends when this is dropped.
+pub(crate) struct ProxyStream {
+    inner: Box<dyn Transport>,
+    _in_use: oneshot::Sender<()>,
+}
+
+impl ProxyCommand {
+    /// Starts the program. `limit` is for one that returns a socket.
+    pub(crate) async fn start(&self, host: &str, limit: Duration) -> Result<(ProxyStream, ProxyReport), SshError> {
+        let shell = std::env::var("SHELL").ok().filter(|shell| !shell.is_empty()).unwrap_or("/bin/sh".to_owned());
+        let problem =
+            |error| SshError::Settings(format!("the ProxyCommand for {host} cannot be started with {shell}: {error}"));
+        let (mut child, socket) = self.spawn(&shell).map_err(problem)?;
+        let pipes = child.stdout.take().zip(child.stdin.take());
+        let (in_use, report) = supervise(child).map_err(problem)?;
+        let inner: Box<dyn Transport> = match socket {
+            None => Box::new(pipes.map(|(output, input)| tokio::io::join(output, input)).expect("both are piped")),
+            Some(socket) => match timeout(limit, receive_socket(&socket)).await {
+                Ok(Ok(stream)) => Box::new(stream),
+                _ => {
+                    drop(in_use);
+                    return Err(report.failure(host, "returned no socket, which ProxyUseFdpass requires").await);
+                }
+            },
+        };
+        Ok((ProxyStream { inner, _in_use: in_use }, report))
+    }
+
+    /// The program stays in our process group, so that it may ask for a password on the terminal.
+    fn spawn(&self, shell: &str) -> io::Result<(Child, Option<UnixStream>)> {
+        let mut command = Command::new(shell);
+        command.arg("-c").arg(format!("exec {}", self.text)).stderr(Stdio::piped());
+        if !self.passes_socket {
+            return Ok((command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?, None));
+        }
+        let (ours, theirs) = StdUnixStream::pair()?;
+        let (ours, theirs) = (asynchronous(ours)?, OwnedFd::from(theirs));
+        Ok((command.stdin(theirs.try_clone()?).stdout(theirs).spawn()?, Some(ours)))
+    }
+}
+
+/// Collects the program's messages, and ends it when the returned sender is dropped.
+fn supervise(mut child: Child) -> io::Result<(oneshot::Sender<()>, ProxyReport)> {
+    let id = child.id().expect("not awaited yet").to_string();
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", WATCHDOG, "lockgate-proxy-watchdog", &id]).process_group(0);
+    let spawned = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    let mut watchdog = spawned.inspect_err(|_| drop(child.start_kill()))?;
+    let (in_use, unused) = oneshot::channel();
+    let (exited, exit_status) = watch::channel(None);
+    let report = ProxyReport { stderr: Arc::default(), exit_status };
+    let collecting = tokio::spawn(collect(child.stderr.take().expect("piped"), report.stderr.clone()));
+    tokio::spawn(async move {
+        let status = tokio::select! {
+            status = child.wait() => {
+                // Another process may get the id of the one that has ended.
+                let _ = watchdog.start_kill();
+                status
+            }
+            _ = unused => {
+                drop(watchdog.stdin.take());
+                child.wait().await
+            }
+        };
+        let _ = watchdog.wait().await;
+        let _ = timeout(STDERR_TIMEOUT, collecting).await;
+        exited.send_replace(status.ok().and_then(|status| status.code()));
+    });
+    Ok((in_use, report))
+}
+
+async fn collect(mut stderr: ChildStderr, kept: Arc<Mutex<Vec<u8>>>) {
+    // A person has to see requests such as to touch a security key, or to log in with a browser.
+    let is_shown = io::stderr().is_terminal();
+    let mut piece = [0; 1024];
+    while let Ok(size @ 1..) = stderr.read(&mut piece).await {
+        if is_shown {
+            let _ = io::stderr().write_all(&piece[..size]);
+        }
+        let mut kept = kept.lock();
+        kept.extend_from_slice(&piece[..size]);
+        let excess = kept.len().saturating_sub(PROXY_STDERR_BYTES);
+        kept.drain(..excess);
+    }
+}
+
+async fn receive_socket(from: &UnixStream) -> io::Result<UnixStream> {
+    let receive = || {
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut messages = RecvAncillaryBuffer::new(&mut space);
+        recvmsg(from, &mut [IoSliceMut::new(&mut [0])], &mut messages, RecvFlags::empty())?;
+        let socket = messages.drain().find_map(|message| match message {
+            RecvAncillaryMessage::ScmRights(mut sockets) => sockets.next(),
+            _ => None,
+        });
+        socket.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))
+    };
+    let socket = from.async_io(Interest::READABLE, receive).await?;
+    rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
+    // It may be of any family; reading and writing are the same for all.
+    let _ = rustix::net::sockopt::set_tcp_nodelay(&socket, true);
+    asynchronous(socket.into())
+}
+
+fn asynchronous(socket: StdUnixStream) -> io::Result<UnixStream> {
+    socket.set_nonblocking(true)?;
+    UnixStream::from_std(socket)
+}
+
+impl ProxyReport {
+    /// The program's last messages in one line, to follow an error. Empty if there are none.
+    pub(crate) fn messages(&self) -> String {
+        let text = String::from_utf8_lossy(&self.stderr.lock()).replace(char::is_control, " ");
+        let words: Vec<_> = text.split_whitespace().collect();
+        if words.is_empty() { String::new() } else { format!(". The ProxyCommand printed: {}", words.join(" ")) }
+    }
+
+    /// Why no connection was made, after its stream was dropped. `event` is what the program did, if it has no exit status to tell.
+    pub(crate) async fn failure(&self, host: &str, event: &str) -> SshError {
+        let mut exit_status = self.exit_status.clone();
+        let _ = timeout(EXIT_TIMEOUT, exit_status.changed()).await;
+        let status = (*exit_status.borrow()).filter(|status| *status != 0);
+        let status_text = status.map_or_else(String::new, |status| format!(" (exit status {status})"));
+        let message =
+            format!("cannot connect over SSH to {host}: its ProxyCommand {event}{status_text}{}", self.messages());
+        match status {
+            Some(status) if NOT_STARTED.contains(&status) => SshError::Settings(message),
+            _ => SshError::Unreachable(message),
+        }
+    }
+}
+
+impl AsyncRead for ProxyStream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for ProxyStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,28 @@
+//! SSH's files in the encodings that editors and PowerShell save.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use lockgate_common::text::Utf8Reader;
+
+/// The text of a file. Bytes that are not UTF-8 are replaced, because OpenSSH accepts any in comments.
+pub(crate) fn read(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    Utf8Reader::new(File::open(path)?).read_to_end(&mut bytes)?;
+    // Files that were joined have byte order marks in the middle.
+    Ok(String::from_utf8_lossy(&bytes).replace('\u{feff}', ""))
+}
+
+/// The bytes that add a line to a file with this content, in its encoding.
+pub(crate) fn next_line(content: &[u8], line: &str) -> Vec<u8> {
+    let encode = |text: &str| -> Vec<u8> {
+        match content {
+            [0xFF, 0xFE, ..] => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            [0xFE, 0xFF, ..] => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            _ => text.into(),
+        }
+    };
+    let separator = if content.is_empty() || content.ends_with(&encode("\n")) { "" } else { "\n" };
+    encode(&format!("{separator}{line}\n"))
+}

@@ -1,0 +1,162 @@
+//! The tokens of ssh_config(5), such as `%h`, in file names and commands.
+
+/// What a value may contain, besides letters and digits, if it goes into a shell command. Quoting is not possible, because the token
+/// may stand inside quotes.
+const PLAIN_IN_SHELL: &str = "._-:@%+=,/";
+
+/// The value of each token, by its letter.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tokens(Vec<(char, String)>);
+
+impl Tokens {
+    /// Sets or replaces a value.
+    pub fn with(mut self, letter: char, value: impl Into<String>) -> Self {
+        self.0.retain(|(other, _)| *other != letter);
+        self.0.push((letter, value.into()));
+        self
+    }
+
+    fn value(&self, token: &str) -> Option<&str> {
+        match token.strip_prefix('%')?.parse().ok()? {
+            '%' => Some("%"),
+            letter => self.0.iter().find(|(other, _)| *other == letter).map(|(_, value)| value.as_str()),
+        }
+    }
+
+    /// Replaces tokens and `${NAME}`. Unknown tokens stay.
+    pub fn expand(&self, text: &str) -> String {
+        let mut expanded = String::new();
+        let mut rest = text;
+        while let Some(at) = rest.find(['%', '$']) {
+            expanded += &rest[..at];
+            let (token, after) = split_token(&rest[at..]);
+            match token.strip_prefix("${").and_then(|name| name.strip_suffix('}')) {
+                Some(name) => expanded += &std::env::var(name).unwrap_or_default(),
+                None => expanded += self.value(token).unwrap_or(token),
+            }
+            rest = after;
+        }
+        expanded + rest
+    }
+
+    /// Replaces the tokens of a command for a shell. A value that the shell would not take as plain text is refused.
+    pub fn shell_command(&self, text: &str) -> Result<String, String> {
+        let mut command = String::new();
+        let mut rest = text;
+        while let Some(at) = rest.find('%') {
+            command += &rest[..at];
+            let (token, after) = split_token(&rest[at..]);
+            let value = self
+                .value(token)
+                .ok_or_else(|| format!("{token} is not a known token; write %% for a percent sign"))?;
+            let special = value.chars().find(|c| !c.is_alphanumeric() && !PLAIN_IN_SHELL.contains(*c));
+            if let Some(special) = special.or(value.starts_with('-').then_some('-')) {
+                return Err(format!(
+                    "{token} is {value:?}, whose {special:?} has a meaning in a command; write the quoted value instead of {token}"
+                ));
+            }
+            command += value;
+            rest = after;
+        }
+        Ok(command + rest)
+    }
+}
+
+/// Splits behind the `%x` or `${NAME}` at the start, or behind the first character if it is neither.
+fn split_token(text: &str) -> (&str, &str) {
+    let end = match text.strip_prefix("${").and_then(|name| name.find('}')) {
+        Some(end) => end + 3,
+        None if text.starts_with('%') => 1 + text[1..].chars().next().map_or(0, char::len_utf8),
+        None => 1,
+    };
+    text.split_at(end)
+}
+
+/// The arguments of a keyword, up to a comment. Quotes group them, and a backslash escapes quotes, spaces and itself. `None` if a quote
+/// is not closed.
+pub fn words(text: &str) -> Option<Vec<String>> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut rest = text.chars().peekable();
+    while let Some(c) = rest.next() {
+        match (c, quote) {
+            ('#', None) if word.is_none() => break,
+            (' ' | '\t', None) => words.extend(word.take()),
+            ('"' | '\'', None) => {
+                quote = Some(c);
+                word.get_or_insert_default();
+            }
+            (_, Some(open)) if c == open => quote = None,
+            ('\\', _) => {
+                let escaped = rest.next_if(|next| "\"'\\".contains(*next) || (*next == ' ' && quote.is_none()));
+                word.get_or_insert_default().push(escaped.unwrap_or(c));
+            }
+            _ => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    quote.is_none().then_some(words)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use rand::rngs::StdRng;
+    use rand::seq::IndexedRandom;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    fn random_text(random: &mut StdRng, longest: usize) -> String {
+        let letters: Vec<char> = "aah1é.-:@%+=,/'\"\\$`!*?[]{}()<>|&;#~^ \t\n".chars().collect();
+        let length = random.random_range(1..=longest);
+        (0..length).filter_map(|_| letters.choose(random)).collect()
+    }
+
+    #[test]
+    fn shell_command_replaces_tokens_once_and_leaves_variables_to_the_shell() {
+        let tokens = Tokens::default().with('h', "fe80::1%p").with('p', "22").with('r', "a$b");
+        assert_eq!(tokens.shell_command("nc '%h' %p ${X} 5%%").as_deref(), Ok("nc 'fe80::1%p' 22 ${X} 5%"));
+        for (command, reason) in [("nc %r", "whose '$'"), ("nc %x", "%x is not a known"), ("nc %", "% is not a known")]
+        {
+            let error = tokens.shell_command(command).expect_err(command);
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn random_value_reaches_the_command_as_text_or_is_refused() {
+        let mut random = StdRng::seed_from_u64(9);
+        let (mut script, mut expected) = (String::new(), String::new());
+        for _ in 0..5_000 {
+            let value = random_text(&mut random, 3);
+            if let Ok(line) = Tokens::default().with('h', &value).shell_command("printf '%%s|' %h '%h' \"%h\"\n") {
+                script += &line;
+                expected += &format!("{value}|").repeat(3);
+            }
+        }
+        assert!(script.lines().count() > 500, "{script}");
+        let output = Command::new("sh").args(["-c", &script]).output().expect("a shell");
+        assert_eq!(String::from_utf8_lossy(&output.stdout), expected);
+    }
+
+    #[test]
+    fn words_are_split_as_openssh_splits_them() {
+        let found = words(r#" a "b c"d 'e"f' g\ h i\j "" k#l # m'"#).expect("closed quotes");
+        assert_eq!(found, ["a", "b cd", "e\"f", "g h", "i\\j", "", "k#l"]);
+        assert_eq!(words("a \"b"), None);
+    }
+
+    #[test]
+    fn random_words_survive_being_quoted_and_split() {
+        let mut random = StdRng::seed_from_u64(10);
+        for _ in 0..2_000 {
+            let texts: Vec<_> = (0..3).map(|_| random_text(&mut random, 8)).collect();
+            let quoted = texts.iter().map(|text| format!("\"{}\" ", text.replace('\\', "\\\\").replace('"', "\\\"")));
+            let line: String = quoted.collect();
+            assert_eq!(words(&line), Some(texts), "{line}");
+            let escaped = line.replace('%', "%%").replace('$', "");
+            assert_eq!(Tokens::default().with('h', "x").expand(&escaped), line.replace('$', ""));
+        }
+    }
+}
