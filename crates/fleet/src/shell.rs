@@ -1,7 +1,11 @@
 //! Shell scripts that run as root on a host. Values get into them through [`quote`] only.
 
-/// Runs the script in its first argument as root.
-const AS_ROOT: &str = r#"if [ "$(id -u)" = 0 ]; then exec sh -c "$1"; else exec sudo -n -- sh -c "$1"; fi"#;
+/// Decodes the script in its arguments, and runs it as root. It stands in single quotes, so it has nothing that [`portable_words`] escapes.
+const AS_ROOT: &str =
+    r#"s=$(printf %b "$@"); if [ "$(id -u)" = 0 ]; then exec sh -c "$s"; else exec sudo -n -- sh -c "$s"; fi"#;
+
+/// Length of a word for the login shell (bytes). Some builds of csh refuse words of more than 1 KiB.
+const WORD_BYTES: usize = 512;
 
 /// What all scripts begin with. Sessions without a login shell may lack the folders of `ldconfig` and other tools of the system.
 const PRELUDE: &str = include_str!("scripts/prelude.sh");
@@ -36,7 +40,7 @@ impl Script {
 
     /// The command for the user's login shell. `setup` comes first; tests set another root folder there.
     pub(crate) fn command(&self, setup: &str) -> String {
-        format!("sh -c {} lockgate {}", quote(AS_ROOT), quote(&self.text(setup)))
+        format!("sh -c '{AS_ROOT}' lockgate {}", portable_words(&self.text(setup)))
     }
 
     /// The script itself.
@@ -45,8 +49,25 @@ impl Script {
     }
 }
 
-/// The text as one word of a shell command, for POSIX shells and for fish, which may be the user's login shell: it treats backslashes
-/// in single quotes as escapes, so they stay outside.
+/// The text as arguments of `printf %b`, which mean the same in every login shell. Even in single quotes, csh and tcsh refuse line breaks
+/// and expand `!`, and fish has escapes; other bytes than ASCII depend on the locale. All these become octal numbers.
+fn portable_words(text: &str) -> String {
+    let mut words = String::from("'");
+    let mut word_start = 0;
+    for byte in text.bytes() {
+        if words.len() - word_start >= WORD_BYTES {
+            word_start = words.len();
+            words.push_str("' '");
+        }
+        match byte {
+            b' '..=b'~' if !b"'\\!".contains(&byte) => words.push(char::from(byte)),
+            _ => words.push_str(&format!("\\0{byte:03o}")),
+        }
+    }
+    words + "'"
+}
+
+/// The text as one word of a script.
 pub(crate) fn quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     for part in text.split_inclusive(['\'', '\\']) {
@@ -75,9 +96,16 @@ mod tests {
 
     use super::*;
 
+    fn is_installed(shell: &&str) -> bool {
+        let found = Command::new("sh").args(["-c", "command -v \"$0\"", shell]).output().expect("a shell").status;
+        if !found.success() {
+            println!("SKIPPED: {shell} is not installed");
+        }
+        found.success()
+    }
+
     fn shells() -> Vec<&'static str> {
-        let installed = |shell: &&str| Command::new(shell).args(["-c", "true"]).status().is_ok_and(|ran| ran.success());
-        ["sh", "dash", "bash", "fish"].into_iter().filter(installed).collect()
+        ["sh", "dash", "bash", "fish"].into_iter().filter(is_installed).collect()
     }
 
     fn random_text(random: &mut StdRng) -> String {
@@ -113,6 +141,31 @@ mod tests {
                 let output = Command::new(shell).args(["-c", &command]).output();
                 let printed = own_output(output.expect("a shell").stdout);
                 assert_eq!(String::from_utf8(printed).expect("the same text"), format!("{text}|"), "{shell}");
+            }
+        }
+    }
+
+    #[test]
+    fn command_runs_the_same_script_from_every_login_shell() {
+        let mut random = StdRng::seed_from_u64(9);
+        let tools = tempfile::tempdir().expect("a folder");
+        for (name, text) in [("id", "echo \"$USER_ID\""), ("sudo", "shift 2; BY=sudo exec \"$@\"")] {
+            // Written by another process, so that no child of a parallel test has the file open when it is run.
+            let script = format!("printf '#!/bin/sh\\n%s\\n' \"$0\" >{name} && chmod +x {name}");
+            assert!(
+                Command::new("sh").args(["-c", &script, text]).current_dir(&tools).status().expect("a shell").success()
+            );
+        }
+        for shell in ["dash", "bash", "zsh", "fish", "tcsh", "bsd-csh"].into_iter().filter(is_installed) {
+            for (user, by) in [("0", ""), ("1000", "sudo")] {
+                let text: String = (0..2_000).map(|_| random_text(&mut random)).collect();
+                let script = Script::new("printf '%s|' \"$text\" \"$BY\"\nexit 7\n").set("text", &text);
+                let mut command = Command::new(shell);
+                command.args(["-c", &script.command("")]).env("USER_ID", user).env("HOME", tools.path());
+                let path = format!("{}:{}", tools.path().display(), std::env::var("PATH").expect("a PATH"));
+                let output = command.env("PATH", path).output().expect("a shell");
+                assert_eq!(output.status.code(), Some(7), "{shell}: {}", String::from_utf8_lossy(&output.stderr));
+                assert!(own_output(output.stdout) == format!("{text}|{by}|").as_bytes(), "{shell} changes the text");
             }
         }
     }
