@@ -41,6 +41,9 @@ struct Shared {
 }
 
 impl Sshd {
+    /// A line of a client's config that reaches this server without its port, and so is not among its [`Self::connections`].
+    pub const PROXY_COMMAND: &str = "ProxyCommand /usr/sbin/sshd -i -f DIR/sshd_config -E DIR/log";
+
     /// Accepts [`CLIENT_KEY`], and allows commands and forwarding.
     pub fn start() -> Result<Self> {
         Self::configured("")

@@ -1,5 +1,8 @@
 //! SSH connections to OpenSSH's own server.
 
+mod config;
+mod proxy_command;
+
 use std::fs;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
@@ -242,6 +245,45 @@ async fn key_of_the_agent_logs_in() -> Result<()> {
     Ok(())
 }
 
+/// Has the fixture's `authority` sign a user's key, for ever unless the options say otherwise.
+fn certify(sshd: &Sshd, key: &str, options: &[&str]) -> Result<()> {
+    let mut command = Command::new("ssh-keygen");
+    command.args(["-q", "-I", "test", "-n", sshd.user()]).args(options).arg("-s").arg(sshd.file("authority"));
+    stdout_of(command.arg(sshd.file(&format!("{key}.pub")))).map(drop)
+}
+
+#[tokio::test]
+async fn certificate_in_a_file_logs_in_with_its_key_in_the_agent() -> Result<()> {
+    for kind in ["ed25519", "rsa"] {
+        let sshd = Sshd::configured("TrustedUserCAKeys DIR/authority.pub")?;
+        sshd.make_key("authority", "ed25519")?;
+        sshd.make_key("user", kind)?;
+        let key = Secret::new(fs::read_to_string(sshd.file("user"))?);
+        // Before there is a certificate, which `ssh-add` would add too.
+        let _agent = Agent::start(&sshd, "user")?;
+        fs::write(sshd.file("authorized_keys"), "")?;
+        certify(&sshd, "user", &["-V", "-2d:-1d"])?;
+        fs::rename(sshd.file("user-cert.pub"), sshd.file("old"))?;
+        certify(&sshd, "user", &[])?;
+        let with_agent = |lines: &str| configured(&sshd, &format!("IdentityAgent DIR/agent\n{lines}"));
+        for lines in [
+            "CertificateFile DIR/old\nCertificateFile DIR/user-cert.pub",
+            "IdentityFile DIR/user\nIdentitiesOnly yes",
+            "IdentityFile DIR/user-cert.pub\nIdentitiesOnly yes",
+        ] {
+            SshSession::connect(&address(&sshd), &with_agent(lines)?).await.context(lines)?;
+        }
+        let error =
+            refusal(&sshd, &with_agent("CertificateFile DIR/old\nCertificateFile DIR/user.pub")?).await?.to_string();
+        ensure!(error.contains("old (expired)") && error.contains("user.pub is not a valid certificate"), "{error}");
+        let without_agent = configured(&sshd, "CertificateFile DIR/user-cert.pub")?;
+        let error = refusal(&sshd, &without_agent).await?.to_string();
+        ensure!(error.contains("user-cert.pub has no usable private key"), "{error}");
+        SshSession::connect(&address(&sshd), &SshSettings { private_key: Some(key), ..without_agent }).await?;
+    }
+    Ok(())
+}
+
 #[tokio::test]
 async fn certificates_prove_host_and_user() -> Result<()> {
     let sshd = Sshd::configured("HostCertificate DIR/host-cert.pub\nTrustedUserCAKeys DIR/authority.pub")?;
@@ -346,6 +388,33 @@ async fn more_commands_than_the_server_allows_wait_for_each_other() -> Result<()
             ensure!(command.await?? == output(0, &format!("{n}\n"), ""));
         }
     }
+    Ok(())
+}
+
+/// As the lock of `lockgate fleet` does, one command runs for as long as the others.
+#[tokio::test]
+async fn server_with_one_session_for_each_connection_gets_a_second_connection() -> Result<()> {
+    let sshd = Sshd::configured("MaxSessions 1")?;
+    let session = connect(&sshd).await?;
+    for _ in 0..3 {
+        ensure!(session.run("echo alone", tokio::io::empty()).await? == output(0, "alone\n", ""));
+    }
+    ensure!(sshd.connections() == 1, "{} connections", sshd.connections());
+    let (input, mut signs) = tokio::io::duplex(1);
+    let others = async {
+        signs.write_all(b"..").await?;
+        for _ in 0..3 {
+            ensure!(session.run("echo beside", tokio::io::empty()).await? == output(0, "beside\n", ""));
+        }
+        ensure!(sshd.connections() == 2 && !session.is_closed(), "{} connections", sshd.connections());
+        // The server's process of the second connection.
+        ensure!(session.run("kill -9 $PPID", tokio::io::empty()).await.is_err());
+        drop(signs);
+        Ok(())
+    };
+    let (held, others) = tokio::join!(session.run("cat", input), others);
+    others?;
+    ensure!(held? == output(0, "..", "") && session.is_closed());
     Ok(())
 }
 

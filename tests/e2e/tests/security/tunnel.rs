@@ -122,6 +122,11 @@ fn error_names_ssh_host_or_broker_behind_it() -> Result<()> {
         ensure!(error_text.contains(&address) && !error_text.contains(&broker.bootstrap()), "{name}: {error_text}");
     }
     ensure!(host.sshd.tunnels().is_empty(), "{:?}", host.sshd.tunnels());
+    host.sshd.path_with_config("ProxyCommand sh -c 'echo TargetNotConnected >&2; exit 254'")?;
+    let error_text = host.error_text(&broker, &[])?;
+    ensure!(error_text.contains("through SSH") && error_text.contains("TargetNotConnected"), "{error_text}");
+    host.sshd.path_with_config(Sshd::PROXY_COMMAND)?;
+    stdout_of(&mut host.lockgate(&["--cluster", &url(&broker), "topic", "list"])?)?;
     broker.stop()?;
     let error_text = host.error_text(&broker, &[])?;
     ensure!(error_text.contains(&broker.bootstrap()) && error_text.contains(&host.sshd.address()), "{error_text}");
@@ -227,6 +232,10 @@ resource "lockgate_user" "alice" {{
     terraform.plans_nothing()?;
     let tunnels = host.sshd.tunnels();
     ensure!(!tunnels.is_empty() && tunnels.iter().all(|target| *target == broker.bootstrap()), "{tunnels:?}");
+    let direct = host.sshd.connections();
+    host.sshd.path_with_config(Sshd::PROXY_COMMAND)?;
+    terraform.plans_nothing()?;
+    ensure!(host.sshd.connections() == direct && host.sshd.tunnels().len() > tunnels.len(), "the proxy was not used");
     host.sshd.make_key("other", "ed25519")?;
     terraform.set("TF_VAR_key", &std::fs::read_to_string(host.sshd.file("other"))?);
     let refused = terraform.run(&["plan"])?;
