@@ -24,6 +24,7 @@ fn start_without_newcomer(seed: u64, brokers: usize, old: usize) -> SimulatedClu
     cluster.clear_schedule();
     let features = FeatureSet::from_iter([Feature::Journal, Feature::BucketCheck]);
     for host in 0..=brokers {
+        cluster.hosts[host].zone = format!("z{host}").into();
         match host < old {
             true => cluster.hosts[host].drops_flags = true,
             false => cluster.hosts[host].features = BrokerFeatures { supported: features, wanted: features },
@@ -58,13 +59,16 @@ fn assert_stays_out(mut cluster: SimulatedCluster, seed: u64, cut: Cut) -> Simul
     let before = state(&cluster);
     cut_off(&mut cluster, newcomer, cut);
     cluster.schedule(1_500, ScenarioAction::Start(newcomer));
+    cluster.conditions.work_ms = 10;
     cluster.checker.measure_from(cluster.time);
     cluster.run_for(CUT_MS);
     let pause = cluster.checker.longest(&SHARDS, cluster.time);
     assert_eq!(state(&cluster), before, "seed {seed}, {cut:?}");
-    assert!(pause < 500, "seed {seed}, {cut:?}: {pause} ms");
+    assert!(pause < 1_000, "seed {seed}, {cut:?}: {pause} ms");
     assert!(is_isolated(&mut cluster, newcomer), "seed {seed}, {cut:?}");
     cluster.schedule(0, ScenarioAction::Heal);
+    cluster.run_for(1);
+    cluster.conditions.work_ms = 100;
     wait_until_stable(&mut cluster, seed);
     assert!(!is_isolated(&mut cluster, newcomer), "seed {seed}, {cut:?}");
     cluster

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lockgate_catalog::replication::VersionBarrier;
+use lockgate_catalog::topic_config::min_insync::mask_in_new_catalog;
 use lockgate_catalog::{CATALOG_PARTITION, Catalog, CatalogRecord, PartitionCatalogLog};
 use lockgate_cluster_state::Event;
 use lockgate_common::clock::Clock;
@@ -93,6 +94,7 @@ impl CatalogLeader {
         self.handle.send_event(Event::CatalogApplied { version });
         self.handle.send_event(Event::CatalogCommitted { version });
         tracing::info!(version, "broker became controller");
+        mask_in_new_catalog(&self.catalog).await?;
         // Brokers accept clients as soon as there are data shards, so the first users have to exist before.
         self.trust.install_users(&self.catalog).await?;
         self.add_data_shards().await?;

@@ -12,7 +12,10 @@ use super::*;
 /// Whether a broker with this TLS configuration is accepted.
 async fn is_heard(tls: Arc<PeerTls>, by: &mut Broker) -> bool {
     let timeouts = PeerTimeouts { connect: LONG, tell: LONG, propose: LONG, ..PeerTimeouts::default() };
-    let mesh = PeerMesh::with_timeouts("stranger:1".into(), tls, CancellationToken::new(), timeouts);
+    // A refused message must not be repeated when the broker is accepted later.
+    let stop = CancellationToken::new();
+    let _stop = stop.clone().drop_guard();
+    let mesh = PeerMesh::with_timeouts("stranger:1".into(), tls, stop, timeouts);
     mesh.send(by.address.clone(), ask(1));
     match mesh.propose(&by.address, CatalogProposal { version: 1, records: Vec::new() }).await {
         Ok(version) => {
