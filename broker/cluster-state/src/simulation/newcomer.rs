@@ -31,7 +31,7 @@ fn start_without_newcomer(seed: u64, brokers: usize, old: usize) -> SimulatedClu
         }
     }
     (0..brokers).for_each(|host| cluster.schedule(1_000 * host as u64, ScenarioAction::Start(host)));
-    (cluster.journal, cluster.conditions.work_ms) = (seed % 2 == 1, 100);
+    cluster.journal = seed % 2 == 1;
     wait_until_stable(&mut cluster, seed);
     assert_eq!(controller(&cluster), 0);
     cluster
@@ -67,8 +67,6 @@ fn assert_stays_out(mut cluster: SimulatedCluster, seed: u64, cut: Cut) -> Simul
     assert!(pause < 1_000, "seed {seed}, {cut:?}: {pause} ms");
     assert!(is_isolated(&mut cluster, newcomer), "seed {seed}, {cut:?}");
     cluster.schedule(0, ScenarioAction::Heal);
-    cluster.run_for(1);
-    cluster.conditions.work_ms = 100;
     wait_until_stable(&mut cluster, seed);
     assert!(!is_isolated(&mut cluster, newcomer), "seed {seed}, {cut:?}");
     cluster
