@@ -155,6 +155,9 @@ fn larger_part_of_a_split_cluster_keeps_the_controller() {
         cluster.run_for(CUT_MS);
         assert_eq!(cluster.checker.controller_changes, controller_changes + 1, "seed {seed}");
         assert!(controller(&cluster) >= 2, "seed {seed}");
+        // A shard waits for journal members on the other side.
+        cluster.schedule(0, ScenarioAction::Heal);
+        cluster.run_for(30_000);
         assert_invariants(&mut cluster, seed);
     }
 }
