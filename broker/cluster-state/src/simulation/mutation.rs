@@ -83,11 +83,12 @@ impl Mutation {
     /// Where the search for a seed begins that shows the violation. Saves time where earlier seeds do not.
     pub(super) fn first_seed(self) -> u64 {
         match self {
-            Self::NoSettling => 215,
-            Self::ProofUndated => 161,
-            Self::OlderOwnersJoined => 87,
-            Self::NotSealed => 102,
-            Self::RowKept => 154,
+            Self::NoSettling => 406,
+            Self::ProofUndated => 1_773,
+            Self::OlderOwnersJoined => 360,
+            Self::NotSealed => 176,
+            Self::RowKept => 155,
+            Self::RowReadEarly => 178,
             _ => 1,
         }
     }
