@@ -1,5 +1,5 @@
 //! AlterUserScramCredentials: creates, replaces and deletes credentials in one catalog change. A user with an error keeps all
-//! credentials; the others change.
+//! credentials; the others change. An upsertion with [`LOCKGATE_TAG`] only creates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -13,6 +13,7 @@ use kafka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramC
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, ScramCredential, ScramMechanism};
+use lockgate_common::extensions::LOCKGATE_TAG;
 
 use super::{RequestContext, RequestHandler, Services};
 
@@ -78,7 +79,7 @@ fn decide(image: &CatalogImage, request: &AlterUserScramCredentialsRequest) -> U
     let deletions =
         request.deletions.iter().map(|deletion| (&deletion.name, deletion.mechanism, delete(image, deletion)));
     let upsertions =
-        request.upsertions.iter().map(|upsertion| (&upsertion.name, upsertion.mechanism, upsert(upsertion)));
+        request.upsertions.iter().map(|upsertion| (&upsertion.name, upsertion.mechanism, upsert(image, upsertion)));
     let mut changes = UserChanges::new();
     let mut mentioned = BTreeSet::new();
     let mut users = image.users.len();
@@ -131,7 +132,7 @@ fn delete(image: &CatalogImage, deletion: &ScramCredentialDeletion) -> Result<Ca
     }
 }
 
-fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<CatalogRecord, CredentialError> {
+fn upsert(image: &CatalogImage, upsertion: &ScramCredentialUpsertion) -> Result<CatalogRecord, CredentialError> {
     let mechanism = mechanism_of(&upsertion.name, upsertion.mechanism)?;
     let unacceptable = |message: String| Err((ResponseError::UnacceptableCredential, message));
     if upsertion.iterations < MIN_ITERATIONS {
@@ -152,6 +153,14 @@ fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<CatalogRecord, Credent
     let iterations = upsertion.iterations as u32;
     let salt = upsertion.salt.to_vec();
     let credential = ScramCredential::from_salted(mechanism, &upsertion.salted_password, salt, iterations);
+    let present = image.users.get(upsertion.name.as_str()).and_then(|credentials| credentials.get(&mechanism));
+    // An equal credential has this request's salt: the change is being repeated.
+    if upsertion.unknown_tagged_fields.contains_key(&LOCKGATE_TAG) && present.is_some_and(|own| *own != credential) {
+        return Err((
+            ResponseError::DuplicateResource,
+            "The user already has a password for this mechanism".to_owned(),
+        ));
+    }
     Ok(CatalogRecord::UserCredential { user: upsertion.name.to_string(), mechanism, credential })
 }
 
@@ -223,7 +232,7 @@ mod tests {
             assert_eq!(errors(&changes), [(upsertion.name.as_str(), Some(error))], "{upsertion:?}");
         }
         for iterations in [4096, 16384] {
-            assert!(upsert(&upsertion("u").with_iterations(iterations)).is_ok());
+            assert!(upsert(&CatalogImage::default(), &upsertion("u").with_iterations(iterations)).is_ok());
         }
     }
 
@@ -255,5 +264,18 @@ mod tests {
         assert_eq!(errors(&moved), [("alice", None)]);
         apply(&mut image, moved);
         assert_eq!(image.users["alice"].keys().collect::<Vec<_>>(), [&ScramMechanism::Sha512]);
+    }
+
+    #[test]
+    fn creation_does_not_replace_a_password() {
+        let creation = |key| {
+            let upsertion = upsertion("alice").with_salted_password(vec![key; 32].into());
+            request(vec![], vec![upsertion.with_unknown_tagged_field(LOCKGATE_TAG, Bytes::new())])
+        };
+        let mut image = CatalogImage::default();
+        let first = decide(&image, &creation(1));
+        apply(&mut image, first);
+        assert_eq!(errors(&decide(&image, &creation(1))), [("alice", None)]);
+        assert_eq!(errors(&decide(&image, &creation(2))), [("alice", Some(ResponseError::DuplicateResource))]);
     }
 }

@@ -7,6 +7,7 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::{
 };
 use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
+use lockgate_common::extensions::LOCKGATE_TAG;
 use rand::RngCore;
 use serde::Serialize;
 
@@ -113,18 +114,32 @@ impl Admin {
         upserts: Vec<ScramUpsert>,
         deletions: &[(&str, ScramMechanism)],
     ) -> Result<BTreeMap<String, Result<()>>> {
-        for upsert in &upserts {
-            upsert.check()?;
-        }
-        // Thousands of hash rounds per password would hold up the runtime's other work.
-        let upsertions: Vec<_> = tokio::task::spawn_blocking(move || upserts.iter().map(encode_upsert).collect())
-            .await
-            .map_err(|_| Error::Settings("Salting the passwords was interrupted.".to_owned()))?;
+        let upsertions = encode_upserts(upserts).await?;
         let deletions = deletions.iter().map(|(user, mechanism)| {
             ScramCredentialDeletion::default().with_name(str_bytes(user)).with_mechanism(mechanism_code(*mechanism))
         });
+        self.send_alterations(one_change_per_user(deletions.collect(), upsertions)).await
+    }
+
+    /// Sets passwords that do not exist yet. If a user has one of them, Lockgate changes none of the user's, and its result has the
+    /// code `DuplicateResource`. Apache Kafka has no such condition, and replaces the password.
+    pub async fn create_users(&self, upserts: Vec<ScramUpsert>) -> Result<BTreeMap<String, Result<()>>> {
+        if !self.is_lockgate().await? {
+            return self.alter_users(upserts, &[]).await;
+        }
+        let upsertions = encode_upserts(upserts).await?.into_iter();
+        let creations =
+            upsertions.map(|upsertion| upsertion.with_unknown_tagged_field(LOCKGATE_TAG, bytes::Bytes::new()));
+        self.send_alterations(vec![AlterUserScramCredentialsRequest::default().with_upsertions(creations.collect())])
+            .await
+    }
+
+    async fn send_alterations(
+        &self,
+        requests: Vec<AlterUserScramCredentialsRequest>,
+    ) -> Result<BTreeMap<String, Result<()>>> {
         let mut results: BTreeMap<String, Result<()>> = BTreeMap::new();
-        for request in one_change_per_user(deletions.collect(), upsertions) {
+        for request in requests {
             let response = self.call(ALTER, &request).await?;
             for result in response.results {
                 let earlier = results.entry(result.user.to_string()).or_insert(Ok(()));
@@ -163,6 +178,14 @@ fn one_change_per_user(
         requests[index].deletions.push(deletion);
     }
     requests
+}
+
+async fn encode_upserts(upserts: Vec<ScramUpsert>) -> Result<Vec<ScramCredentialUpsertion>> {
+    upserts.iter().try_for_each(ScramUpsert::check)?;
+    // Thousands of hash rounds per password would hold up the runtime's other work.
+    tokio::task::spawn_blocking(move || upserts.iter().map(encode_upsert).collect())
+        .await
+        .map_err(|_| Error::Settings("Salting the passwords was interrupted.".to_owned()))
 }
 
 /// With a fresh salt. Takes a while.

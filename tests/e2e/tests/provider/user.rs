@@ -1,6 +1,7 @@
 //! `lockgate_user`.
 
 use anyhow::{Result, ensure};
+use lockgate_client::ErrorCode;
 use lockgate_client::admin::{ScramMechanism, ScramUpsert};
 use lockgate_harness::operator::Operator;
 
@@ -68,5 +69,20 @@ fn user_resource_supports_create_import_update_drift_and_delete() -> Result<()> 
     fixture.destroys(1)?;
     let left = only(fixture.operator.wait(fixture.operator.admin().describe_users(Some(&["alice"])))?)?;
     ensure!(left.len() == 1 && left[0].mechanism == ScramMechanism::Sha256, "{left:?}");
+
+    // What an apply sends after it has found no such user, while another one was faster: no mechanism is set.
+    let creations = [ScramMechanism::Sha512, ScramMechanism::Sha256].map(|mechanism| ScramUpsert {
+        user: "alice".to_owned(),
+        mechanism,
+        iterations: 8192,
+        password: "late".into(),
+    });
+    let (operator, admin) = (&fixture.operator, fixture.operator.admin());
+    let created = operator.wait(admin.create_users(creations.into()))?;
+    ensure!(
+        created["alice"].as_ref().is_err_and(|error| error.code() == Some(ErrorCode::DuplicateResource)),
+        "{created:?}"
+    );
+    ensure!(only(operator.wait(admin.describe_users(Some(&["alice"])))?)? == left);
     Ok(())
 }
