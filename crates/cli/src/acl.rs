@@ -2,7 +2,9 @@
 
 use clap::{Args, Subcommand};
 use lockgate_client::Admin;
-use lockgate_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
+use lockgate_client::admin::{
+    Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, LiteralStar,
+};
 
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult, ItemErrors};
@@ -156,10 +158,8 @@ pub(super) async fn run(command: AclCommand, connection: &ConnectionArgs, output
             if let Some(hint) = literal_star_hint(&acls[0]) {
                 eprintln!("lockgate: {hint}");
             }
-            if principal.contains('*') && !principal.ends_with(":*") {
-                eprintln!(
-                    "lockgate: the * in {principal:?} is not a wildcard; a principal is one user, or User:* for all."
-                );
+            for star in [LiteralStar::in_principal(&principal), LiteralStar::in_host(&host)].into_iter().flatten() {
+                eprintln!("lockgate: {star}");
             }
             create(&connection.admin().await?, acls, output).await
         }
@@ -183,16 +183,12 @@ fn literal_star_hint(acl: &Acl) -> Option<String> {
         AclResourceType::Subject => "--subject",
         _ => return None,
     };
-    let prefixed = acl.pattern_type == AclPatternType::Prefixed;
-    if !resource_name.contains('*') || resource_name == "*" && !prefixed {
-        return None;
-    }
+    let LiteralStar::Name { meant, .. } = LiteralStar::in_name(resource_name, acl.pattern_type)? else { return None };
     let explanation = format!("the * in {resource_name:?} is not a wildcard");
-    let prefix = resource_name.trim_end_matches('*');
-    if prefix.contains('*') {
+    let Some((name, pattern_type)) = meant else {
         return Some(format!("{explanation}; ACLs match exact names or, with --prefixed, prefixes."));
-    }
-    let (name, pattern) = if prefix.is_empty() { ("*", "") } else { (prefix, " --prefixed") };
+    };
+    let pattern = if pattern_type == AclPatternType::Prefixed { " --prefixed" } else { "" };
     let deny = if acl.permission == AclPermission::Deny { " --deny" } else { "" };
     let (principal, name) = (shell_quoted(principal), shell_quoted(name));
     Some(format!(

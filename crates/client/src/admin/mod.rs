@@ -8,6 +8,7 @@ mod client;
 mod cluster;
 mod configs;
 mod groups;
+mod literal_star;
 mod names;
 mod offsets;
 mod quotas;
@@ -25,6 +26,7 @@ pub use client::Admin;
 pub use cluster::{Broker, Cluster};
 pub use configs::{Alteration, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym};
 pub use groups::{Group, GroupListing, GroupMember, TopicPartitions};
+pub use literal_star::LiteralStar;
 pub use lockgate_common::extensions::{
     ActiveVersions, AuthorityProgress, AuthorityStage, AuthorityStep, BrokerStatus, ClusterStatus, Rotation,
     ShardStatus,

@@ -1,0 +1,65 @@
+//! Finds a `*` in an ACL that looks like a wildcard and is none. Brokers accept such an ACL, and it matches nothing that was meant.
+
+use std::fmt;
+
+use super::acls::{Acl, AclPatternType};
+
+/// A part of an ACL with a `*` that is matched as a character.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LiteralStar<'a> {
+    Principal(&'a str),
+    Host(&'a str),
+    /// `meant` is the name and pattern type that match what a wildcard would, if there are such.
+    Name {
+        name: &'a str,
+        meant: Option<(&'a str, AclPatternType)>,
+    },
+}
+
+impl<'a> LiteralStar<'a> {
+    pub fn in_acl(acl: &'a Acl) -> impl Iterator<Item = Self> {
+        [
+            Self::in_name(&acl.resource_name, acl.pattern_type),
+            Self::in_principal(&acl.principal),
+            Self::in_host(&acl.host),
+        ]
+        .into_iter()
+        .flatten()
+    }
+
+    pub fn in_principal(principal: &'a str) -> Option<Self> {
+        let (_, name) = principal.split_once(':')?;
+        (name.contains('*') && name != "*").then_some(Self::Principal(principal))
+    }
+
+    pub fn in_host(host: &'a str) -> Option<Self> {
+        (host.contains('*') && host != "*").then_some(Self::Host(host))
+    }
+
+    pub fn in_name(name: &'a str, pattern_type: AclPatternType) -> Option<Self> {
+        if !name.contains('*') || (name, pattern_type) == ("*", AclPatternType::Literal) {
+            return None;
+        }
+        let meant = match name.trim_end_matches('*') {
+            "" => Some(("*", AclPatternType::Literal)),
+            prefix if prefix.contains('*') => None,
+            prefix => Some((prefix, AclPatternType::Prefixed)),
+        };
+        Some(Self::Name { name, meant })
+    }
+}
+
+impl fmt::Display for LiteralStar<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Principal(text) | Self::Host(text) | Self::Name { name: text, .. }) = self;
+        write!(f, "The * in {text:?} is not a wildcard")?;
+        match self {
+            Self::Principal(_) => f.write_str("; a principal is one user, or User:* for all."),
+            Self::Host(_) => f.write_str("; a host is one IP address, or * for all."),
+            Self::Name { meant: None, .. } => f.write_str("; ACLs match exact names or, with Prefixed, prefixes."),
+            Self::Name { meant: Some((name, pattern_type)), .. } => {
+                write!(f, ". You probably meant the name {name:?} with the pattern type {pattern_type}.")
+            }
+        }
+    }
+}
