@@ -24,8 +24,13 @@ class Tab {
     return tab;
   }
 
+  // With the session's path, after a login.
+  get root() {
+    return this.origin + (this.page.url().match(/\/console\/~[^/?]*/)?.[0] ?? "/console");
+  }
+
   async visit(path, query = {}, status = 200) {
-    const response = await this.page.goto(`${this.origin}/console/${path}?${new URLSearchParams(query)}`);
+    const response = await this.page.goto(`${this.root}/${path}?${new URLSearchParams(query)}`);
     const text = await this.text();
     assert.equal(response.status(), status, `${path}: ${text}`);
     return text;
@@ -58,7 +63,7 @@ class Tab {
 
   // Sends a form that the page may not offer, and returns the status.
   async post(path, form, origin = this.origin) {
-    return (await this.page.request.post(`${this.origin}/console/${path}`, { form, headers: { origin }, maxRedirects: 0 })).status();
+    return (await this.page.request.post(`${this.root}/${path}`, { form, headers: { origin }, maxRedirects: 0 })).status();
   }
 
   rows(table) {

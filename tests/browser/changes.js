@@ -51,6 +51,20 @@ module.exports = {
     }
   },
 
+  async "a star that is not a wildcard gets a warning"({ admin }) {
+    const preview = (name) => admin.visit("change", { ...ACL, kind: "create-acl", pattern: "Literal", name, preview: 1 });
+    assert.match(await preview("billing-*"), /not a wildcard. You probably meant the name "billing-" with the pattern type Prefixed/);
+    assert.doesNotMatch(await preview("*"), /wildcard/);
+  },
+
+  async "a user that was created after the preview keeps its password"({ admin }) {
+    await admin.visit("change", { kind: "set-password", user: "late", preview: 1 });
+    shell("lockgate user create late", PASSWORD);
+    await admin.fill({ password: "another" });
+    assert.match(await admin.follow("Confirm"), /was created after the preview/);
+    shell("lockgate user delete late");
+  },
+
   async "a refused change keeps its form"({ admin }) {
     assert.match(await admin.visit("change", { kind: "reset-offsets", group: "analytics", to: "latest", preview: 1 }), /Stop its consumers/);
     await admin.visit("change", { kind: "create-topic", topic: HOSTILE, preview: 1 });

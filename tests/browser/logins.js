@@ -61,6 +61,23 @@ module.exports = {
     assert.deepEqual(statuses.sort(), [401, 401, 401, 401, 429, 429]);
   },
 
+  async "other ports do not get the cookie, and bookmarks lead to the session"({ t, open }) {
+    const other = createServer((request, response) => response.end(`cookies: ${request.headers.cookie ?? "none"}`)).listen(0, "127.0.0.1");
+    t.after(() => other.close().closeAllConnections());
+    const [tab] = await Promise.all([open(), once(other, "listening")]);
+    await tab.logIn("billing", PASSWORD);
+    const root = tab.root;
+    for (const path of ["/", "/console", "/console/topics", "/console/~"]) {
+      const response = await tab.page.goto(`http://127.0.0.1:${other.address().port}${path}`);
+      assert.equal(await response.text(), "cookies: none");
+    }
+    for (const bookmark of ["/console", "/console/~of-another-session"]) {
+      await tab.page.goto(`${tab.origin}${bookmark}/topic?topic=orders`, { waitUntil: "commit" });
+      await tab.page.getByRole("heading", { name: "orders" }).waitFor();
+      assert.equal(tab.page.url(), `${root}/topic?topic=orders`);
+    }
+  },
+
   async "other hosts and origins are refused"({ admin }) {
     for (const origin of ["http://127.0.0.1:1", "null", ""]) assert.equal(await admin.post("change", { kind: "delete-topic", topic: "orders" }, origin), 403);
     const status = async (path) => (await admin.page.request.get(admin.origin + path, { headers: { host: "other.example" } })).status();

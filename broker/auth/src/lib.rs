@@ -11,6 +11,7 @@ mod guard;
 pub mod mapping;
 mod operations;
 mod principal;
+mod proof;
 pub mod quota;
 pub mod sasl;
 pub mod token;
@@ -24,6 +25,7 @@ use kafka_protocol::ResponseError;
 pub use authorizer::Authorizer;
 pub use guard::requests_cluster_status;
 pub use principal::Principal;
+pub use proof::Proof;
 
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::acl::{Operation, ResourceType};

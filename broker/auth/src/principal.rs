@@ -1,18 +1,24 @@
 //! The principal of an authenticated client.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+
+use super::Proof;
 
 /// Longest name from an external source (bytes), the same as for SASL user names.
 const MAX_NAME: usize = 1024;
 
-/// `User:name`. Anonymous connections are `User:ANONYMOUS`.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Principal(Arc<str>);
+/// `User:name`. Anonymous connections are `User:ANONYMOUS`. Principals with the same name are equal.
+#[derive(Clone, Debug)]
+pub struct Principal {
+    text: Arc<str>,
+    proof: Option<Arc<Proof>>,
+}
 
 impl Principal {
     pub fn user(name: &str) -> Self {
-        Self(format!("User:{name}").into())
+        Self { text: format!("User:{name}").into(), proof: None }
     }
 
     /// From a name that an external system chose, such as a token's issuer. Refuses names with a special meaning in
@@ -33,7 +39,7 @@ impl Principal {
     /// From text with the type, as in configs and ACLs (`User:name`). Text without a type is a user name.
     pub fn parse(text: &str) -> Self {
         match text.split_once(':') {
-            Some((kind, name)) if kind == "User" && !name.is_empty() => Self(text.into()),
+            Some((kind, name)) if kind == "User" && !name.is_empty() => Self::user(name),
             _ => Self::user(text),
         }
     }
@@ -42,19 +48,42 @@ impl Principal {
         Self::user("ANONYMOUS")
     }
 
+    pub fn with_proof(self, proof: Proof) -> Self {
+        Self { proof: Some(Arc::new(proof)), ..self }
+    }
+
+    /// What this broker has authenticated the client with. `None` for anonymous clients, and for a principal that is only named.
+    pub fn proof(&self) -> Option<&Proof> {
+        self.proof.as_deref()
+    }
+
     /// With the type, as in ACLs: `User:name`.
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     /// Without the type.
     pub fn name(&self) -> &str {
-        self.0.split_once(':').map_or(&*self.0, |(_, name)| name)
+        self.text.split_once(':').map_or(&*self.text, |(_, name)| name)
+    }
+}
+
+impl PartialEq for Principal {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for Principal {}
+
+impl Hash for Principal {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.text.hash(state);
     }
 }
 
 impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.text)
     }
 }

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::sasl::{SaslFailure, SaslSession, SaslStep, mechanism_name};
-use lockgate_auth::{Principal, Session};
+use lockgate_auth::{Principal, Proof, Session};
 use lockgate_common::limits;
 use lockgate_config::SaslMechanism;
 use lockgate_protocol::api::Handler;
@@ -69,12 +69,18 @@ enum TokenResult {
 }
 
 impl Authentication {
-    pub(super) fn new(info: &ConnectionInfo, services: &Services) -> Self {
+    pub(super) fn new(info: &ConnectionInfo, certificate: Option<&[u8]>, services: &Services) -> Self {
         let unauthenticated =
             Self { session: None, mechanism: None, expires: None, exchange: None, last_reauthentication: None };
         match &info.sasl {
             Some(_) => Self { exchange: SaslExchange::start(info, services), ..unauthenticated },
-            None => Self { session: Some(new_session(info, info.principal.clone())), ..unauthenticated },
+            None => {
+                let principal = match certificate.and_then(Proof::of_certificate) {
+                    Some(proof) => info.principal.clone().with_proof(proof),
+                    None => info.principal.clone(),
+                };
+                Self { session: Some(new_session(info, principal)), ..unauthenticated }
+            }
         }
     }
 
@@ -222,8 +228,8 @@ impl Authentication {
                 Some(session) if session.principal != principal => other_principal(&session.principal, &principal),
                 _ => {
                     let lifetime = session_lifetime(ends_ms, services);
-                    // Reauthentication keeps the session.
-                    self.session.get_or_insert_with(|| new_session(info, principal));
+                    // Also after a reauthentication, whose principal has a newer proof.
+                    self.session = Some(new_session(info, principal));
                     self.mechanism = mechanism;
                     self.expires = lifetime.map(|lifetime| Instant::now() + lifetime);
                     self.exchange = None;

@@ -122,7 +122,7 @@ struct Connection<T> {
 
 impl<T: Transport> Connection<T> {
     fn new(transport: T, info: ConnectionInfo, services: Arc<Services>, memory: Arc<MemoryBudget>) -> Self {
-        let authentication = Authentication::new(&info, &services);
+        let authentication = Authentication::new(&info, transport.client_certificate(), &services);
         let traffic = services.metrics.traffic(&info.listener);
         Self {
             transport,

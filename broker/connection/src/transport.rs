@@ -22,6 +22,11 @@ const MAX_SLICES: usize = 64;
 pub trait Transport: Socket {
     /// Sends the parts in order.
     fn send(&mut self, parts: Vec<ByteSource>) -> impl Future<Output = io::Result<()>> + Send;
+
+    /// The certificate that the client has presented, in DER.
+    fn client_certificate(&self) -> Option<&[u8]> {
+        None
+    }
 }
 
 impl Transport for TcpSocket {
@@ -57,6 +62,10 @@ impl Transport for TlsSocket<TcpSocket> {
             }
         }
         self.flush().await
+    }
+
+    fn client_certificate(&self) -> Option<&[u8]> {
+        Some(self.peer_certificates()?.first()?.as_ref())
     }
 }
 

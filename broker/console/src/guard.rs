@@ -16,6 +16,7 @@ use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 
+use super::session_path::{self, SessionPath};
 use super::{MAX_FORM_BYTES, PageError, PageRequest, PageResponse, ROOT, render};
 
 const SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3_600);
@@ -24,6 +25,8 @@ const LINK_LIFETIME: Duration = Duration::from_secs(600);
 const MAX_SECRETS: usize = 1_000;
 const MAX_SECRETS_PER_USER: usize = 20;
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
+
+const SESSION_COOKIE: &str = "session";
 
 const HEADERS: [(&str, &str); 7] = [
     (
@@ -102,7 +105,7 @@ impl BrowserRequest {
     fn cookie_name(&self, purpose: &str) -> String {
         format!(
             "{}lockgate-{purpose}-{}",
-            if self.tls { "__Host-" } else { "" },
+            if self.tls { "__Secure-" } else { "" },
             self.authority.port_u16().unwrap_or(0)
         )
     }
@@ -118,11 +121,30 @@ impl BrowserRequest {
         cookies.find_map(|cookie| cookie.trim().strip_prefix(&name)?.strip_prefix('=')).unwrap_or_default()
     }
 
+    fn session_path(&self) -> Option<SessionPath> {
+        Some(self.cookie(SESSION_COOKIE)).filter(|secret| !secret.is_empty()).map(SessionPath::of)
+    }
+
+    /// The response with a page whose links stay in this request's session.
+    pub fn response(&self, page: PageResponse) -> HttpResponse {
+        match self.session_path() {
+            Some(path) => path.apply(page).into(),
+            None => page.into(),
+        }
+    }
+
     /// An empty value removes the cookie.
-    pub(super) fn with_cookie(&self, mut response: HttpResponse, purpose: &str, value: &str) -> HttpResponse {
-        let scope = if self.tls { "Path=/; Secure".to_owned() } else { format!("Path={ROOT}") };
+    pub(super) fn with_cookie(
+        &self,
+        mut response: HttpResponse,
+        purpose: &str,
+        value: &str,
+        path: &str,
+    ) -> HttpResponse {
+        let secure = if self.tls { "; Secure" } else { "" };
         let end = if value.is_empty() { "; Max-Age=0" } else { "" };
-        let cookie = format!("{}={value}; {scope}; HttpOnly; SameSite=Strict{end}", self.cookie_name(purpose));
+        let cookie =
+            format!("{}={value}; Path={path}{secure}; HttpOnly; SameSite=Strict{end}", self.cookie_name(purpose));
         response.headers_mut().append(SET_COOKIE, HeaderValue::try_from(cookie).expect("names and secrets are ASCII"));
         response
     }
@@ -148,8 +170,21 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
     }
 
     pub(super) fn log_in(&self, request: &BrowserRequest, user: U) -> HttpResponse {
-        self.sessions.take(request.cookie("session"));
-        request.with_cookie(PageResponse::Redirect(ROOT.to_owned()).into(), "session", &self.sessions.issue(user))
+        self.sessions.take(request.cookie(SESSION_COOKIE));
+        let secret = self.sessions.issue(user);
+        let path = SessionPath::of(&secret);
+        let overview = PageResponse::Redirect(path.as_str().to_owned()).into();
+        request.with_cookie(overview, SESSION_COOKIE, &secret, path.as_str())
+    }
+
+    /// Leads to the session's own path, from which the script learns that the session has ended.
+    fn log_out(&self, request: &BrowserRequest) -> HttpResponse {
+        self.sessions.take(request.cookie(SESSION_COOKIE));
+        let overview = request.response(PageResponse::Redirect(ROOT.to_owned()));
+        match request.session_path() {
+            Some(path) => request.with_cookie(overview, SESSION_COOKIE, "", path.as_str()),
+            None => overview,
+        }
     }
 
     /// Handles the requests that need no page. `pages` gets all other requests, with the user who is logged in.
@@ -176,13 +211,11 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
                         "This link was used already, or is older than ten minutes. lockgate console prints a new one.",
                     )),
                 },
-                (true, "logout") => {
-                    self.sessions.take(request.cookie("session"));
-                    Ok(request.with_cookie(PageResponse::Redirect(ROOT.to_owned()).into(), "session", ""))
-                }
+                (true, "logout") => Ok(self.log_out(&request)),
                 _ => {
-                    let user = self.sessions.get(request.cookie("session"));
-                    pages(request, user).await
+                    let user = self.sessions.get(request.cookie(SESSION_COOKIE));
+                    let Some(path) = request.session_path() else { return pages(request, user).await };
+                    Ok(pages(request, user).await.unwrap_or_else(|error| path.apply(render::error(&error, "")).into()))
                 }
             }
         };
@@ -196,7 +229,7 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
         let authority = authority.ok_or_else(|| {
             PageError::new(421, "Open the console by an IP address, or by a host that the broker advertises.")
         })?;
-        let path = head.uri.path().strip_prefix(ROOT).unwrap_or_default().trim_matches('/').to_owned();
+        let path = session_path::page_of(head.uri.path()).to_owned();
         let page = PageRequest { is_post: head.method == Method::POST, path, fields: Default::default() };
         let mut request = BrowserRequest { page, authority, tls: self.tls, headers: head.headers };
         let form = match head.method {

@@ -9,10 +9,12 @@ mod chart;
 mod context;
 pub mod guard;
 pub mod listener;
+mod login;
 mod oauth;
 mod pages;
 mod queries;
 pub(crate) mod render;
+mod session_path;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -130,6 +132,7 @@ impl PageError {
 impl From<lockgate_client::Error> for PageError {
     fn from(error: lockgate_client::Error) -> Self {
         let status = match &error {
+            lockgate_client::Error::Authentication { .. } => 401,
             error if error.is_denied() => 403,
             error if error.is_not_found() => 404,
             lockgate_client::Error::Broker(_) | lockgate_client::Error::Settings(_) => 400,
@@ -159,9 +162,10 @@ impl ConsoleService for Console {
                 .filter(|field| field.len() <= 2 * MAX_FORM_BYTES)
                 .and_then(|field| serde_json::from_slice(field).ok())
             {
-                Some(ProxyRequest::Page(request)) => {
-                    Ok(pages::respond(&self, services, session.clone(), request).await)
-                }
+                Some(ProxyRequest::Page(request)) => match login::check(services, &session.principal) {
+                    Ok(()) => Ok(pages::respond(&self, services, session.clone(), request).await),
+                    Err(ended) => Err(ended),
+                },
                 Some(ProxyRequest::LoginLink) => {
                     listener::login_link(&self, services, &session.principal).map(PageResponse::Redirect)
                 }

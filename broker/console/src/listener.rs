@@ -1,4 +1,4 @@
-//! The console on the operations listener: logins, and how long they hold.
+//! The console on the operations listener: its logins.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -9,51 +9,17 @@ use hyper::Request;
 use hyper::body::Incoming;
 use lockgate_auth::credentials::HttpCredentials;
 use lockgate_auth::{Principal, Session};
-use lockgate_catalog::UserCredentials;
 use lockgate_config::{Config, SaslMechanism};
 use lockgate_service::Services;
 use parking_lot::Mutex;
 use serde_json::json;
 
 use super::guard::{BrowserGuard, BrowserRequest, HttpResponse};
-use super::{Console, PageError, oauth, pages, render};
+use super::{Console, PageError, ROOT, login, oauth, pages, render};
 
 /// Failed logins within [`FAILURE_WINDOW`]: for one name from one address, from one address, and of all.
 const MAX_FAILURES: [usize; 3] = [5, 30, 1_000];
 const FAILURE_WINDOW: Duration = Duration::from_secs(60);
-
-#[derive(Clone)]
-struct User {
-    principal: Principal,
-    proof: Proof,
-}
-
-#[derive(Clone)]
-enum Proof {
-    /// Holds until the password is changed or the user deleted.
-    Password(Option<Arc<UserCredentials>>),
-    /// Holds until this time (ms since 1970).
-    Token(i64),
-}
-
-impl PartialEq for User {
-    fn eq(&self, other: &Self) -> bool {
-        self.principal == other.principal
-    }
-}
-
-impl User {
-    fn is_valid(&self, services: &Services) -> bool {
-        match &self.proof {
-            Proof::Password(known) => known.is_some() && *known == credentials_of(services, self.principal.name()),
-            Proof::Token(ends_ms) => services.clock.now_ms() < *ends_ms,
-        }
-    }
-}
-
-fn credentials_of(services: &Services, user: &str) -> Option<Arc<UserCredentials>> {
-    services.cluster.catalog.image().users.get(user).cloned()
-}
 
 /// If clients can only use tokens, so can people.
 fn takes_passwords(config: &Config) -> bool {
@@ -69,17 +35,16 @@ fn takes_passwords(config: &Config) -> bool {
 pub(super) fn login_link(console: &Console, services: &Services, principal: &Principal) -> Result<String, PageError> {
     let off = || PageError::invalid("The broker does not serve the console itself (`http.console`); leave out --link.");
     let listener = console.listener.get().ok_or_else(off)?;
-    let user =
-        User { principal: principal.clone(), proof: Proof::Password(credentials_of(services, principal.name())) };
-    match user.is_valid(services) {
-        true => Ok(format!("{}{}", listener.origin, listener.guard.login_path(user))),
-        false => Err(PageError::invalid("Only users with a password get such a link; leave out --link.")),
+    if principal.proof().is_none() {
+        return Err(PageError::invalid("Anonymous clients get no login link; leave out --link."));
     }
+    login::check(services, principal)?;
+    Ok(format!("{}{}", listener.origin, listener.guard.login_path(principal.clone())))
 }
 
 pub struct ConsoleListener {
     pub origin: String,
-    guard: BrowserGuard<User>,
+    guard: BrowserGuard<Principal>,
     /// Logins that have failed or are being checked, oldest first.
     attempts: Mutex<VecDeque<(Instant, IpAddr, String)>>,
 }
@@ -101,19 +66,19 @@ impl ConsoleListener {
         host: IpAddr,
     ) -> HttpResponse {
         let peer = Session { principal: Principal::anonymous(), host, listener: "console".into() };
-        let pages = |request: BrowserRequest, user: Option<User>| async move {
-            match (request.page.is_post, request.page.path.as_str(), user.filter(|user| user.is_valid(services))) {
+        let pages = |request: BrowserRequest, user: Option<Principal>| async move {
+            let user = user.filter(|user| login::check(services, user).is_ok());
+            match (request.page.is_post, request.page.path.as_str(), user) {
                 (true, "oauth-start", _) => oauth::start(&services.config.oauthbearer, &request),
                 // The request from the issuer's site has no cookies.
                 (false, "oauth", _) => Ok(render::repost(&request.page).into()),
                 (true, "login" | "oauth", _) => Ok(match self.log_in(services, &request, &peer).await {
-                    Ok(user) => request.with_cookie(self.guard.log_in(&request, user), oauth::COOKIE, ""),
+                    Ok(user) => request.with_cookie(self.guard.log_in(&request, user), oauth::COOKIE, "", ROOT),
                     Err(error) => login_page(&services.config, &error),
                 }),
-                (_, _, Some(User { principal, .. })) => {
-                    Ok(pages::respond(console, services, Arc::new(Session { principal, ..peer }), request.page)
-                        .await
-                        .into())
+                (_, _, Some(principal)) => {
+                    let session = Arc::new(Session { principal, ..peer });
+                    Ok(request.response(pages::respond(console, services, session, request.page.clone()).await))
                 }
                 (_, _, None) => Ok(login_page(&services.config, &PageError::new(401, ""))),
             }
@@ -121,10 +86,14 @@ impl ConsoleListener {
         self.guard.serve(request, pages).await
     }
 
-    async fn log_in(&self, services: &Services, request: &BrowserRequest, peer: &Session) -> Result<User, PageError> {
+    async fn log_in(
+        &self,
+        services: &Services,
+        request: &BrowserRequest,
+        peer: &Session,
+    ) -> Result<Principal, PageError> {
         let name = request.page.field("user");
         let attempt = self.admit(peer.host, name)?;
-        let known = credentials_of(services, name);
         let (credentials, refusal) = match request.page.path.as_str() {
             "oauth" => {
                 let token = oauth::fetch_token(&services.config.oauthbearer, request).await?;
@@ -138,9 +107,9 @@ impl ConsoleListener {
         };
         let verified =
             credentials.verify(&services.clients.authenticator, services.clients.authorizer.audit(), peer).await;
-        let (principal, ends_ms) = verified.ok_or_else(|| PageError::new(401, refusal))?;
+        let (principal, _) = verified.ok_or_else(|| PageError::new(401, refusal))?;
         self.attempts.lock().retain(|other| *other != attempt);
-        Ok(User { principal, proof: ends_ms.map_or(Proof::Password(known), Proof::Token) })
+        Ok(principal)
     }
 
     /// An attempt counts before its result is known, so that parallel ones are limited too.

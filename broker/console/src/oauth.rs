@@ -54,6 +54,7 @@ pub(super) fn start(settings: &OauthBearerSettings, request: &BrowserRequest) ->
         render::page("continue", 200, json!({"title": "Log in", "link": url.as_str()})).into(),
         COOKIE,
         &verifier,
+        ROOT,
     ))
 }
 

@@ -57,6 +57,7 @@ static TERA: LazyLock<Tera> = LazyLock::new(|| {
 /// `values` has a `title`, and what the template needs.
 pub(super) fn page(template: &str, status: u16, mut values: Value) -> PageResponse {
     values["navigation"] = pages::navigation();
+    values["needs_login"] = (status == 401).into();
     match Context::from_serialize(&values).and_then(|context| TERA.render(&format!("{template}.html"), &context)) {
         Ok(body) => PageResponse::Html { status, body },
         Err(error) => {

@@ -47,7 +47,7 @@ impl Proxy {
 
     async fn page(&self, request: BrowserRequest, user: Option<()>) -> Result<HttpResponse, PageError> {
         user.ok_or_else(|| PageError::new(401, "Run lockgate console again, and open the link that it prints."))?;
-        self.ask(&ProxyRequest::Page(request.page)).await.map(Into::into)
+        Ok(request.response(self.ask(&ProxyRequest::Page(request.page.clone())).await?))
     }
 }
 

@@ -84,18 +84,20 @@ fn pages_with_ten_thousand_topics_take_about_as_long_as_listing_them() -> Result
         let began = Instant::now();
         stdout_of(command).map(|_| began.elapsed())
     };
-    let curl = |path: &str| {
+    let curl = |url: &str| {
         let mut command = Command::new("curl");
-        command.args(["--silent", "--fail", &format!("{origin}/console/{path}"), "--cookie"]).arg(cookies.path());
+        command.args(["--silent", "--fail", url, "--cookie"]).arg(cookies.path());
         command
     };
     let password = format!("password={}", admin_login(&broker)?.password);
     let form = ["--data", "user=admin", "--data-urlencode", &password, "--header", &format!("Origin: {origin}")];
-    stdout_of(curl("login").args(form).arg("--cookie-jar").arg(cookies.path()))?;
+    let mut login = curl(&format!("{origin}/console/login"));
+    let session =
+        stdout_of(login.args(form).args(["--write-out", "%{redirect_url}", "--cookie-jar"]).arg(cookies.path()))?;
     let url = format!("file://{}", broker.data().display());
     let floor = timed(Command::new(binary("lockgate")?).args(["--cluster", &url, "topic", "list"]))?;
     for path in ["", "topics", "topics?sort=size&page=50", "topic?topic=topic-9999", "records?topic=topic-9999"] {
-        let took = timed(&mut curl(path))?;
+        let took = timed(&mut curl(&format!("{session}/{path}")))?;
         println!("/console/{path}: {took:.0?}, beside {floor:.0?} for lockgate topic list");
         assert!(took < 10 * floor);
     }

@@ -9,6 +9,7 @@ use serde_json::json;
 use super::SaslMechanism;
 use super::scram::unescape;
 use super::{SaslFailure, SaslStep};
+use crate::Proof;
 use crate::token::{TokenError, TokenVerifier};
 
 const SEPARATOR: char = '\u{1}';
@@ -92,7 +93,10 @@ pub(super) async fn authenticate(tokens: &TokenVerifier, message: &[u8]) -> Sasl
                 verified.principal.name(),
                 "the authorization id is not the token's principal",
             )),
-            _ => SaslStep::Done { principal: verified.principal, bytes: Bytes::new(), ends_ms: Some(verified.ends_ms) },
+            _ => {
+                let principal = verified.principal.with_proof(Proof::Token { ends_ms: verified.ends_ms });
+                SaslStep::Done { principal, bytes: Bytes::new(), ends_ms: Some(verified.ends_ms) }
+            }
         },
         Err(refused) => reject(refused, &tokens.rules.scopes),
     }

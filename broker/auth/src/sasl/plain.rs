@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 
 use super::SaslMechanism;
 use super::{SaslFailure, SaslStep};
-use crate::Principal;
+use crate::{Principal, Proof};
 
 /// Users with a cached password hash (about 200 bytes each).
 const MAX_CACHED: usize = 10_000;
@@ -68,9 +68,13 @@ impl PlainVerifier {
             Ok(parts) => parts,
             Err(reason) => return SaslStep::Failed(SaslFailure::malformed(SaslMechanism::Plain, reason)),
         };
-        let known = users.get(user).and_then(|credentials| strongest_credential(credentials));
-        if self.verify(user, password, known).await {
-            return SaslStep::Done { principal: Principal::user(user), bytes: Bytes::new(), ends_ms: None };
+        let credentials = users.get(user);
+        let known = credentials.and_then(|credentials| strongest_credential(credentials));
+        if self.verify(user, password, known).await
+            && let Some(credentials) = credentials
+        {
+            let principal = Principal::user(user).with_proof(Proof::Password(credentials.clone()));
+            return SaslStep::Done { principal, bytes: Bytes::new(), ends_ms: None };
         }
         SaslStep::Failed(SaslFailure::refused(SaslMechanism::Plain, user, "unknown user or wrong password"))
     }

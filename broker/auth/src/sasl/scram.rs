@@ -13,7 +13,7 @@ use rand::distr::Alphanumeric;
 use subtle::ConstantTimeEq;
 
 use super::{DEFAULT_ITERATIONS, SaslFailure, SaslMechanism, SaslStep};
-use crate::Principal;
+use crate::{Principal, Proof};
 
 /// Longest user name and nonce (octets).
 const MAX_NAME: usize = 1024;
@@ -222,12 +222,13 @@ impl ScramExchange {
             return Err(ScramError::Credentials(challenge.user.clone(), "unknown user or wrong password"));
         }
         // The credential may have been replaced or deleted since the first message.
-        let current = users.get(&challenge.user).and_then(|user| user.get(&self.mechanism));
-        if current != Some(credential) {
+        let current = users.get(&challenge.user).filter(|user| user.get(&self.mechanism) == Some(credential));
+        let Some(current) = current else {
             return Err(ScramError::Credentials(challenge.user.clone(), "the credential changed during the exchange"));
-        }
+        };
+        let principal = Principal::user(&challenge.user).with_proof(Proof::Password(current.clone()));
         let bytes = format!("v={}", BASE64_STANDARD.encode(verifier)).into();
-        Ok(SaslStep::Done { principal: Principal::user(&challenge.user), bytes, ends_ms: None })
+        Ok(SaslStep::Done { principal, bytes, ends_ms: None })
     }
 }
 

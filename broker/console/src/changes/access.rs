@@ -3,8 +3,8 @@
 use futures_util::FutureExt;
 use lockgate_catalog::acl::CLUSTER_NAME;
 use lockgate_client::admin::{
-    Acl, AclFilter, AclPatternType, AclPermission, AclResourceType, DEFAULT_ITERATIONS, QuotaAlteration, QuotaEntity,
-    QuotaName, ScramMechanism, ScramUpsert,
+    Acl, AclFilter, AclPatternType, AclPermission, AclResourceType, DEFAULT_ITERATIONS, LiteralStar, QuotaAlteration,
+    QuotaEntity, QuotaName, ScramMechanism, ScramUpsert,
 };
 use lockgate_client::{FIRST_USERS, Secret};
 use lockgate_common::hcl::HclExpression;
@@ -99,12 +99,16 @@ fn user_resource(user: &str) -> String {
 
 async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let (user, known) = changed_user(context).await?;
-    let summary = if known.is_empty() {
-        format!("Create the user {user}.")
-    } else {
-        format!("Replace the password of the user {user}.")
-    };
-    let mechanisms = if known.is_empty() { vec![ScramMechanism::Sha512] } else { known };
+    let is_new = known.is_empty();
+    if !is_new && !context.request.field("is_new").is_empty() {
+        return Err(PageError::new(
+            409,
+            format!("The user {user} was created after the preview, and keeps its password."),
+        ));
+    }
+    let summary =
+        if is_new { format!("Create the user {user}.") } else { format!("Replace the password of the user {user}.") };
+    let mechanisms = if is_new { vec![ScramMechanism::Sha512] } else { known };
     let mut command = command("user create", &[], user);
     command.splice(2..2, mechanisms.iter().map(|mechanism| format!("--mechanism={mechanism}")));
     let apply = async move {
@@ -117,7 +121,10 @@ async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
                 iterations: DEFAULT_ITERATIONS,
                 password: password.clone(),
             };
-            all(context.admin.alter_users(vec![upsert], &[]).await?)?;
+            all(match is_new {
+                true => context.admin.create_users(vec![upsert]).await?,
+                false => context.admin.alter_users(vec![upsert], &[]).await?,
+            })?;
         }
         Ok(())
     };
@@ -126,7 +133,7 @@ async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
         summary,
         command,
         terraform: user_resource(user),
-        details: json!({"needs_password": true}),
+        details: json!({"needs_password": true, "is_new": is_new}),
         next,
         apply: apply.boxed(),
     })
@@ -219,8 +226,9 @@ async fn create_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
     command.extend((acl.pattern_type == AclPatternType::Prefixed).then(|| "--prefixed".to_owned()));
     command.extend((acl.permission == AclPermission::Deny).then(|| "--deny".to_owned()));
     let next = link("acls", [("search", acl.principal.as_str())]);
+    let details = json!({"warnings": LiteralStar::in_acl(&acl).map(|star| star.to_string()).collect::<Vec<_>>()});
     let apply = async move { all(context.admin.create_acls(&[acl]).await?.into_iter().enumerate()).map(drop) }.boxed();
-    Ok(Plan { summary: format!("Create the ACL: {words}."), command, terraform, details: json!({}), next, apply })
+    Ok(Plan { summary: format!("Create the ACL: {words}."), command, terraform, details, next, apply })
 }
 
 async fn delete_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {

@@ -1,0 +1,166 @@
+//! Sessions of the console end with the password, token or certificate of the connection that they come from.
+
+use std::net::SocketAddr;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use kafka_protocol::messages::{DescribeClusterRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
+use lockgate_client::admin::ScramMechanism;
+use lockgate_client::{Admin, Settings, TlsSettings};
+use lockgate_harness::broker::{Broker, Options, free_ports};
+use lockgate_harness::command::stdout_of;
+use lockgate_harness::issuer::{Issuer, now};
+use lockgate_harness::operator::Operator;
+use lockgate_harness::until;
+use lockgate_harness::wire::{Connection, Login, check, tls_config};
+use serde_json::{Value, json};
+
+const CONSOLE_TAG: i32 = 10_006;
+const RESULT_TAG: i32 = 10_000;
+/// Of the token and the certificate (seconds).
+const LIFETIME: i64 = 6;
+
+fn page_request() -> Value {
+    json!({"Page": {"is_post": false, "path": "topics", "fields": {}}})
+}
+
+/// Sends a request of `lockgate console`.
+fn ask(connection: &mut Connection, request: &Value) -> Result<Value> {
+    let request = DescribeClusterRequest::default().with_unknown_tagged_field(CONSOLE_TAG, request.to_string().into());
+    let response = connection.call(&request, 0)?;
+    Ok(serde_json::from_slice(response.unknown_tagged_fields.get(&RESULT_TAG).context("no result")?)?)
+}
+
+fn assert_ended(response: &Value, reason: &str) {
+    let error = &response["Err"];
+    assert!(
+        error["status"] == 401 && error["message"].as_str().is_some_and(|text| text.contains(reason)),
+        "{response}"
+    );
+}
+
+/// A session on the operations listener, from a login link.
+struct LinkSession {
+    url: String,
+    cookies: tempfile::NamedTempFile,
+}
+
+impl LinkSession {
+    fn open(response: &Value) -> Result<Self> {
+        let link = response["Ok"]["Redirect"].as_str().with_context(|| format!("no link: {response}"))?;
+        let (origin, form) = link.split_once("/console/link?").context("not a link")?;
+        let cookies = tempfile::NamedTempFile::new()?;
+        let mut curl = Command::new("curl");
+        curl.args([
+            "--silent",
+            "--write-out",
+            "%{redirect_url}",
+            "--data",
+            form,
+            "--header",
+            &format!("Origin: {origin}"),
+        ]);
+        let url = stdout_of(curl.arg(format!("{origin}/console/link")).arg("--cookie-jar").arg(cookies.path()))?;
+        let session = Self { url, cookies };
+        ensure!(session.status()? == "200", "the link does not log in");
+        Ok(session)
+    }
+
+    fn status(&self) -> Result<String> {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--output", "/dev/null", "--write-out", "%{http_code}", &self.url, "--cookie"]);
+        stdout_of(curl.arg(self.cookies.path()))
+    }
+}
+
+#[test]
+fn sessions_end_with_their_password() -> Result<()> {
+    let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
+    let (operator, link) = (Operator::of(&broker)?, json!("LoginLink"));
+    let login = |password: &str| Login { user: "alice".to_owned(), password: password.to_owned() };
+    operator.user("alice", "old")?;
+    let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &login("old"))?;
+    let session = LinkSession::open(&ask(&mut connection, &link)?)?;
+
+    operator.user("alice", "new")?;
+    assert_eq!(session.status()?, "401");
+    for request in [&link, &page_request()] {
+        assert_ended(&ask(&mut connection, request)?, "the password was changed");
+    }
+    connection.authenticate(&login("new"))?;
+    assert_eq!(ask(&mut connection, &page_request())?["Ok"]["Html"]["status"], 200);
+
+    let mechanisms = [("alice", ScramMechanism::Sha256), ("alice", ScramMechanism::Sha512)];
+    operator.wait(operator.admin().alter_users(Vec::new(), &mechanisms))?;
+    assert_ended(&ask(&mut connection, &page_request())?, "the user was deleted");
+
+    // A user of this name does not make an anonymous connection a login.
+    operator.user("ANONYMOUS", "secret")?;
+    let mut anonymous = Connection::plain(broker.plaintext_address())?;
+    assert_eq!(ask(&mut anonymous, &link)?["Err"]["status"], 400);
+    assert_eq!(ask(&mut anonymous, &page_request())?["Ok"]["Html"]["status"], 200);
+    Ok(())
+}
+
+fn token_connection(broker: &Broker, token: &str) -> Result<Connection> {
+    let mut connection = Connection::tls(broker.address(), tls_config(&broker.ca_path())?)?;
+    let handshake = SaslHandshakeRequest::default().with_mechanism("OAUTHBEARER".into());
+    check(connection.call(&handshake, 1)?.error_code, "the handshake")?;
+    let message = format!("n,,\x01auth=Bearer {token}\x01\x01");
+    check(
+        connection.call(&SaslAuthenticateRequest::default().with_auth_bytes(message.into()), 1)?.error_code,
+        "the token",
+    )?;
+    Ok(connection)
+}
+
+/// A client with a certificate for `CN=app` that expires soon.
+fn certificate_client(
+    broker: &Broker,
+    address: SocketAddr,
+    issuer: &rcgen::Issuer<'_, rcgen::KeyPair>,
+) -> Result<Settings> {
+    let (mut params, key) = (rcgen::CertificateParams::default(), rcgen::KeyPair::generate()?);
+    params.distinguished_name.push(rcgen::DnType::CommonName, "app");
+    params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs((now() + LIFETIME).try_into()?);
+    let tls = TlsSettings {
+        ca_file: Some(broker.ca_path()),
+        client_cert_pem: Some(params.signed_by(&key, issuer)?.pem()),
+        client_key_pem: Some(key.serialize_pem().into()),
+        ..TlsSettings::default()
+    };
+    Ok(Settings { bootstrap_servers: Some(vec![address.to_string()]), tls: Some(tls), ..Settings::default() })
+}
+
+#[test]
+fn sessions_end_with_their_token_or_certificate() -> Result<()> {
+    let (issuer, ca_file, [port]) = (Issuer::start()?, tempfile::NamedTempFile::new()?, free_ports());
+    let (mut ca, ca_key) = (rcgen::CertificateParams::default(), rcgen::KeyPair::generate()?);
+    ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    std::fs::write(&ca_file, ca.self_signed(&ca_key)?.pem())?;
+    let address = SocketAddr::from(([127, 0, 0, 1], port));
+    let certificates = format!(
+        "[[listeners]]\nname = 'certificates'\nbind = '{address}'\nadvertised = '{address}'\nprotocol = 'SSL'\n\
+         client_certificates = 'required'\nclient_ca_file = {:?}\nprincipal_mapping_rules = ['RULE:^CN=(.*)$/$1/']",
+        ca_file.path()
+    );
+    let broker = Broker::start(&Options {
+        listener: vec!["mechanisms = ['SCRAM-SHA-512', 'OAUTHBEARER']".to_owned()],
+        tables: vec![issuer.settings().join("\n"), certificates],
+        ..Options::default()
+    })?;
+    // The password of a user with the same name must not extend the sessions.
+    let (operator, link) = (Operator::of(&broker)?, json!("LoginLink"));
+    operator.user("app", "secret")?;
+
+    let mut connection = token_connection(&broker, &issuer.sign(&issuer.claims(LIFETIME))?)?;
+    let by_token = LinkSession::open(&ask(&mut connection, &link)?)?;
+    let client = operator.wait(Admin::open(certificate_client(&broker, address, &rcgen::Issuer::new(ca, ca_key))?))?;
+    let by_certificate = LinkSession::open(&operator.wait(client.query_console(&link))?)?;
+    for session in [by_token, by_certificate] {
+        until(Duration::from_secs(30), "the session ends", || session.status().ok().filter(|status| status == "401"))?;
+    }
+    assert_ended(&operator.wait(client.query_console(&page_request()))?, "the certificate has expired");
+    Ok(())
+}
