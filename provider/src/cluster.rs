@@ -17,7 +17,7 @@ use lockgate_client::{Admin, BrokerError, Error, ErrorCode, Result, SaslSettings
 use tonic::async_trait;
 
 use crate::cluster_cache::ClusterCache;
-use crate::requests::{AclOperations, BatchedRequests, TopicDeletion, UserAlteration, missing_answer};
+use crate::requests::{AclOperations, BatchedRequests, TopicDeletion, UserAlteration, UserCreation, missing_answer};
 pub use crate::shared_read::ReadError;
 
 /// What the brokers say of a topic.
@@ -154,6 +154,9 @@ pub trait ClusterAdmin: Send + Sync {
     /// Whether it is a Lockgate cluster, which creates its first users itself.
     fn is_lockgate(&self) -> bool;
 
+    /// Sets credentials that do not exist. Lockgate sets none, and fails with `DuplicateResource`, if one of them does.
+    async fn create_credentials(&self, user: &str, set: &[NewCredential]) -> Result<()>;
+
     /// Sets some credentials and deletes others, all or nothing.
     async fn alter_credentials(&self, user: &str, set: &[NewCredential], delete: &[ScramMechanism]) -> Result<()>;
 
@@ -234,6 +237,17 @@ impl BrokerAdmin {
         }
         validation
     }
+}
+
+/// An invalid credential would fail the request for the other users in it.
+fn checked_upserts(user: &str, set: &[NewCredential]) -> Result<Vec<ScramUpsert>> {
+    let upserts = set.iter().map(|new| ScramUpsert {
+        user: user.to_owned(),
+        mechanism: new.mechanism,
+        iterations: new.iterations,
+        password: new.password.clone(),
+    });
+    upserts.map(|upsert| upsert.check().map(|()| upsert)).collect()
 }
 
 fn collision_error(name: &str, other: &str) -> Error {
@@ -354,16 +368,12 @@ impl ClusterAdmin for BrokerAdmin {
         self.is_lockgate
     }
 
+    async fn create_credentials(&self, user: &str, set: &[NewCredential]) -> Result<()> {
+        self.requests.create_users.call(UserCreation { user: user.to_owned(), set: checked_upserts(user, set)? }).await
+    }
+
     async fn alter_credentials(&self, user: &str, set: &[NewCredential], delete: &[ScramMechanism]) -> Result<()> {
-        let upserts = set.iter().map(|new| ScramUpsert {
-            user: user.to_owned(),
-            mechanism: new.mechanism,
-            iterations: new.iterations,
-            password: new.password.clone(),
-        });
-        let set: Vec<_> = upserts.collect();
-        // An invalid credential would fail the request for the other users in it.
-        set.iter().try_for_each(ScramUpsert::check)?;
+        let set = checked_upserts(user, set)?;
         self.requests.alter_users.call(UserAlteration { user: user.to_owned(), set, delete: delete.to_vec() }).await
     }
 

@@ -10,6 +10,7 @@ use lockgate_tfplugin::{Attribute, AttributePath, Diagnostic, Diagnostics, Field
 use tonic::async_trait;
 
 use crate::cluster::BrokerAdmin;
+use crate::password::password_from_file_warning;
 use crate::session::{ClusterConnection, ClusterConnector, ConnectionTimeouts};
 
 /// Longest time for one server, whatever the limit for the connection to the cluster.
@@ -194,7 +195,8 @@ fn timeout_attributes() -> Vec<Attribute> {
             "How long an apply waits for the cluster to be ready, for example when the same apply creates it, \
              with the same units (`LOCKGATE_TIMEOUT_READY`). Default `10m`. Set it to a few seconds for a cluster that exists \
              already. An apply that only deletes waits at most 15 seconds. While an apply waits, the provider \
-             says why, at once and every ten seconds: at the terminal, and with `TF_LOG_PROVIDER=WARN` in the log.",
+             says why, at once and every ten seconds: at the terminal or, without one, in Terraform's output (on Linux). Where \
+             the system denies access to that output, `TF_LOG_PROVIDER=WARN` shows the same.",
         ),
     ]
 }
@@ -222,6 +224,10 @@ pub(crate) fn validate(config: &ProviderConfig) -> Diagnostics {
     if let Some(Err(problem)) = mechanism.map(str::parse::<SaslMechanism>) {
         let path = AttributePath::root("sasl").attribute("mechanism");
         diagnostics.push(Diagnostic::error("Invalid sasl.mechanism", format!("{problem}.")).at(path));
+    }
+    if let Some(sasl) = config.sasl.known() {
+        let path = AttributePath::root("sasl").attribute("password");
+        diagnostics.extend(password_from_file_warning(&sasl.password, path).into());
     }
     invalid_ssh_hosts(config).into_iter().for_each(|error| diagnostics.push(error));
     // `Settings` checks which of them exclude each other.

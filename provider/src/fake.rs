@@ -261,6 +261,16 @@ impl ClusterAdmin for FakeCluster {
         Ok(contents.users.iter().map(|(user, of)| (user.clone(), credentials(of))).collect())
     }
 
+    async fn create_credentials(&self, user: &str, set: &[NewCredential]) -> Result<()> {
+        // Concurrent calls have all read the user before the first of them creates it.
+        tokio::task::yield_now().await;
+        let present = self.credentials(user).await?;
+        if set.iter().any(|new| present.iter().any(|present| present.mechanism == new.mechanism)) {
+            return Err(broker_error(ErrorCode::DuplicateResource));
+        }
+        self.alter_credentials(user, set, &[]).await
+    }
+
     async fn alter_credentials(&self, user: &str, set: &[NewCredential], delete: &[ScramMechanism]) -> Result<()> {
         let mut contents = self.contents_for("alter_credentials")?;
         contents.log.push(format!("alter credentials of {user}: set {}, delete {}", set.len(), delete.len()));

@@ -11,6 +11,7 @@ pub mod data_sources;
 mod fake;
 pub mod functions;
 mod ownership;
+mod password;
 pub mod provider;
 mod request_batcher;
 mod requests;
@@ -18,6 +19,8 @@ pub mod resources;
 pub mod session;
 mod shared_read;
 mod terminal;
+#[cfg(target_os = "linux")]
+mod terraform_output;
 
 use std::process::ExitCode;
 

@@ -38,6 +38,7 @@ pub(crate) struct BatchedRequests {
     pub(crate) create_acls: RequestBatcher<AclOperations, Vec<Result<()>>>,
     pub(crate) delete_acls: RequestBatcher<AclOperations, Vec<Result<()>>>,
     pub(crate) describe_users: RequestBatcher<String, Vec<ScramCredential>>,
+    pub(crate) create_users: RequestBatcher<UserCreation, ()>,
     pub(crate) alter_users: RequestBatcher<UserAlteration, ()>,
 }
 
@@ -48,6 +49,12 @@ pub(crate) struct TopicDeletion(pub(crate) String);
 pub(crate) struct AclOperations {
     pub(crate) scope: AclScope,
     pub(crate) operations: Vec<AclOperation>,
+}
+
+/// Credentials of one user that must not exist yet.
+pub(crate) struct UserCreation {
+    pub(crate) user: String,
+    pub(crate) set: Vec<ScramUpsert>,
 }
 
 /// Changes of one user's credentials.
@@ -94,6 +101,12 @@ impl BatchItem for AclOperations {
     }
 }
 
+impl BatchItem for UserCreation {
+    fn key(&self) -> Option<&str> {
+        Some(&self.user)
+    }
+}
+
 impl BatchItem for UserAlteration {
     fn key(&self) -> Option<&str> {
         Some(&self.user)
@@ -122,6 +135,7 @@ impl BatchedRequests {
             create_acls: change_batcher(client, cache, MAX_ACLS, create_acls, acls),
             delete_acls: change_batcher(client, cache, MAX_ACLS, delete_acls, acls),
             describe_users: read_batcher(client, MAX_NAMES, describe_users),
+            create_users: change_batcher(client, cache, MAX_USERS, create_users, users),
             alter_users: change_batcher(client, cache, MAX_USERS, alter_users, users),
         }
     }
@@ -297,6 +311,11 @@ async fn describe_users(client: Admin, names: Vec<String>) -> BatchResults<Vec<S
         result => (name, result),
     });
     Ok(results_in_order(as_strs(&names), &results.collect(), "DescribeUserScramCredentials"))
+}
+
+async fn create_users(client: Admin, creations: Vec<UserCreation>) -> BatchResults<()> {
+    let results = client.create_users(creations.iter().flat_map(|creation| creation.set.clone()).collect()).await?;
+    Ok(results_in_order(creations.iter().map(|creation| creation.user.as_str()), &results, "AlterUserScramCredentials"))
 }
 
 async fn alter_users(client: Admin, alterations: Vec<UserAlteration>) -> BatchResults<()> {

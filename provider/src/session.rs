@@ -3,7 +3,7 @@
 //!
 //! A plan makes one attempt, and its failure is reported once. An apply waits until the cluster is ready, because the same
 //! apply may create the cluster; a permanent error ends the wait at once. Terraform shows no message of a
-//! provider before the call has ended, so the plan warns that the apply will wait, and the apply writes to the terminal itself.
+//! provider before the call has ended, so the plan warns that the apply will wait, and the apply prints the reason itself.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -114,7 +114,9 @@ impl std::fmt::Display for ConnectionFailure {
         }
         if self.cluster_existed && self.error.is_transient() {
             f.write_str(
-                " If the cluster no longer exists, remove its resources from the state with terraform state rm.",
+                " If the brokers' machines are lost and the bucket or disks are not, create the brokers first, which brings all \
+                 records back: terraform apply -target=lockgate_fleet.NAME, or -target with their module. Only if the data is \
+                 gone, too, remove the cluster's resources from the state with terraform state rm.",
             )?;
         }
         Ok(())
@@ -533,6 +535,7 @@ mod tests {
         let failure = session.apply_connection(ChangeKind::Delete).await.err().expect("there is no cluster");
         let message = failure.to_string();
         assert!(message.contains("waited 300ms") && message.contains("terraform state rm"), "{message}");
+        assert!(message.contains("terraform apply -target=lockgate_fleet.NAME"), "{message}");
         let failure = session.apply_connection(ChangeKind::CreateOrUpdate).await.err().expect("there is no cluster");
         let message = failure.to_string();
         assert!(message.contains("waited 1.5s") && !message.contains("terraform state rm"), "{message}");

@@ -1,22 +1,34 @@
-//! Messages for people at a terminal. Terraform shows nothing of a provider before its call has ended, so an apply that waits for a
-//! cluster would not say for what.
+//! Messages for people at a terminal, or who read the log of a CI job. Terraform shows nothing of a provider before its call has
+//! ended, so an apply that waits for a cluster would not say for what.
 
-use std::fs::OpenOptions;
-use std::io::Write;
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
+
+use rustix::fs::OFlags;
 
 const TERMINAL: &str = "/dev/tty";
 
-/// Writes a line to the terminal from which Terraform was started, if there is one, and not in automation.
+/// Writes a line to the terminal from which Terraform was started. Without one, and in automation, to Terraform's output.
 pub(crate) fn print(text: &str) {
-    let in_automation = std::env::var_os("TF_IN_AUTOMATION").is_some_and(|value| !value.is_empty());
-    if in_automation || cfg!(test) {
+    if cfg!(test) {
         return;
     }
-    let flags = (rustix::fs::OFlags::NOCTTY | rustix::fs::OFlags::NONBLOCK).bits().cast_signed();
-    // Without a terminal, or with one that accepts no text now, the log is enough.
-    if let Ok(mut terminal) = OpenOptions::new().write(true).custom_flags(flags).open(TERMINAL) {
-        let line: String = text.chars().map(|character| if character.is_control() { ' ' } else { character }).collect();
-        let _ = terminal.write_all(format!("{line}\n").as_bytes());
+    let line: String = text.chars().map(|character| if character.is_control() { ' ' } else { character }).collect();
+    let in_automation = std::env::var_os("TF_IN_AUTOMATION").is_some_and(|value| !value.is_empty());
+    let printed = match (!in_automation).then(|| open(TERMINAL)) {
+        Some(Ok(mut terminal)) => terminal.write_all(format!("{line}\n").as_bytes()),
+        #[cfg(target_os = "linux")]
+        _ => crate::terraform_output::print(&line),
+        #[cfg(not(target_os = "linux"))]
+        _ => Ok(()),
+    };
+    if let Err(error) = printed {
+        tracing::debug!(%error, "progress not printed");
     }
+}
+
+/// Opens a terminal, pipe or file so that neither this call nor a write waits.
+pub(crate) fn open(path: &str) -> io::Result<File> {
+    OpenOptions::new().append(true).custom_flags((OFlags::NOCTTY | OFlags::NONBLOCK).bits().cast_signed()).open(path)
 }

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use lockgate_client::admin::{AclOperation, AclPatternType, AclPermission, AclResourceType};
+use lockgate_client::admin::{AclOperation, AclPatternType, AclPermission, AclResourceType, LiteralStar};
 use lockgate_client::{Error, Result as ClientResult};
 use lockgate_tfplugin::{
-    Attribute, Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
-    StringSet, Type, model,
+    Attribute, AttributePath, Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan,
+    Schema, StringSet, Type, model,
 };
 use tonic::async_trait;
 
@@ -78,7 +78,7 @@ impl Resource for AclResource {
                     "resource_name",
                     Type::String,
                     "Name of the resource, or with `Prefixed` a prefix of names; `*` for all; `kafka-cluster` for the \
-                     type `Cluster`.",
+                     type `Cluster`. Within a name, `*` is not a wildcard.",
                 )
                 .replaces(),
                 Attribute::optional(
@@ -121,6 +121,7 @@ impl Resource for AclResource {
                 diagnostics.push(invalid_attribute("resource_name", detail));
             }
         }
+        diagnostics.extend(star_warnings(config));
         diagnostics
     }
 
@@ -306,6 +307,24 @@ impl AclModel {
             _ => ObjectNames::new(),
         }
     }
+}
+
+/// A warning for each attribute with a `*` that is not a wildcard.
+fn star_warnings(config: &AclModel) -> Diagnostics {
+    let pattern_type =
+        if config.pattern_type.is_null() { Ok(AclPatternType::Literal) } else { config.pattern_type.text().parse() };
+    let pattern = config.resource_name.as_str().zip(pattern_type.ok());
+    let mut warnings = Diagnostics::new();
+    for (attribute, star) in [
+        ("resource_name", pattern.and_then(|(name, pattern_type)| LiteralStar::in_name(name, pattern_type))),
+        ("principal", config.principal.as_str().and_then(LiteralStar::in_principal)),
+        ("host", config.host.as_str().and_then(LiteralStar::in_host)),
+    ] {
+        let Some(star) = star else { continue };
+        let warning = Diagnostic::warning(format!("The * in {attribute} is not a wildcard"), star.to_string());
+        warnings.push(warning.at(AttributePath::root(attribute)));
+    }
+    warnings
 }
 
 /// The name of an ACL among the objects that resources share.
@@ -547,5 +566,35 @@ mod tests {
         assert_eq!(acls.validate(&cluster).iter().count(), 1);
         let named = AclModel { resource_name: CLUSTER_RESOURCE_NAME.into(), ..cluster };
         assert!(acls.validate(&named).is_empty());
+    }
+
+    #[test]
+    fn a_star_that_is_not_a_wildcard_gets_a_warning() {
+        let warnings = |name: &str, pattern_type: Field<String>, principal: &str, host: &str| {
+            let diagnostics = AclResource::new(Session::default()).validate(&AclModel {
+                principal: principal.into(),
+                host: host.into(),
+                resource_type: "Topic".into(),
+                resource_name: name.into(),
+                pattern_type,
+                operations: ["Read"].into_iter().collect(),
+                permission: Field::Null,
+            });
+            assert!(!diagnostics.has_errors(), "{diagnostics:?}");
+            diagnostics.iter().map(|warning| warning.detail.clone()).collect::<Vec<_>>()
+        };
+        assert_eq!(
+            warnings("billing-*", Field::Null, "User:app-*", "10.0.*"),
+            [
+                r#"The * in "billing-*" is not a wildcard. You probably meant the name "billing-" with the pattern type Prefixed."#,
+                r#"The * in "User:app-*" is not a wildcard; a principal is one user, or User:* for all."#,
+                r#"The * in "10.0.*" is not a wildcard; a host is one IP address, or * for all."#,
+            ]
+        );
+        assert!(warnings("*", "Prefixed".into(), "User:a", "*")[0].ends_with(r#""*" with the pattern type Literal."#));
+        assert!(warnings("*-eu", "Literal".into(), "User:a", "*")[0].ends_with("with Prefixed, prefixes."));
+        for pattern_type in [Field::Null, Field::Unknown, "Literal".into()] {
+            assert!(warnings("*", pattern_type, "User:*", "*").is_empty());
+        }
     }
 }

@@ -18,7 +18,7 @@ use super::{
     request_error, unreachable_warning,
 };
 use crate::ownership::{ObjectNames, kept_objects, store_kept_objects};
-use crate::session::{ChangeKind, Session};
+use crate::session::{ChangeKind, ClusterConnection, Session};
 
 /// A rate that can be limited. Its attribute has the name of Kafka's key.
 struct QuotaRate {
@@ -227,13 +227,14 @@ impl QuotaResource {
         let kept = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
         // A rate that another resource needs stays, and is no longer part of this one.
         let still_needed = ownership.release(&before.difference(&after).cloned().collect(), &kept);
+        let overwritten = overwrite_warning(&connection, &old, &new).await;
         let changes = rate_changes(&old.without_rates(&lost).without_rates(&still_needed), &new);
         let result = match changes.is_empty() {
             true => Ok(()),
             false => connection.admin.alter_quota(&entity, &changes).await,
         };
         match result {
-            Ok(()) => ResourceOutcome::new(planned, private_state(&connection, private)),
+            Ok(()) => ResourceOutcome::new(planned, private_state(&connection, private)).with(overwritten),
             Err(error) => ResourceOutcome::new(prior, private).with(request_error(&what, &error)),
         }
     }
@@ -321,6 +322,33 @@ pub(crate) fn entity_of(user: &Field<String>, client_id: &Field<String>, ip: &Fi
 /// The name of a rate among the objects that resources share.
 fn object_name(entity: &QuotaEntity, rate: &str) -> String {
     format!("quota {entity:?} {rate}")
+}
+
+/// The warning for rates that a resource begins to manage, and that already have another value.
+async fn overwrite_warning(
+    connection: &ClusterConnection,
+    prior: &QuotaModel,
+    planned: &QuotaModel,
+) -> Option<Diagnostic> {
+    let rates = prior.rates().into_iter().zip(planned.rates());
+    let added = rates.filter(|((_, before), _)| before.is_null());
+    let added: Vec<_> = added.filter_map(|(_, (rate, after))| Some((rate.name, after.known()?.as_f64()?))).collect();
+    if added.is_empty() {
+        return None;
+    }
+    let entity = planned.entity();
+    let quotas = connection.admin.list_quotas(&entity, true).await.ok()?;
+    let present = quotas.into_iter().find(|quota| quota.entity == entity)?.values;
+    let replaced = added.into_iter().filter_map(|(name, value)| {
+        let before = present.get(name).filter(|before| **before != value)?;
+        Some(format!("{name} was {before}"))
+    });
+    let replaced = replaced.reduce(|list, next| format!("{list}, {next}"))?;
+    let detail = format!(
+        "Before this resource set it, {replaced}. If another configuration also manages it, each apply undoes the other's: keep \
+         it in one of them."
+    );
+    Some(Diagnostic::warning(format!("An existing quota of {entity} was replaced"), detail))
 }
 
 /// The changes from one state to another; `None` removes a rate.
@@ -551,5 +579,20 @@ mod tests {
         ] {
             assert!(quotas.validate(&valid).is_empty(), "{valid:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_create_that_replaces_another_value_warns() {
+        let cluster = FakeCluster::default();
+        for (rate, warns) in [(1000, false), (1000, false), (2000, true)] {
+            let quota = QuotaModel { producer_byte_rate: rate.into(), ..alice() };
+            let created = quota_resource(&cluster).await.create(quota, QuotaModel::default()).await;
+            let text = format!("{:?}", created.diagnostics);
+            assert!(
+                !created.diagnostics.has_errors() && text.contains("producer_byte_rate was 1000") == warns,
+                "{text}"
+            );
+        }
+        assert_eq!(stored_rates(&cluster), [("producer_byte_rate".to_owned(), 2000.0)]);
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use lockgate_client::admin::{ScramCredential, ScramMechanism};
-use lockgate_client::{FIRST_USERS, Secret};
+use lockgate_client::{ErrorCode, FIRST_USERS, Secret};
 use lockgate_tfplugin::{
     Attribute, AttributePath, Diagnostic, Diagnostics, Field, Number, PrivateState, Resource, ResourceOutcome,
     ResourcePlan, Schema, StringSet, Type, model,
@@ -22,6 +22,7 @@ use super::{
 };
 use crate::cluster::{ClusterAdmin, NewCredential};
 use crate::ownership::{ObjectNames, kept_objects, store_kept_objects};
+use crate::password::password_from_file_warning;
 use crate::session::{ChangeKind, PlanConnection, Session};
 
 const MECHANISMS: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
@@ -122,6 +123,9 @@ impl Resource for UserResource {
             if field.as_str() == Some("") {
                 diagnostics.push(invalid_attribute(attribute, format!("{attribute} must not be empty.")));
             }
+        }
+        for (attribute, field) in [("password", &config.password), ("password_wo", &config.password_wo)] {
+            diagnostics.extend(password_from_file_warning(field, AttributePath::root(attribute)).into());
         }
         let is_out_of_bounds = |number: &Number| number.as_i64().is_none_or(|n| !ITERATIONS.contains(&n));
         if config.iterations.known().is_some_and(is_out_of_bounds) {
@@ -238,24 +242,16 @@ impl Resource for UserResource {
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(username, None)).await;
         let released = ownership.register_needed(&planned.object_names());
-        let present = match connection.admin.credentials(username).await {
-            Ok(present) => present.into_iter().map(|credential| credential.mechanism),
-            Err(error) => return failed(request_error(&what, &error)),
-        };
-        // Kafka would silently replace the password of an existing user, whom clients may depend on.
-        let is_replaced = |mechanism: &ScramMechanism| {
-            new.iter().any(|new| new.mechanism == *mechanism)
-                && !released.contains(&object_name(username, Some(*mechanism)))
-        };
-        let replaced: Vec<_> = present.filter(is_replaced).collect();
-        if !has_password(&*connection.admin, username, &replaced, planned.password(&config)).await {
-            return failed(existing_user_error(username));
+        let mut created = create_credentials(&*connection.admin, username, &new, &released).await;
+        if created.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::DuplicateResource)) {
+            // Another apply has just created the user, perhaps with the same password.
+            created = create_credentials(&*connection.admin, username, &new, &released).await;
         }
-        match connection.admin.alter_credentials(username, &new, &[]).await {
-            Ok(()) => {
-                let private = private_state(&connection, PrivateState::default());
-                ResourceOutcome::new(Some(planned), private)
+        match created {
+            Ok(Creation::Done) => {
+                ResourceOutcome::new(Some(planned), private_state(&connection, PrivateState::default()))
             }
+            Ok(Creation::OtherPassword) => failed(existing_user_error(username)),
             Err(error) => failed(request_error(&what, &error)),
         }
     }
@@ -421,6 +417,38 @@ impl UserModel {
     fn password(&self, config: &Self) -> Option<Secret> {
         config.password_wo.as_str().or_else(|| self.password.as_str()).map(Secret::from)
     }
+}
+
+enum Creation {
+    Done,
+    /// The user exists with another password, and was not changed.
+    OtherPassword,
+}
+
+/// Sets the credentials of a new resource. Kafka would silently replace the password of an existing user, whom clients may depend
+/// on. `released` are the objects that other resources of this apply have given up.
+async fn create_credentials(
+    admin: &dyn ClusterAdmin,
+    username: &str,
+    new: &[NewCredential],
+    released: &ObjectNames,
+) -> lockgate_client::Result<Creation> {
+    let present = admin.credentials(username).await?;
+    let (existing, missing): (Vec<_>, Vec<_>) =
+        new.iter().cloned().partition(|new| present.iter().any(|present| present.mechanism == new.mechanism));
+    for NewCredential { mechanism, password, .. } in &existing {
+        let is_released = released.contains(&object_name(username, Some(*mechanism)));
+        if !is_released && !admin.can_log_in(username, *mechanism, password).await {
+            return Ok(Creation::OtherPassword);
+        }
+    }
+    if !missing.is_empty() {
+        admin.create_credentials(username, &missing).await?;
+    }
+    if !existing.is_empty() {
+        admin.alter_credentials(username, &existing, &[]).await?;
+    }
+    Ok(Creation::Done)
 }
 
 /// Whether a user can log in with this password by all of these mechanisms.
@@ -617,6 +645,34 @@ mod tests {
         assert!(refused.state.is_none());
         assert!(refused.diagnostics.iter().next().expect("an error").detail.contains("terraform import"));
         assert_eq!(stored_credentials(&cluster)[0].2, "one");
+    }
+
+    #[tokio::test]
+    async fn of_two_concurrent_creates_only_those_with_the_stored_password_succeed() {
+        for (password, is_created) in [("two", false), ("one", true)] {
+            let cluster = FakeCluster::default();
+            let create = async |password| {
+                let (users, config) = (user_resource(&cluster).await, with_password(password, 1));
+                let (plan, _) = plan_user(&users, None, &config).await;
+                users.create(plan.state, config).await
+            };
+            let (first, second) = tokio::join!(biased; create("one"), create(password));
+            assert!(first.state.is_some() && first.diagnostics.is_empty());
+            assert_eq!(second.state.is_some(), is_created);
+            assert_eq!(second.diagnostics.iter().any(|error| error.summary == "The user already exists"), !is_created);
+            assert_eq!(stored_credentials(&cluster)[0].2, "one");
+        }
+    }
+
+    #[test]
+    fn a_password_with_the_line_end_of_its_file_gets_a_warning() {
+        let users = UserResource::new(Session::default());
+        for password in ["hunter2\n", "hunter2\r\n", "\u{feff}hunter2"] {
+            let diagnostics = users.validate(&with_password(password, 1));
+            let text = format!("{diagnostics:?}");
+            assert!(!diagnostics.has_errors() && text.contains("chomp(") && !text.contains("hunter2"), "{text}");
+        }
+        assert!(users.validate(&with_password("two\nlines ", 1)).is_empty());
     }
 
     #[tokio::test]

@@ -106,6 +106,27 @@ fn apply_shows_progress_at_terminal() -> Result<()> {
 }
 
 #[test]
+fn apply_shows_progress_in_ci_log() -> Result<()> {
+    let [port] = free_ports();
+    let config = format!(
+        "provider \"lockgate\" {{\n  bootstrap_servers = [\"127.0.0.1:{port}\"]\n  timeouts = {{\n    ready = \"2s\"\n  }}\n}}\n\n\
+         resource \"lockgate_topic\" \"t\" {{\n  name = \"t\"\n}}\n"
+    );
+    let terraform = Terraform::new(&config)?;
+    let is_progress = |line: &str| {
+        line.starts_with(&format!("lockgate: waiting for 127.0.0.1:{port} (")) && line.contains("connection refused")
+    };
+    terraform.write("apply.sh", "terraform apply -auto-approve | cat\n")?;
+    let output = terraform.script("apply.sh")?;
+    ensure!(output.text.lines().any(is_progress), "{}", output.text);
+
+    let output = terraform.run(&["apply", "-auto-approve", "-json"])?;
+    let messages: Vec<serde_json::Value> = output.text.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+    ensure!(messages.iter().filter_map(|message| message["@message"].as_str()).any(is_progress), "{}", output.text);
+    Ok(())
+}
+
+#[test]
 fn wrong_password_is_reported_once_for_all_resources() -> Result<()> {
     let broker = Broker::start(&Options::default())?;
     let topics = r#"

@@ -1,0 +1,105 @@
+//! Writes a line to the standard output of Terraform, the parent process, between its "Still creating" lines. The plugin protocol
+//! has no call for that. The standard error is not used, because some CI systems fail a job that writes to it.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileTypeExt;
+
+use rustix::fs::OFlags;
+use rustix::net::SendFlags;
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, getppid, pidfd_getfd, pidfd_open};
+use serde_json::json;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use crate::terminal;
+
+const STDOUT: i32 = 1;
+
+pub(crate) fn print(text: &str) -> io::Result<()> {
+    let terraform = getppid().ok_or(io::ErrorKind::NotFound)?;
+    let line = if prints_json(terraform)? { json_message(text)? } else { text.to_owned() };
+    write_to_stdout_of(terraform, format!("{line}\n").as_bytes())
+}
+
+fn prints_json(terraform: Pid) -> io::Result<bool> {
+    let mut arguments = String::from_utf8_lossy(&fs::read(format!("/proc/{terraform}/cmdline"))?).into_owned();
+    for name in ["TF_CLI_ARGS", "TF_CLI_ARGS_apply", "TF_CLI_ARGS_destroy", "TF_CLI_ARGS_test"] {
+        arguments = format!("{arguments} {}", std::env::var(name).unwrap_or_default());
+    }
+    let mut words = arguments.split(['\0', ' ']);
+    Ok(words.any(|word| matches!(word, "-json" | "--json" | "-json=true" | "--json=true")))
+}
+
+/// A message of Terraform's machine-readable output.
+fn json_message(text: &str) -> io::Result<String> {
+    let now = OffsetDateTime::now_utc().format(&Rfc3339).map_err(io::Error::other)?;
+    Ok(json!({"@level": "warn", "@message": text, "@module": "terraform.ui", "@timestamp": now, "type": "log"})
+        .to_string())
+}
+
+fn write_to_stdout_of(process: Pid, line: &[u8]) -> io::Result<()> {
+    let path = format!("/proc/{process}/fd/{STDOUT}");
+    let kind = fs::metadata(&path)?.file_type();
+    if kind.is_socket() {
+        // A socket cannot be opened by its path.
+        rustix::net::send(stdout_of(process)?, line, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)?;
+        Ok(())
+    } else if kind.is_file() && !appends(process)? {
+        // Opened again, the file would have its own position, and the process would overwrite the line.
+        File::from(stdout_of(process)?).write_all(line)
+    } else {
+        terminal::open(&path)?.write_all(line)
+    }
+}
+
+/// A duplicate of the descriptor. Yama and the seccomp filters of containers may deny it.
+fn stdout_of(process: Pid) -> io::Result<OwnedFd> {
+    Ok(pidfd_getfd(pidfd_open(process, PidfdFlags::empty())?, STDOUT, PidfdGetfdFlags::empty())?)
+}
+
+fn appends(process: Pid) -> io::Result<bool> {
+    let info = fs::read_to_string(format!("/proc/{process}/fdinfo/{STDOUT}"))?;
+    let flags = info.lines().find_map(|line| u32::from_str_radix(line.strip_prefix("flags:")?.trim(), 8).ok());
+    Ok(flags.is_some_and(|flags| OFlags::from_bits_retain(flags).contains(OFlags::APPEND)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::os::unix::net::UnixStream;
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    /// Writes a line into the output of a process, which then prints its own.
+    fn write_before_process(output: impl Into<Stdio>) -> io::Result<()> {
+        let mut child =
+            Command::new("sh").args(["-c", "read _; echo own"]).stdin(Stdio::piped()).stdout(output).spawn()?;
+        let written = write_to_stdout_of(Pid::from_child(&child), b"waiting\n");
+        child.wait()?;
+        written
+    }
+
+    #[test]
+    fn lines_reach_pipes_sockets_and_files_without_overwriting() -> io::Result<()> {
+        let (pipe, pipe_end) = io::pipe()?;
+        let (socket, socket_end) = UnixStream::pair()?;
+        let (appended, truncated) = (tempfile::NamedTempFile::new()?, tempfile::NamedTempFile::new()?);
+        let outputs: [(Box<dyn Read>, OwnedFd, bool); 4] = [
+            (Box::new(pipe), pipe_end.into(), false),
+            (Box::new(appended.reopen()?), File::options().append(true).open(&appended)?.into(), false),
+            (Box::new(socket), OwnedFd::from(socket_end), true),
+            (Box::new(truncated.reopen()?), File::create(&truncated)?.into(), true),
+        ];
+        for (reader, output, may_be_denied) in outputs {
+            let expected = match write_before_process(output) {
+                Err(error) if may_be_denied && error.kind() == io::ErrorKind::PermissionDenied => "own\n",
+                written => written.map(|()| "waiting\nown\n")?,
+            };
+            assert_eq!(io::read_to_string(reader)?, expected);
+        }
+        Ok(())
+    }
+}
