@@ -4,6 +4,7 @@ use std::error::Error as StdError;
 use std::io;
 
 use futures_util::StreamExt;
+use lockgate_common::text::Utf8Reader;
 use object_store::{Error, ObjectStore, ObjectStoreExt};
 
 use super::Bucket;
@@ -35,7 +36,8 @@ impl Bucket {
             return Err(ReadError::Unusable("it is too large"));
         }
         let bytes = got.bytes().await.map_err(|error| ReadError::Failed(reason(&error)))?;
-        String::from_utf8(bytes.into()).map_err(|_| ReadError::Unusable("it is not UTF-8 text"))
+        // People edit some of them, such as the CA bundle.
+        io::read_to_string(Utf8Reader::new(&*bytes)).map_err(|_| ReadError::Unusable("it is not UTF-8 text"))
     }
 
     async fn read_error(&self, name: &str, error: &Error) -> ReadError {

@@ -308,7 +308,7 @@ fn read_pem(
             )));
         }
         (None, Some(path)) => {
-            let text = text::read(path).map_err(|error| Error::of_file(what, path, &error))?;
+            let text = text::read(path).map_err(|error| Error::of_file(what, path, &with_conversion_hint(error)))?;
             parse(&text).map_err(|error| Error::Unusable {
                 what,
                 place: path.display().to_string(),
@@ -317,6 +317,17 @@ fn read_pem(
         }
     };
     parsed.map(Some)
+}
+
+/// Windows exports certificates and keys in binary forms.
+fn with_conversion_hint(error: std::io::Error) -> std::io::Error {
+    if error.kind() != std::io::ErrorKind::InvalidData {
+        return error;
+    }
+    std::io::Error::other(format!(
+        "{error}. It has to be PEM; convert DER with `openssl x509 -inform DER` or `openssl pkey -inform DER`, and PKCS #12 with \
+         `openssl pkcs12 -nodes`"
+    ))
 }
 
 fn check_server(server: &str) -> Result<()> {
