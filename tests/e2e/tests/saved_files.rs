@@ -70,8 +70,10 @@ fn run_commands(broker: &Broker, folder: &Path, form: &str) -> Result<()> {
          --sasl-username admin --sasl-password-file admin.password",
         broker.bootstrap()
     );
-    stdout_of(&mut lockgate(&format!("{flags} user create file-{form} --password-file new.password")))?;
-    let piped = format!("--properties admin/client.properties user create piped-{form}");
+    stdout_of(&mut lockgate(&format!(
+        "{flags} user create file-{form} --mechanism SCRAM-SHA-256 --password-file new.password"
+    )))?;
+    let piped = format!("--properties admin/client.properties user create piped-{form} --mechanism SCRAM-SHA-256");
     stdout_of(lockgate(&piped).stdin(File::open(folder.join("new.password"))?))?;
     for user in [format!("file-{form}"), format!("piped-{form}")] {
         let login = Login { user, password: PASSWORD.to_owned() };
