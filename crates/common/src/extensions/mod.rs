@@ -19,8 +19,8 @@ macro_rules! tagged_fields {
 
 // Kafka numbers its own fields from 0. A number is never reused.
 tagged_fields! {
-    /// In DescribeCluster, asks for the [`ClusterStatus`]. In ElectLeaders, drains a broker. In responses, has the result of
-    /// every extension.
+    /// In DescribeCluster, asks for the [`ClusterStatus`]. In ElectLeaders, drains a broker. In an upsertion of
+    /// AlterUserScramCredentials, only creates. In responses, has the result of every extension.
     LOCKGATE_TAG = 10_000;
     /// In ElectLeaders: a [`Rotation`] as JSON.
     ROTATION_TAG = 10_001;
