@@ -4,7 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use lockgate_registry::{RegistryRecord, RegistryState, Request};
-use lockgate_schema::{Schema, SchemaType, framing};
+use lockgate_schema::{Budget, Schema, SchemaType, framing};
 
 fuzz_target!(|input: (&str, &[u8])| {
     let (text, bytes) = input;
@@ -13,10 +13,11 @@ fuzz_target!(|input: (&str, &[u8])| {
         RegistryState::default().apply(record);
     }
     for kind in SchemaType::ALL {
-        let Ok(schema) = Schema::parse(kind, text, &[]) else { continue };
-        let _ = (schema.validate(), schema.decode(bytes));
-        if let Ok(other) = Schema::parse(kind, &String::from_utf8_lossy(bytes), &[]) {
-            schema.reading_problems(&other);
+        let budget = Budget::for_request();
+        let Ok(schema) = Schema::parse(kind, text, &[], &budget) else { continue };
+        let _ = (schema.validate(&budget), schema.decode(bytes));
+        if let Ok(other) = Schema::parse(kind, &String::from_utf8_lossy(bytes), &[], &budget) {
+            let _ = schema.reading_problems(&other, &budget);
         }
     }
 });

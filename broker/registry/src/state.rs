@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 
 use lockgate_schema::framing::SchemaId;
-use lockgate_schema::{MAX_REFERENCES, ReferencedText, Schema, SchemaReference};
+use lockgate_schema::{Budget, MAX_REFERENCES, ReferencedText, Schema, SchemaReference};
 
 use crate::record::{Mode, RegistryRecord, SubjectConfig, SubjectVersion};
 use crate::{ApiError, subject};
@@ -219,13 +219,17 @@ impl RegistryState {
 
     pub(crate) fn parse(&self, entry: Entry<'_>) -> Result<Schema, ApiError> {
         let schema = &entry.value.schema;
-        Schema::parse(schema.kind, &schema.text(), &self.referenced_texts(entry.subject, &schema.references)?).map_err(
-            |error| {
-                ApiError::invalid_schema(format!(
-                    "version {} of subject '{}' cannot be read: {error}",
-                    entry.version, entry.subject
-                ))
-            },
+        Schema::parse(
+            schema.kind,
+            &schema.text(),
+            &self.referenced_texts(entry.subject, &schema.references)?,
+            &Budget::for_stored(),
         )
+        .map_err(|error| {
+            ApiError::invalid_schema(format!(
+                "version {} of subject '{}' cannot be read: {error}",
+                entry.version, entry.subject
+            ))
+        })
     }
 }

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Schema;
+use crate::{Budget, Schema, SchemaError};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
@@ -54,19 +54,19 @@ impl CompatibilityLevel {
     }
 
     /// A sentence for each place where `new` is incompatible with `old`, which has this version.
-    pub fn check(self, new: &Schema, old: &Schema, version: i32) -> Vec<String> {
+    pub fn check(self, new: &Schema, old: &Schema, version: i32, budget: &Budget) -> Result<Vec<String>, SchemaError> {
         let mut messages = Vec::new();
         if !matches!(self, Self::None | Self::Forward | Self::ForwardTransitive) {
-            let problems = new.reading_problems(old).into_iter();
+            let problems = new.reading_problems(old, budget)?.into_iter();
             messages
                 .extend(problems.map(|problem| format!("{problem} (reader: new schema, writer: version {version})")));
         }
         if !matches!(self, Self::None | Self::Backward | Self::BackwardTransitive) {
-            let problems = old.reading_problems(new).into_iter();
+            let problems = old.reading_problems(new, budget)?.into_iter();
             messages
                 .extend(problems.map(|problem| format!("{problem} (reader: version {version}, writer: new schema)")));
         }
-        messages
+        Ok(messages)
     }
 }
 

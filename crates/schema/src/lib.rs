@@ -3,9 +3,11 @@
 //! Nothing here does I/O. A schema comes with the texts of all schemas that it refers to.
 
 mod avro;
+mod budget;
 pub mod framing;
 mod json;
 mod level;
+mod limits;
 mod protobuf;
 #[cfg(test)]
 mod tests;
@@ -18,16 +20,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use thiserror::Error;
 
+pub use budget::Budget;
 pub use level::CompatibilityLevel;
-
-/// Largest schema (bytes). Confluent's registry stores 1 MB.
-pub const MAX_SCHEMA_BYTES: usize = 2 << 20;
-/// Schemas that one schema refers to, directly or not.
-pub const MAX_REFERENCES: usize = 1_000;
-/// A comparison ends after this number of findings.
-const MAX_INCOMPATIBILITIES: usize = 20;
-/// Parsers and comparisons are recursive. Their limits of depth fit this stack, of which only used pages take memory.
-const STACK_BYTES: usize = 64 << 20;
+use limits::{MAX_INCOMPATIBILITIES, STACK_BYTES};
+pub use limits::{MAX_REFERENCES, MAX_REQUEST_MEMORY_BYTES, MAX_REQUEST_STEPS, MAX_SCHEMA_BYTES};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -85,15 +81,30 @@ pub struct ReferencedText {
     pub text: String,
 }
 
-/// Why a schema or a record is invalid.
+/// Why a schema or a record is invalid, or why the work on it ended without an answer.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{0}")]
-pub struct SchemaError(String);
+pub enum SchemaError {
+    #[error("{0}")]
+    Invalid(String),
+    #[error(
+        "the schema is too complex: parsing and comparing it takes more than {steps} steps; simplify or split it, or use a \
+         compatibility level that compares fewer versions"
+    )]
+    TooMuchWork { steps: usize },
+    #[error(
+        "the schema is too large: with its references it needs more than {} MiB of memory; split it, or refer to fewer or \
+         smaller schemas",
+        .bytes >> 20
+    )]
+    TooMuchMemory { bytes: usize },
+    #[error("the request was cancelled")]
+    Cancelled,
+}
 
 impl SchemaError {
     /// Libraries quote their input, which may be megabytes.
     fn new(reason: impl fmt::Display) -> Self {
-        Self(shortened(reason.to_string()))
+        Self::Invalid(shortened(reason.to_string()))
     }
 }
 
@@ -136,7 +147,13 @@ enum Format {
 
 impl Schema {
     /// A Protobuf schema may also be a `FileDescriptorProto` in base64, as most serializers send it.
-    pub fn parse(kind: SchemaType, text: &str, references: &[ReferencedText]) -> Result<Self, SchemaError> {
+    pub fn parse(
+        kind: SchemaType,
+        text: &str,
+        references: &[ReferencedText],
+        budget: &Budget,
+    ) -> Result<Self, SchemaError> {
+        budget.spend(1)?;
         let text = text.trim_start_matches('\u{feff}');
         if text.trim().is_empty() {
             return Err(SchemaError::new("the schema is empty"));
@@ -146,7 +163,7 @@ impl Schema {
         }
         with_large_stack(|| {
             Ok(Self(match kind {
-                SchemaType::Avro => Format::Avro(Box::new(avro::AvroSchema::parse(text, references)?)),
+                SchemaType::Avro => Format::Avro(Box::new(avro::AvroSchema::parse(text, references, budget)?)),
                 SchemaType::Json => Format::Json(Box::new(json::JsonSchema::parse(text, references)?)),
                 SchemaType::Protobuf => Format::Protobuf(protobuf::ProtobufSchema::parse(text, references)?),
             }))
@@ -154,7 +171,8 @@ impl Schema {
     }
 
     /// Further checks for new schemas. Those that another registry has accepted stay usable without them.
-    pub fn validate(&self) -> Result<(), SchemaError> {
+    pub fn validate(&self, budget: &Budget) -> Result<(), SchemaError> {
+        budget.spend(1)?;
         match &self.0 {
             Format::Json(schema) => with_large_stack(|| schema.validate())?,
             Format::Avro(_) | Format::Protobuf(_) => Ok(()),
@@ -197,19 +215,20 @@ impl Schema {
     }
 
     /// Why this schema cannot read all records that were written with `writer`. Empty if it can.
-    pub fn reading_problems(&self, writer: &Self) -> Vec<Incompatibility> {
-        let compared = with_large_stack(|| match (&self.0, &writer.0) {
-            (Format::Avro(reader), Format::Avro(writer)) => avro::compare(reader, writer),
-            (Format::Json(reader), Format::Json(writer)) => json::compare(reader, writer),
-            (Format::Protobuf(reader), Format::Protobuf(writer)) => protobuf::compare(reader, writer),
+    pub fn reading_problems(&self, writer: &Self, budget: &Budget) -> Result<Vec<Incompatibility>, SchemaError> {
+        let compare = || match (&self.0, &writer.0) {
+            (Format::Avro(reader), Format::Avro(writer)) => avro::compare(reader, writer, budget),
+            (Format::Json(reader), Format::Json(writer)) => Ok(json::compare(reader, writer)),
+            (Format::Protobuf(reader), Format::Protobuf(writer)) => Ok(protobuf::compare(reader, writer)),
             _ => {
                 let (reader, writer) = (self.kind().name(), writer.kind().name());
-                vec![Incompatibility::new("schemaType", format!("the writer has {writer}, the reader {reader}"))]
+                Ok(vec![Incompatibility::new("schemaType", format!("the writer has {writer}, the reader {reader}"))])
             }
-        });
-        let mut problems = compared.unwrap_or_else(|error| vec![Incompatibility::new("schema", error.0)]);
+        };
+        budget.spend(1)?;
+        let mut problems = budget.temporarily(|| with_large_stack(compare))??;
         problems.truncate(MAX_INCOMPATIBILITIES);
-        problems
+        Ok(problems)
     }
 
     /// Encodes a record, without the schema's id. `message`: for Protobuf, the name of another message than the first.

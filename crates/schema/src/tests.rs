@@ -11,13 +11,18 @@ fn parse(kind: SchemaType, text: &str) -> Schema {
 fn parse_with(kind: SchemaType, text: &str, references: &[(&str, &str)]) -> Schema {
     let references: Vec<_> =
         references.iter().map(|(name, text)| ReferencedText { name: (*name).into(), text: (*text).into() }).collect();
-    let schema = Schema::parse(kind, text, &references).unwrap_or_else(|error| panic!("{text}: {error}"));
-    schema.validate().unwrap_or_else(|error| panic!("{text}: {error}"));
+    let schema = Schema::parse(kind, text, &references, &Budget::for_request())
+        .unwrap_or_else(|error| panic!("{text}: {error}"));
+    schema.validate(&Budget::for_request()).unwrap_or_else(|error| panic!("{text}: {error}"));
     schema
 }
 
+fn problems(reader: &Schema, writer: &Schema) -> Vec<Incompatibility> {
+    reader.reading_problems(writer, &Budget::for_request()).expect("within the budget")
+}
+
 fn broken_paths(reader: &Schema, writer: &Schema) -> String {
-    reader.reading_problems(writer).into_iter().map(|problem| problem.path).collect::<Vec<_>>().join(" ")
+    problems(reader, writer).into_iter().map(|problem| problem.path).collect::<Vec<_>>().join(" ")
 }
 
 /// Each case has the old schema, the new one, and the paths that break backward and forward.
@@ -163,7 +168,12 @@ fn changes_in_references_are_found() {
         ),
     ];
     for (kind, text, name, referenced, other_type, path) in cases {
-        assert!(Schema::parse(kind, &text, &[]).and_then(|schema| schema.validate()).is_err(), "{text}");
+        assert!(
+            Schema::parse(kind, &text, &[], &Budget::for_request())
+                .and_then(|schema| schema.validate(&Budget::for_request()))
+                .is_err(),
+            "{text}"
+        );
         let old = parse_with(kind, &text, &[(name, &referenced)]);
         let new = parse_with(kind, &text, &[(name, &referenced.replace("string", other_type))]);
         assert_eq!(broken_paths(&new, &old), path);
@@ -275,9 +285,12 @@ fn damaged_schemas_are_refused_or_can_read_themselves() {
             let mut bytes = text.clone().into_bytes();
             let (from, to) = (random.random_range(0..bytes.len()), random.random_range(0..bytes.len()));
             bytes[to] = bytes[from];
-            let Ok(schema) = Schema::parse(kind, &String::from_utf8_lossy(&bytes), &[]) else { continue };
-            let again = Schema::parse(kind, schema.normalized(), &[]).expect("the normalized text is valid");
-            assert_eq!(again.reading_problems(&schema), [], "{}", schema.text());
+            let Ok(schema) = Schema::parse(kind, &String::from_utf8_lossy(&bytes), &[], &Budget::for_request()) else {
+                continue;
+            };
+            let again = Schema::parse(kind, schema.normalized(), &[], &Budget::for_request())
+                .expect("the normalized text is valid");
+            assert_eq!(problems(&again, &schema), [], "{}", schema.text());
         }
     }
 }
@@ -287,14 +300,14 @@ fn deep_schemas_get_an_error() {
     for (kind, level) in
         [(Avro, "["), (Json, "{\"not\":"), (Protobuf, "message M { /* } */ "), (Protobuf, "> message M{")]
     {
-        assert!(Schema::parse(kind, &level.repeat(100_000), &[]).is_err());
+        assert!(Schema::parse(kind, &level.repeat(100_000), &[], &Budget::for_request()).is_err());
     }
     let link = |index: usize| {
         (index.to_string(), json!({"items": {"$ref": format!("#/definitions/{}", (index + 1) % 5_000)}}))
     };
     let chain = json!({"$ref": "#/definitions/0", "definitions": (0..5_000).map(link).collect::<Value>()});
     let schema = parse(Json, &chain.to_string());
-    assert!(schema.reading_problems(&schema)[0].reason.contains("too complex"));
+    assert!(problems(&schema, &schema)[0].reason.contains("too complex"));
 }
 
 fn random_json_schema(random: &mut StdRng, depth: u32) -> Value {
@@ -323,7 +336,7 @@ fn compatible_json_reader_accepts_what_the_writer_accepts() {
         (0..90).map(|index| parse(Json, &random_json_schema(&mut random, index % 3).to_string())).collect();
     let mut compatible = 0;
     for (reader, writer) in schemas.iter().flat_map(|reader| schemas.iter().map(move |writer| (reader, writer))) {
-        if reader.reading_problems(writer).is_empty() {
+        if problems(reader, writer).is_empty() {
             compatible += 1;
             let refused = records
                 .iter()

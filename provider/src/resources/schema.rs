@@ -2,7 +2,7 @@
 
 use lockgate_client::Error;
 use lockgate_client::registry::{Registry, RegistryError, SchemaDefinition, optional};
-use lockgate_schema::{CompatibilityLevel, SchemaType};
+use lockgate_schema::{Budget, CompatibilityLevel, SchemaType};
 use lockgate_tfplugin::{
     AttributePath, Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
 };
@@ -70,7 +70,8 @@ impl Resource for SchemaResource {
         }
         // Also without a cluster, which the same apply may create.
         if definition.references.is_empty()
-            && let Err(error) = lockgate_schema::Schema::parse(definition.schema_type, &definition.schema, &[])
+            && let Err(error) =
+                lockgate_schema::Schema::parse(definition.schema_type, &definition.schema, &[], &Budget::for_request())
         {
             return invalid_attribute("schema", format!("As {}: {error}.", definition.schema_type.name())).into();
         }

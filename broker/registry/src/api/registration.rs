@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lockgate_schema::framing::SchemaId;
-use lockgate_schema::{CompatibilityLevel, MAX_REFERENCES, Schema, SchemaReference, guid_of};
+use lockgate_schema::{Budget, CompatibilityLevel, MAX_REFERENCES, Schema, SchemaReference, guid_of};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -46,8 +46,12 @@ impl Handler<'_> {
         let kind = body.schema_type.filter(|kind| !kind.is_empty()).map(|kind| kind.parse()).transpose();
         let kind = kind.map_err(ApiError::invalid_schema)?.unwrap_or_default();
         let mut references = self.checked_references(subject, body.references.unwrap_or_default())?;
-        let parsed =
-            Schema::parse(kind, &body.schema.unwrap_or_default(), &self.state.referenced_texts(subject, &references)?);
+        let parsed = Schema::parse(
+            kind,
+            &body.schema.unwrap_or_default(),
+            &self.state.referenced_texts(subject, &references)?,
+            &Budget::for_request(),
+        );
         let parsed = parsed.map_err(ApiError::invalid_schema)?;
         let normalizes = self.request.flag("normalize") || self.state.effective_config(subject).normalize == Some(true);
         if normalizes {
@@ -136,7 +140,12 @@ impl Handler<'_> {
                 "The registry has {MAX_VERSIONS} versions; delete some permanently."
             )));
         }
-        let latest = self.state.versions(subject, true).next_back().map_or(0, |entry| entry.version);
+        let latest = self
+            .state
+            .versions(subject, true)
+            .next_back()
+            .map_or(0, |entry| entry.version, &Budget::for_request())
+            .map_err(ApiError::invalid_schema)?;
         let next =
             latest.checked_add(1).ok_or_else(|| ApiError::not_permitted("The subject has run out of version numbers."));
         let version = new.version.map_or(next.clone(), Ok)?;
@@ -160,7 +169,7 @@ impl Handler<'_> {
 
     /// A schema has the same id in all subjects of a context.
     fn checked_version(&self, subject: &str, new: &NewSchema) -> Result<SubjectVersion, ApiError> {
-        new.parsed.validate().map_err(ApiError::invalid_schema)?;
+        new.parsed.validate(&Budget::for_request()).map_err(ApiError::invalid_schema)?;
         let problems = self.incompatibilities(subject, new, None, self.state.versions(subject, false))?;
         if !problems.is_empty() {
             let message =
@@ -208,7 +217,9 @@ impl Handler<'_> {
             config.compatibility_group.iter().all(|key| entry.value.schema.property(key) == new.stored.property(key))
         };
         for entry in versions.rev().filter(is_in_group).take(level.compared_versions()) {
-            let mut problems = level.check(&new.parsed, &self.state.parse(entry)?, entry.version);
+            let mut problems = level
+                .check(&new.parsed, &self.state.parse(entry)?, entry.version, &Budget::for_request())
+                .map_err(ApiError::invalid_schema)?;
             if !problems.is_empty() {
                 problems.push(format!("compatibility level: {}", level.name()));
                 return Ok(problems);
@@ -228,7 +239,7 @@ impl Handler<'_> {
             }
         };
         let new = self.new_schema(subject)?;
-        new.parsed.validate().map_err(ApiError::invalid_schema)?;
+        new.parsed.validate(&Budget::for_request()).map_err(ApiError::invalid_schema)?;
         // Lockgate's own parameter, for plans that change a schema and its level together.
         let level = self
             .request

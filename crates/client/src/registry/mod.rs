@@ -7,7 +7,9 @@ mod transport;
 use std::collections::{HashSet, VecDeque};
 
 use lockgate_schema::framing::SchemaId;
-use lockgate_schema::{CompatibilityLevel, MAX_REFERENCES, ReferencedText, Schema, SchemaReference, SchemaType};
+use lockgate_schema::{
+    Budget, CompatibilityLevel, MAX_REFERENCES, ReferencedText, Schema, SchemaReference, SchemaType,
+};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -197,7 +199,8 @@ impl Registry {
                 texts.push(ReferencedText { name, text: referenced.definition.schema });
             }
         }
-        let parsed = Schema::parse(schema.definition.schema_type, &schema.definition.schema, &texts);
+        let parsed =
+            Schema::parse(schema.definition.schema_type, &schema.definition.schema, &texts, &Budget::for_stored());
         parsed.map_err(|error| Error::Unusable {
             what: "schema",
             place: format!("id {}", schema.id),

@@ -11,13 +11,17 @@ use apache_avro::schema_compatibility::SchemaCompatibility;
 
 use super::printer::DEFAULT_KEY;
 use super::{AvroSchema, NamedTypes, type_name};
-use crate::{Incompatibility, MAX_INCOMPATIBILITIES, shortened};
+use crate::{Budget, Incompatibility, MAX_INCOMPATIBILITIES, SchemaError, shortened};
 
-pub(crate) fn compare(reader: &AvroSchema, writer: &AvroSchema) -> Vec<Incompatibility> {
+pub(crate) fn compare(
+    reader: &AvroSchema,
+    writer: &AvroSchema,
+    budget: &Budget,
+) -> Result<Vec<Incompatibility>, SchemaError> {
     let path = type_name(&reader.root);
     let (reader_types, writer_types) = match (reader.types(), writer.types()) {
         (Ok(reader), Ok(writer)) => (reader, writer),
-        (Err(error), _) | (_, Err(error)) => return vec![Incompatibility::new(&path, error.to_string())],
+        (Err(error), _) | (_, Err(error)) => return Err(error),
     };
     let mut comparison =
         Comparison { reader_types, writer_types, pending: VecDeque::new(), seen: HashSet::new(), problems: Vec::new() };
@@ -25,9 +29,10 @@ pub(crate) fn compare(reader: &AvroSchema, writer: &AvroSchema) -> Vec<Incompati
     while comparison.problems.len() < MAX_INCOMPATIBILITIES
         && let Some((reader, writer, path)) = comparison.pending.pop_front()
     {
+        budget.spend(1)?;
         comparison.compare(reader, writer, &path);
     }
-    comparison.problems
+    Ok(comparison.problems)
 }
 
 struct Comparison<'a> {

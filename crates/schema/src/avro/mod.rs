@@ -7,7 +7,7 @@ mod records;
 use apache_avro::Schema;
 use apache_avro::schema::{Name, ResolvedSchema};
 
-use crate::{ReferencedText, SchemaError, parse_json, parse_referenced_json};
+use crate::{Budget, ReferencedText, SchemaError, parse_json, parse_referenced_json};
 pub(crate) use compatibility::compare;
 use printer::{NO_NAMESPACE, Printer, Style};
 
@@ -19,7 +19,8 @@ pub(crate) struct AvroSchema {
 }
 
 impl AvroSchema {
-    pub(crate) fn parse(text: &str, references: &[ReferencedText]) -> Result<Self, SchemaError> {
+    pub(crate) fn parse(text: &str, references: &[ReferencedText], budget: &Budget) -> Result<Self, SchemaError> {
+        budget.spend(text.len())?;
         let json = parse_json(text)?;
         let referenced = references.iter().map(parse_referenced_json).collect::<Result<Vec<_>, _>>()?;
         let definitions = printer::definitions(&referenced);

@@ -1,0 +1,92 @@
+//! Limits on the work and the memory of parsers and comparisons, and their cancellation.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+
+use crate::SchemaError;
+use crate::limits::{MAX_REQUEST_MEMORY_BYTES, MAX_REQUEST_STEPS};
+
+/// What parsers and comparisons may use. They count steps, not time, so all brokers give the same answer under any load.
+#[derive(Debug)]
+pub struct Budget {
+    steps: Account,
+    memory: Account,
+    cancelled: Arc<AtomicBool>,
+}
+
+#[derive(Debug)]
+struct Account {
+    used: AtomicUsize,
+    limit: usize,
+}
+
+impl Account {
+    fn new(limit: usize) -> Self {
+        Self { used: AtomicUsize::new(0), limit }
+    }
+
+    /// Whether the sum is within the limit.
+    fn add(&self, amount: usize) -> bool {
+        let (Ok(before) | Err(before)) =
+            self.used.fetch_update(Relaxed, Relaxed, |used| Some(used.saturating_add(amount)));
+        before.saturating_add(amount) <= self.limit
+    }
+}
+
+impl Budget {
+    /// For schemas that a user sends, and for comparisons with them.
+    pub fn for_request() -> Self {
+        Self::with_limits(MAX_REQUEST_STEPS, MAX_REQUEST_MEMORY_BYTES)
+    }
+
+    /// Without limits: a schema that a registry has stored always loads.
+    pub fn for_stored() -> Self {
+        Self::with_limits(usize::MAX, usize::MAX)
+    }
+
+    pub fn with_limits(steps: usize, memory_bytes: usize) -> Self {
+        Self { steps: Account::new(steps), memory: Account::new(memory_bytes), cancelled: Arc::default() }
+    }
+
+    /// Like [`Self::for_stored`], and cancelled together with this budget.
+    pub fn without_limits(&self) -> Self {
+        Self { cancelled: self.cancelled.clone(), ..Self::for_stored() }
+    }
+
+    /// Ends the work on this budget, from any thread.
+    pub fn cancel(&self) {
+        self.cancelled.store(true, Relaxed);
+    }
+
+    /// Counts work before it is done. A step takes up to about 100 ns. After one error, all calls fail.
+    pub fn spend(&self, steps: usize) -> Result<(), SchemaError> {
+        if self.cancelled.load(Relaxed) {
+            return Err(SchemaError::Cancelled);
+        }
+        match self.steps.add(steps) {
+            true => Ok(()),
+            false => Err(SchemaError::TooMuchWork { steps: self.steps.limit }),
+        }
+    }
+
+    /// Counts memory before it is allocated.
+    pub fn reserve(&self, bytes: usize) -> Result<(), SchemaError> {
+        match self.memory.add(bytes) {
+            true => self.spend(0),
+            false => Err(SchemaError::TooMuchMemory { bytes: self.memory.limit }),
+        }
+    }
+
+    /// Runs work whose memory is free again when it ends.
+    pub(crate) fn temporarily<T>(&self, work: impl FnOnce() -> T) -> T {
+        let before = self.memory.used.load(Relaxed);
+        let result = work();
+        self.memory.used.store(before, Relaxed);
+        result
+    }
+
+    pub(crate) fn has_limits(&self) -> bool {
+        self.steps.limit < usize::MAX
+    }
+}

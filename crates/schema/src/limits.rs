@@ -1,0 +1,14 @@
+//! Limits of schemas and of the work on them. All are in docs/limits.md.
+
+/// Largest schema (bytes). Confluent's registry stores 1 MB.
+pub const MAX_SCHEMA_BYTES: usize = 2 << 20;
+/// Schemas that one schema refers to, directly or not.
+pub const MAX_REFERENCES: usize = 1_000;
+/// Work for one request (steps of up to about 100 ns).
+pub const MAX_REQUEST_STEPS: usize = 100_000_000;
+/// Memory for the parsing and comparing of one request (bytes, estimated from above).
+pub const MAX_REQUEST_MEMORY_BYTES: usize = 512 << 20;
+/// A comparison ends after this number of findings.
+pub(crate) const MAX_INCOMPATIBILITIES: usize = 20;
+/// Parsers and comparisons are recursive. Their limits of depth fit this stack, of which only used pages take memory.
+pub(crate) const STACK_BYTES: usize = 64 << 20;
