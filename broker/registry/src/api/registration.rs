@@ -140,12 +140,7 @@ impl Handler<'_> {
                 "The registry has {MAX_VERSIONS} versions; delete some permanently."
             )));
         }
-        let latest = self
-            .state
-            .versions(subject, true)
-            .next_back()
-            .map_or(0, |entry| entry.version, &Budget::for_request())
-            .map_err(ApiError::invalid_schema)?;
+        let latest = self.state.versions(subject, true).next_back().map_or(0, |entry| entry.version);
         let next =
             latest.checked_add(1).ok_or_else(|| ApiError::not_permitted("The subject has run out of version numbers."));
         let version = new.version.map_or(next.clone(), Ok)?;
