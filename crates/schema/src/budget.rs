@@ -59,7 +59,7 @@ impl Budget {
         self.cancelled.store(true, Relaxed);
     }
 
-    /// Counts work before it is done. A step takes up to about 100 ns. After one error, all calls fail.
+    /// Counts work before it is done. A step takes up to about 100 ns.
     pub fn spend(&self, steps: usize) -> Result<(), SchemaError> {
         if self.cancelled.load(Relaxed) {
             return Err(SchemaError::Cancelled);
@@ -76,6 +76,17 @@ impl Budget {
             true => self.spend(0),
             false => Err(SchemaError::TooMuchMemory { bytes: self.memory.limit }),
         }
+    }
+
+    /// Gives back memory that was reserved.
+    pub(crate) fn release(&self, bytes: usize) {
+        self.memory.used.fetch_sub(bytes, Relaxed);
+    }
+
+    /// Runs work whose memory is free again if it fails.
+    pub(crate) fn attempt<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+        let before = self.memory.used.load(Relaxed);
+        work().inspect_err(|_| self.memory.used.store(before, Relaxed))
     }
 
     /// Runs work whose memory is free again when it ends.

@@ -4,6 +4,8 @@
 
 mod avro;
 mod budget;
+#[cfg(test)]
+mod budget_tests;
 pub mod framing;
 mod json;
 mod level;
@@ -158,14 +160,14 @@ impl Schema {
         if text.trim().is_empty() {
             return Err(SchemaError::new("the schema is empty"));
         }
-        if text.len() > MAX_SCHEMA_BYTES {
+        if text.len() > MAX_SCHEMA_BYTES && budget.has_limits() {
             return Err(SchemaError::new(format!("the schema has more than {MAX_SCHEMA_BYTES} bytes")));
         }
         with_large_stack(|| {
             Ok(Self(match kind {
                 SchemaType::Avro => Format::Avro(Box::new(avro::AvroSchema::parse(text, references, budget)?)),
-                SchemaType::Json => Format::Json(Box::new(json::JsonSchema::parse(text, references)?)),
-                SchemaType::Protobuf => Format::Protobuf(protobuf::ProtobufSchema::parse(text, references)?),
+                SchemaType::Json => Format::Json(Box::new(json::JsonSchema::parse(text, references, budget)?)),
+                SchemaType::Protobuf => Format::Protobuf(protobuf::ProtobufSchema::parse(text, references, budget)?),
             }))
         })?
     }
@@ -174,8 +176,9 @@ impl Schema {
     pub fn validate(&self, budget: &Budget) -> Result<(), SchemaError> {
         budget.spend(1)?;
         match &self.0 {
-            Format::Json(schema) => with_large_stack(|| schema.validate())?,
-            Format::Avro(_) | Format::Protobuf(_) => Ok(()),
+            Format::Json(schema) => with_large_stack(|| schema.validate(budget))?,
+            Format::Protobuf(schema) => schema.defect.clone().map_or(Ok(()), Err),
+            Format::Avro(_) => Ok(()),
         }
     }
 
@@ -205,6 +208,15 @@ impl Schema {
         }
     }
 
+    /// For a serialized descriptor that has Confluent's options without their import: the normalized text without them, which is what
+    /// earlier releases stored.
+    pub fn normalized_without_meta(&self) -> Option<&str> {
+        match &self.0 {
+            Format::Protobuf(schema) => schema.normalized_without_meta.as_deref(),
+            Format::Avro(_) | Format::Json(_) => None,
+        }
+    }
+
     /// The text for the `format` parameter: `resolved` for Avro, `serialized` for Protobuf. `None` for all others.
     pub fn formatted(&self, format: &str) -> Option<String> {
         match (&self.0, format) {
@@ -218,8 +230,8 @@ impl Schema {
     pub fn reading_problems(&self, writer: &Self, budget: &Budget) -> Result<Vec<Incompatibility>, SchemaError> {
         let compare = || match (&self.0, &writer.0) {
             (Format::Avro(reader), Format::Avro(writer)) => avro::compare(reader, writer, budget),
-            (Format::Json(reader), Format::Json(writer)) => Ok(json::compare(reader, writer)),
-            (Format::Protobuf(reader), Format::Protobuf(writer)) => Ok(protobuf::compare(reader, writer)),
+            (Format::Json(reader), Format::Json(writer)) => json::compare(reader, writer, budget),
+            (Format::Protobuf(reader), Format::Protobuf(writer)) => protobuf::compare(reader, writer, budget),
             _ => {
                 let (reader, writer) = (self.kind().name(), writer.kind().name());
                 Ok(vec![Incompatibility::new("schemaType", format!("the writer has {writer}, the reader {reader}"))])

@@ -8,6 +8,10 @@ pub const MAX_REFERENCES: usize = 1_000;
 pub const MAX_REQUEST_STEPS: usize = 100_000_000;
 /// Memory for the parsing and comparing of one request (bytes, estimated from above).
 pub const MAX_REQUEST_MEMORY_BYTES: usize = 512 << 20;
+/// Nested messages of a Protobuf schema, brackets in an option, and parts of a name. `protoc` allows 32 levels of messages.
+pub(crate) const MAX_PROTOBUF_DEPTH: usize = 48;
+/// Nested constraints in a comparison of JSON schemas, references included.
+pub(crate) const MAX_COMPARISON_DEPTH: usize = 2_000;
 /// A comparison ends after this number of findings.
 pub(crate) const MAX_INCOMPATIBILITIES: usize = 20;
 /// Parsers and comparisons are recursive. Their limits of depth fit this stack, of which only used pages take memory.

@@ -234,7 +234,7 @@ fn serialized_descriptor_keeps_the_whole_file() {
         assert!(again.text().contains(part), "{part} is not in {}", again.text());
     }
     let encoded = schema.encode(&json!({"n": 5}), Some("M.Inner")).expect("valid");
-    assert_eq!(encoded, [4, 0, 4, 8, 10]);
+    assert_eq!(encoded, [4, 0, 2, 8, 10]);
     assert_eq!(again.decode(&encoded), Ok(json!({"n": 5})));
 }
 

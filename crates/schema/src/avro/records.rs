@@ -120,7 +120,7 @@ impl<'a> NamedTypes<'a> {
         for ((index, branch), json) in named.into_iter().chain(branches.map(|branch| (branch, json))) {
             match self.datum(branch, json, path) {
                 Ok(datum) => return Ok(Datum::Union(index, Box::new(datum))),
-                Err(reason) => reasons.push(reason.0),
+                Err(reason) => reasons.push(reason.to_string()),
             }
         }
         Err(SchemaError::new(reasons.join(", and ")))

@@ -6,31 +6,49 @@
 use std::collections::{HashMap, HashSet};
 
 use indexmap::IndexSet;
-use regex::Regex;
-use serde_json::Value;
 
 use super::JsonSchema;
-use super::documents::Node;
+use super::dialect::Dialect;
+use super::documents::address;
+use super::node::{Node, REFERENCE_KEYWORDS};
+use super::patterns::Patterns;
 use super::scalars::{self, Types};
-use crate::{Incompatibility, MAX_INCOMPATIBILITIES, shortened};
+use super::unevaluated::{self, Evaluators};
+use crate::limits::MAX_COMPARISON_DEPTH;
+use crate::{Budget, Incompatibility, MAX_INCOMPATIBILITIES, SchemaError, shortened};
 
-/// Limits of one comparison: nested constraints, and pairs of constraints. Choices within choices multiply.
-const MAX_DEPTH: usize = 2_000;
-const MAX_STEPS: usize = 2_000_000;
 /// Each remembered failure holds its messages.
 const MAX_REMEMBERED_FAILURES: usize = 10_000;
+/// Work (steps) for looking at a subschema, and for comparing the keywords of two.
+pub(super) const NODE_STEPS: usize = 15;
+const KEYWORDS_STEPS: usize = 40;
+/// Memory (bytes) for an entry of the lists and tables of a comparison.
+const ENTRY_BYTES: usize = 256;
 
 pub(super) type Problems = Vec<Incompatibility>;
+/// An error ends the whole comparison.
+pub(super) type Checked = Result<Problems, SchemaError>;
 
-pub(crate) fn compare(reader: &JsonSchema, writer: &JsonSchema) -> Problems {
-    let mut comparison = Comparison::default();
-    let problems = comparison.schemas(reader.documents.root(), writer.documents.root(), "#");
-    match comparison.is_exhausted() {
-        true => {
-            vec![Incompatibility::new("#", "the schemas are too complex to compare; use the compatibility level NONE")]
+pub(crate) fn compare(reader: &JsonSchema, writer: &JsonSchema, budget: &Budget) -> Checked {
+    let compare = |undeclared| {
+        let [reader, writer] = [reader, writer].map(|schema| schema.documents.root(undeclared));
+        match budget.temporarily(|| Comparison::new(budget).schemas(reader, writer, "#")) {
+            Err(SchemaError::Invalid(reason)) => Ok(vec![Incompatibility::new("#", reason)]),
+            checked => checked,
         }
-        false => problems,
+    };
+    // Without `$schema`, some validators use draft 7 and others the latest one.
+    let depends_on_draft = |schema: &JsonSchema| {
+        schema.documents.depends_on_draft && Dialect::declared_by(&schema.documents.values[0]).is_none()
+    };
+    let problems = compare(Dialect::AllKeywords)?;
+    if !problems.is_empty() || !(depends_on_draft(reader) || depends_on_draft(writer)) {
+        return Ok(problems);
     }
+    let hint = "without \"$schema\", validators may use draft 7, which ignores later keywords and all beside $ref";
+    let with_hint =
+        |problem: Incompatibility| Incompatibility::new(&problem.path, format!("{} ({hint})", problem.reason));
+    Ok(compare(Dialect::Draft7)?.into_iter().map(with_hint).collect())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -42,96 +60,166 @@ enum ConstraintKind {
 }
 
 #[derive(Clone, Copy)]
-struct Constraint<'a> {
-    node: Node<'a>,
+pub(super) struct Constraint<'a> {
+    pub(super) node: Node<'a>,
     kind: ConstraintKind,
+    /// The nearest schema for the same value, this one or one around it, that restricts unevaluated properties or items.
+    pub(super) closing: Option<Node<'a>>,
 }
 
-type Pair = [(*const Value, ConstraintKind); 2];
+/// The reader's and the writer's constraint, the writer's closing schema, and whether the comparison is exact.
+type Pair = ([(usize, ConstraintKind); 2], Option<usize>, bool);
 
-#[derive(Default)]
-pub(super) struct Comparison {
+pub(super) struct Comparison<'a> {
     /// Pairs that are compatible, or are being compared: recursive schemas meet those again.
     assumed: IndexSet<Pair>,
     failed: HashMap<Pair, Problems>,
-    pub(super) patterns: HashMap<String, Option<Regex>>,
+    /// By the address of the closing schema.
+    pub(super) evaluators: HashMap<usize, Evaluators<'a>>,
+    pub(super) patterns: Patterns<'a>,
+    pub(super) budget: &'a Budget,
+    /// In a condition or a negation, a default cannot stand in for a required property.
+    pub(super) is_exact: bool,
     depth: usize,
-    pub(super) steps: usize,
+    /// Memory of the pairs that are being compared.
+    held_bytes: usize,
 }
 
-impl Comparison {
-    pub(super) fn is_exhausted(&self) -> bool {
-        self.steps > MAX_STEPS
+impl<'a> Comparison<'a> {
+    fn new(budget: &'a Budget) -> Self {
+        let (assumed, failed, patterns) = (IndexSet::new(), HashMap::new(), Patterns::new(budget));
+        Self { assumed, failed, evaluators: HashMap::new(), patterns, budget, is_exact: false, depth: 0, held_bytes: 0 }
     }
 
-    pub(super) fn schemas(&mut self, reader: Node<'_>, writer: Node<'_>, path: &str) -> Problems {
-        let written = self.constraints(writer);
-        self.schema_from(reader, &written, &shortened(path.to_owned()))
+    /// Counts entries of a list that is needed until the current pair has been compared.
+    pub(super) fn hold(&mut self, entries: usize) -> Result<(), SchemaError> {
+        self.held_bytes += entries * ENTRY_BYTES;
+        self.budget.spend(entries)?;
+        self.budget.reserve(entries * ENTRY_BYTES)
     }
 
-    fn constraints<'a>(&mut self, node: Node<'a>) -> Vec<Constraint<'a>> {
-        let (mut found, mut pending, mut seen) = (Vec::new(), vec![node], HashSet::new());
-        while let Some(node) = pending.pop().filter(|_| !self.is_exhausted()) {
-            self.steps += 1;
-            if !seen.insert(std::ptr::from_ref(node.value)) {
+    /// Gives back what `work` has held.
+    pub(super) fn scoped<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let before = self.held_bytes;
+        let result = work(self);
+        self.budget.release(std::mem::replace(&mut self.held_bytes, before) - before);
+        result
+    }
+
+    pub(super) fn schemas(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
+        self.budget.spend(1 + path.len() / 64)?;
+        if *reader.value == true {
+            return Ok(Problems::new());
+        }
+        self.scoped(|this| {
+            let written = this.constraints(writer, None)?;
+            this.schema_from(reader, &written, &shortened(path.to_owned()))
+        })
+    }
+
+    /// Whether all values with these constraints satisfy `needed`, without any leniency.
+    pub(super) fn follows(&mut self, needed: Node<'a>, known: &[Constraint<'a>]) -> Result<bool, SchemaError> {
+        let was_exact = std::mem::replace(&mut self.is_exact, true);
+        let problems = self.schema_from(needed, known, "#");
+        self.is_exact = was_exact;
+        Ok(problems?.is_empty())
+    }
+
+    pub(super) fn implies(&mut self, known: Node<'a>, needed: Node<'a>) -> Result<bool, SchemaError> {
+        self.scoped(|this| {
+            let known = this.constraints(known, None)?;
+            this.follows(needed, &known)
+        })
+    }
+
+    pub(super) fn constraints(
+        &mut self,
+        node: Node<'a>,
+        closing: Option<Node<'a>>,
+    ) -> Result<Vec<Constraint<'a>>, SchemaError> {
+        let (mut found, mut pending, mut seen) = (Vec::new(), vec![(node, closing)], HashSet::new());
+        while let Some((node, closing)) = pending.pop() {
+            self.budget.spend(NODE_STEPS + (node.items_of("enum").len() + node.items_of("type").len()) / 8)?;
+            if !seen.insert(address(node.value)) {
                 continue;
             }
-            if scalars::has_assertions(node) {
-                found.push(Constraint { node, kind: ConstraintKind::Keywords(Types::of_schema(node.value)) });
+            self.hold(1 + node.items_of("allOf").len())?;
+            let closing = unevaluated::is_closing(node).then_some(node).or(closing);
+            let mut asserts = scalars::has_assertions(node);
+            pending.extend(node.list("allOf").map(|part| (part, closing)));
+            for keyword in REFERENCE_KEYWORDS.into_iter().filter(|keyword| node.keyword(keyword).is_string()) {
+                match node.targets(keyword, self.budget)?.as_slice() {
+                    [target] => pending.push((*target, closing)),
+                    _ => asserts = true,
+                }
             }
-            let choices = ["anyOf", "oneOf"].into_iter().filter(|keyword| node.value[keyword].is_array());
-            found.extend(choices.map(|keyword| Constraint { node, kind: ConstraintKind::Choice(keyword) }));
-            pending.extend(node.list("allOf").into_iter().chain(node.target()));
+            let choices = ["anyOf", "oneOf"].into_iter().filter(|keyword| node.keyword(keyword).is_array());
+            let kinds = asserts.then(|| ConstraintKind::Keywords(Types::of_schema(node))).into_iter();
+            found.extend(kinds.chain(choices.map(ConstraintKind::Choice)).map(|kind| Constraint {
+                node,
+                kind,
+                closing,
+            }));
         }
         if found.is_empty() {
-            found.push(Constraint { node: node.anything(), kind: ConstraintKind::Keywords(Types::ALL) });
+            found.push(Constraint { node: node.anything(), kind: ConstraintKind::Keywords(Types::ALL), closing });
         }
-        found
+        Ok(found)
     }
 
-    fn schema_from(&mut self, reader: Node<'_>, written: &[Constraint<'_>], path: &str) -> Problems {
-        let needed = self.constraints(reader);
-        all_of(needed.into_iter().map(|needed| self.constraint_from(needed, written, path)))
+    pub(super) fn schema_from(&mut self, reader: Node<'a>, written: &[Constraint<'a>], path: &str) -> Checked {
+        self.scoped(|this| {
+            let needed = this.constraints(reader, None)?;
+            all_of(needed.into_iter().map(|needed| this.constraint_from(needed, written, path)))
+        })
     }
 
-    fn constraint_from(&mut self, needed: Constraint<'_>, written: &[Constraint<'_>], path: &str) -> Problems {
-        any_of(written.iter().map(|written| self.pair(needed, *written, path))).unwrap_or_default()
+    fn constraint_from(&mut self, needed: Constraint<'a>, written: &[Constraint<'a>], path: &str) -> Checked {
+        any_of(written.iter().map(|written| self.pair(needed, *written, path)))
     }
 
-    fn pair(&mut self, reader: Constraint<'_>, writer: Constraint<'_>, path: &str) -> Problems {
-        self.steps += if self.depth > MAX_DEPTH { MAX_STEPS } else { 1 };
-        let pair = [reader, writer].map(|constraint| (std::ptr::from_ref(constraint.node.value), constraint.kind));
+    fn pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+        self.budget.spend(5)?;
+        if self.depth > MAX_COMPARISON_DEPTH {
+            return Err(too_deep());
+        }
+        let constraints = [reader, writer].map(|constraint| (address(constraint.node.value), constraint.kind));
+        let pair = (constraints, writer.closing.map(|closing| address(closing.value)), self.is_exact);
         if let Some(problems) = self.failed.get(&pair) {
-            return problems.clone();
+            return self.budget.spend(size_of_problems(problems) / 64).map(|()| problems.clone());
         }
         let before = self.assumed.len();
-        if self.is_exhausted() || *reader.node.value == true || !self.assumed.insert(pair) {
-            return Problems::new();
+        if *reader.node.value == true || !self.assumed.insert(pair) {
+            return Ok(Problems::new());
         }
+        self.budget.reserve(ENTRY_BYTES)?;
         self.depth += 1;
-        let problems = self.new_pair(reader, writer, path);
+        let problems = self.scoped(|this| this.new_pair(reader, writer, path))?;
         self.depth -= 1;
         if !problems.is_empty() {
             // Later pairs may have relied on this one.
+            self.budget.release((self.assumed.len() - before) * ENTRY_BYTES);
             self.assumed.truncate(before);
+            self.budget.spend(size_of_problems(&problems) / 32)?;
             if self.failed.len() < MAX_REMEMBERED_FAILURES {
+                self.budget.reserve(ENTRY_BYTES + size_of_problems(&problems))?;
                 self.failed.insert(pair, problems.clone());
             }
         }
-        problems
+        Ok(problems)
     }
 
-    fn new_pair(&mut self, reader: Constraint<'_>, writer: Constraint<'_>, path: &str) -> Problems {
+    fn new_pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         match (reader.kind, writer.kind) {
             (_, ConstraintKind::Choice(keyword)) => {
-                all_of(writer.node.list(keyword).into_iter().enumerate().map(|(index, branch)| {
-                    let written = self.constraints(branch);
+                all_of(writer.node.list(keyword).enumerate().map(|(index, branch)| {
+                    let written = self.constraints(branch, writer.closing)?;
                     match reader.kind {
                         // Usually the branch has stayed in its place. It may consist of several constraints.
                         ConstraintKind::Choice(keyword)
-                            if self.any_branch(reader.node, keyword, index, &written, path).is_empty() =>
+                            if self.any_branch(reader.node, keyword, index, &written, path)?.is_empty() =>
                         {
-                            Problems::new()
+                            Ok(Problems::new())
                         }
                         _ => self.constraint_from(reader, &written, path),
                     }
@@ -142,10 +230,8 @@ impl Comparison {
                 self.any_branch(reader.node, keyword, 0, &[written], path)
             })),
             (ConstraintKind::Keywords(accepted), ConstraintKind::Keywords(types)) => match types.without(accepted) {
-                Types::NONE => self.keywords(reader.node, writer.node, types, path),
-                refused => {
-                    vec![Incompatibility::new(path, format!("the writer allows {refused}, and the reader does not"))]
-                }
+                Types::NONE => self.keywords(reader.node, writer, types, path),
+                refused => problem(path, format!("the writer allows {refused}, and the reader does not")),
             },
         }
     }
@@ -153,76 +239,133 @@ impl Comparison {
     /// Tries the reader's branches, from the one at `first` on.
     fn any_branch(
         &mut self,
-        reader: Node<'_>,
+        reader: Node<'a>,
         keyword: &str,
         first: usize,
-        written: &[Constraint<'_>],
+        written: &[Constraint<'a>],
         path: &str,
-    ) -> Problems {
-        let branches = reader.value[keyword].as_array().map(Vec::as_slice).unwrap_or_default();
-        let indexes = (0..branches.len()).map(|index| (first + index) % branches.len());
-        let attempts = indexes.map(|index| {
+    ) -> Checked {
+        let branches = reader.items_of(keyword);
+        if branches.is_empty() {
+            return problem(path, format!("the reader's {keyword} is empty"));
+        }
+        any_of((0..branches.len()).map(|index| (first + index) % branches.len()).map(|index| {
             self.schema_from(reader.with(&branches[index]), written, &shortened(format!("{path}/{keyword}/{index}")))
-        });
-        any_of(attempts).unwrap_or_else(|| vec![Incompatibility::new(path, format!("the reader's {keyword} is empty"))])
+        }))
     }
 
-    fn keywords(&mut self, reader: Node<'_>, writer: Node<'_>, types: Types, path: &str) -> Problems {
+    fn keywords(&mut self, reader: Node<'a>, writer: Constraint<'a>, types: Types, path: &str) -> Checked {
         if types == Types::NONE {
-            return Problems::new();
+            return Ok(Problems::new());
         }
-        self.steps += scalars::listed_values(writer.value).map_or(0, <[_]>::len)
-            + scalars::listed_values(reader.value).map_or(0, <[_]>::len);
-        let mut problems = scalars::compare(reader, writer, types, path);
+        self.budget.spend(KEYWORDS_STEPS + scalars::steps(reader) + scalars::steps(writer.node))?;
+        let mut problems = scalars::compare(reader, writer.node, types, path);
+        for keyword in REFERENCE_KEYWORDS.into_iter().filter(|keyword| reader.keyword(keyword).is_string()) {
+            problems.extend(self.open_reference(reader, writer.node, keyword, &format!("{path}/{keyword}"))?);
+        }
         if types.has(Types::OBJECT) {
-            problems.extend(self.objects(reader, writer, path));
+            problems.extend(self.objects(reader, writer, path)?);
         }
         if types.has(Types::ARRAY) {
-            problems.extend(self.arrays(reader, writer, path));
+            problems.extend(self.arrays(reader, writer, path)?);
         }
         // The writer has to exclude at least what the reader excludes.
         if let Some(excluded) = reader.child("not")
-            && writer.child("not").is_none_or(|written| !self.schemas(written, excluded, path).is_empty())
+            && !writer.node.child("not").map_or(Ok(false), |written| self.implies(excluded, written))?
         {
             problems.push(Incompatibility::new(&format!("{path}/not"), "the reader excludes more than the writer"));
         }
-        problems.extend(self.conditions(reader, writer, path));
+        problems.extend(all_of(
+            ["then", "else"].into_iter().map(|keyword| self.consequence(reader, writer, keyword, path)),
+        )?);
+        problems.dedup();
         problems.truncate(MAX_INCOMPATIBILITIES);
-        problems
+        Ok(problems)
     }
 
-    fn conditions(&mut self, reader: Node<'_>, writer: Node<'_>, path: &str) -> Problems {
-        match reader.value.get("if") {
-            None => Problems::new(),
-            Some(condition) if *condition == writer.value["if"] => {
-                all_of(["then", "else"].into_iter().map(|keyword| self.children(reader, writer, keyword, path)))
-            }
-            Some(_) => vec![Incompatibility::new(&format!("{path}/if"), "the writer does not have this condition")],
+    /// A reference with no known target, or with several, has to be the same on both sides.
+    fn open_reference(&mut self, reader: Node<'a>, writer: Node<'a>, keyword: &str, path: &str) -> Checked {
+        let needed = reader.targets(keyword, self.budget)?;
+        if needed.len() == 1 {
+            return Ok(Problems::new());
+        }
+        let written = writer.targets(keyword, self.budget)?;
+        if reader.keyword(keyword) != writer.keyword(keyword) || needed.len() != written.len() {
+            return problem(
+                path,
+                format!("the writer does not have the reference {} with the same targets", reader.keyword(keyword)),
+            );
+        }
+        self.hold(needed.len())?;
+        all_of(needed.into_iter().zip(written).map(|(needed, written)| self.schemas(needed, written, path)))
+    }
+
+    /// Compares `then` or `else`. The writer's counts if it applies whenever the reader's does.
+    fn consequence(&mut self, reader: Node<'a>, writer: Constraint<'a>, keyword: &str, path: &str) -> Checked {
+        let (Some(condition), Some(needed)) = (reader.child("if"), reader.child(keyword)) else {
+            return Ok(Problems::new());
+        };
+        let is_covered = match writer.node.child("if") {
+            Some(written) if keyword == "then" => self.implies(condition, written)?,
+            Some(written) => self.implies(written, condition)?,
+            None => false,
+        };
+        let written = writer.node.child(keyword).filter(|_| is_covered).unwrap_or(reader.anything());
+        let mut known = self.constraints(written, writer.closing)?;
+        known.push(writer);
+        if keyword == "then" {
+            known.extend(self.constraints(condition, None)?);
+        }
+        let problems = self.schema_from(needed, &known, &shortened(format!("{path}/{keyword}")))?;
+        match problems.is_empty() || is_covered {
+            true => Ok(problems),
+            false => problem(&format!("{path}/if"), "the writer does not have this condition"),
         }
     }
 
     /// Compares the subschemas of a keyword that allows anything if it is missing.
-    pub(super) fn children(&mut self, reader: Node<'_>, writer: Node<'_>, keyword: &str, path: &str) -> Problems {
-        let Some(needed) = reader.child(keyword) else { return Problems::new() };
+    pub(super) fn children(&mut self, reader: Node<'a>, writer: Node<'a>, keyword: &str, path: &str) -> Checked {
+        let Some(needed) = reader.child(keyword) else { return Ok(Problems::new()) };
         self.schemas(needed, writer.child(keyword).unwrap_or(writer.anything()), &format!("{path}/{keyword}"))
     }
 }
 
-pub(super) fn all_of(checks: impl Iterator<Item = Problems>) -> Problems {
-    checks.flatten().take(MAX_INCOMPATIBILITIES).collect()
+pub(super) fn too_deep() -> SchemaError {
+    SchemaError::new("the schemas are too complex to compare; use the compatibility level NONE")
 }
 
-/// No problems if one attempt has none. Otherwise those of the attempt that got deepest. `None` without attempts.
-pub(super) fn any_of(attempts: impl Iterator<Item = Problems>) -> Option<Problems> {
+pub(super) fn problem(path: &str, reason: impl Into<String>) -> Checked {
+    Ok(vec![Incompatibility::new(path, reason)])
+}
+
+fn size_of_problems(problems: &Problems) -> usize {
+    problems.iter().map(|problem| 96 + problem.path.len() + problem.reason.len()).sum()
+}
+
+pub(super) fn all_of(checks: impl Iterator<Item = Checked>) -> Checked {
+    let mut problems = Problems::new();
+    for checked in checks {
+        problems.extend(checked?);
+        if problems.len() >= MAX_INCOMPATIBILITIES {
+            problems.truncate(MAX_INCOMPATIBILITIES);
+            break;
+        }
+    }
+    Ok(problems)
+}
+
+/// No problems if one attempt has none. Otherwise those of the attempt that got deepest. There must be an attempt.
+pub(super) fn any_of(attempts: impl Iterator<Item = Checked>) -> Checked {
     let depth = |problems: &Problems| problems.iter().map(|problem| problem.path.matches('/').count()).min();
     let mut best = None;
-    for problems in attempts {
+    for attempt in attempts {
+        let problems = attempt?;
         if problems.is_empty() {
-            return Some(problems);
+            return Ok(problems);
         }
         if best.as_ref().is_none_or(|best| depth(&problems) > depth(best)) {
             best = Some(problems);
         }
     }
-    best
+    Ok(best.expect("there was an attempt"))
 }

@@ -2,147 +2,143 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use regex::RegexBuilder;
 use serde_json::Value;
 
-use super::compatibility::{Comparison, Problems, all_of, any_of};
-use super::documents::Node;
-use crate::Incompatibility;
+use super::compatibility::{Checked, Comparison, Constraint, Problems, all_of, problem};
+use super::members::{Member, Name, item_keywords};
+use super::node::Node;
+use super::scalars::weight;
+use super::unevaluated::prefix_length;
+use crate::{SchemaError, shortened};
 
-/// Size of a compiled pattern (bytes), and the steps that its compilation counts as.
-const PATTERN_BYTES: usize = 1 << 18;
-const PATTERN_STEPS: usize = 5_000;
-
-impl Comparison {
-    pub(super) fn objects(&mut self, reader: Node<'_>, writer: Node<'_>, path: &str) -> Problems {
-        let names: BTreeSet<_> =
-            reader.entries("properties").chain(writer.entries("properties")).map(|(name, _)| name).collect();
-        let mut problems = all_of(names.into_iter().map(|name| self.property(reader, writer, name, path)));
-        problems.extend(self.pattern_properties(reader, writer, path));
-        problems.extend(self.schemas(
-            other_properties(reader),
-            other_properties(writer),
-            &format!("{path}/additionalProperties"),
-        ));
-        problems.extend(self.children(reader, writer, "propertyNames", path));
-        // As in Confluent's registry, a default stands in for a required property.
-        let has_default =
-            |name: &Value| name.as_str().is_some_and(|name| reader.value["properties"][name].get("default").is_some());
-        let required = self
-            .missing_names(&reader.value["required"], &writer.value["required"])
-            .into_iter()
-            .filter(|name| !has_default(name));
-        problems.extend(required.map(|name| {
-            Incompatibility::new(
-                &format!("{path}/required"),
-                format!("the reader requires {name}, and the writer does not"),
-            )
-        }));
+impl<'a> Comparison<'a> {
+    pub(super) fn objects(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+        let declared = reader.entries("properties").chain(writer.node.entries("properties")).map(|(name, _)| name);
+        let names: BTreeSet<_> = declared.chain(self.names_around(writer)?).collect();
+        self.hold(names.len())?;
+        let mut problems =
+            all_of(names.into_iter().map(|name| self.scoped(|this| this.property(reader, writer, name, path))))?;
+        problems.extend(all_of(reader.entries("patternProperties").map(|(pattern, needed)| {
+            self.budget.spend(2 + pattern.len() / 32)?;
+            let name = Name { matches: Some(pattern), ..Name::default() };
+            self.member(needed, writer, Member::Property(name), &format!("{path}/patternProperties/{pattern}"))
+        }))?);
+        if let Some(needed) = reader.child("additionalProperties") {
+            let name = Name { misses: &[reader], ..Name::default() };
+            problems.extend(self.member(
+                needed,
+                writer,
+                Member::Property(name),
+                &format!("{path}/additionalProperties"),
+            )?);
+        }
+        problems.extend(self.unevaluated_properties(reader, writer, path)?);
+        problems.extend(self.children(reader, writer.node, "propertyNames", path)?);
+        problems.extend(self.required(reader, writer.node, path)?);
         for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
-            let checks = reader
-                .entries(keyword)
-                .map(|(name, needed)| self.dependency(needed, writer, name, &format!("{path}/{keyword}/{name}")));
-            problems.extend(all_of(checks));
+            problems.extend(all_of(reader.entries(keyword).map(|(name, needed)| {
+                self.budget.spend(4 + name.len() / 16)?;
+                self.dependency(needed, writer, name, &shortened(format!("{path}/{keyword}/{name}")))
+            }))?);
         }
-        problems
+        Ok(problems)
     }
 
-    fn property(&mut self, reader: Node<'_>, writer: Node<'_>, name: &str, path: &str) -> Problems {
-        let path = format!("{path}/properties/{name}");
-        let (needed, written) = (self.schemas_of_property(reader, name), self.schemas_of_property(writer, name));
-        let mut check =
-            |needed| any_of(written.iter().map(|written| self.schemas(needed, *written, &path))).unwrap_or_default();
-        let problems = all_of(needed.iter().map(|needed| check(*needed)));
-        let lacks = |node: Node<'_>| node.value["properties"].get(name).is_none();
-        let reason = match problems.is_empty() {
-            false if lacks(writer) && written.iter().all(|node| *node.value == true) => {
-                "only the reader has this property, and the writer allows any value for it, because it lacks \"additionalProperties\": false"
-            }
-            false if lacks(reader) && needed.iter().any(|node| *node.value == false) => {
-                "only the writer has this property, and the reader allows no additional properties"
-            }
-            _ => return problems,
+    fn property(&mut self, reader: Node<'a>, writer: Constraint<'a>, text: &'a str, path: &str) -> Checked {
+        let (path, name) = (format!("{path}/properties/{text}"), Name { text: Some(text), ..Name::default() });
+        let (applying, misses) = (self.applying(reader, Member::Property(name))?, [reader]);
+        let needed = (applying.certain.iter().map(|needed| (*needed, name)))
+            .chain(applying.possible.iter().map(|(pattern, needed)| (*needed, Name { matches: Some(pattern), ..name })))
+            .chain(applying.additional.map(|needed| (needed, Name { misses: &misses, ..name })));
+        let problems = all_of(needed.map(|(needed, name)| self.member(needed, writer, Member::Property(name), &path)))?;
+        if problems.is_empty() {
+            return Ok(problems);
+        }
+        let written = self.applying(writer.node, Member::Property(name))?.cases(None);
+        let is_unrestricted = written.iter().flat_map(|case| &case.schemas).all(|schema| *schema.value == true);
+        let lacks = |node: Node<'_>| node.keyword("properties").get(text).is_none();
+        let reason = if !applying.possible.is_empty() || written.iter().any(|case| case.pattern.is_some()) {
+            "a pattern that cannot be evaluated may match this property; write it without lookbehinds, backreferences and inner lookaheads"
+        } else if lacks(writer.node) && is_unrestricted && writer.closing.is_none() {
+            "only the reader has this property, and the writer allows any value for it, because it lacks \"additionalProperties\": false"
+        } else if applying.additional.is_some_and(|node| *node.value == false) {
+            "only the writer has this property, and the reader allows no additional properties"
+        } else {
+            return Ok(problems);
         };
-        vec![Incompatibility::new(&path, reason)]
+        problem(&path, reason)
     }
 
-    /// All schemas that the property has to satisfy.
-    fn schemas_of_property<'a>(&mut self, object: Node<'a>, name: &str) -> Vec<Node<'a>> {
-        let mut found: Vec<_> =
-            object.value["properties"].get(name).map(|value| object.with(value)).into_iter().collect();
-        for (pattern, schema) in object.entries("patternProperties") {
-            if self.is_exhausted() {
-                break;
-            }
-            self.steps += if self.patterns.contains_key(pattern) { 1 } else { PATTERN_STEPS };
-            let compile = || RegexBuilder::new(pattern).size_limit(PATTERN_BYTES).build().ok();
-            if self
-                .patterns
-                .entry(pattern.to_owned())
-                .or_insert_with(compile)
-                .as_ref()
-                .is_some_and(|regex| regex.is_match(name))
-            {
-                found.push(schema);
-            }
-        }
-        if found.is_empty() { vec![other_properties(object)] } else { found }
-    }
-
-    /// Patterns are compared by their text.
-    fn pattern_properties<'a>(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Problems {
-        const KEYWORD: &str = "patternProperties";
-        let patterns: BTreeSet<_> =
-            reader.entries(KEYWORD).chain(writer.entries(KEYWORD)).map(|(pattern, _)| pattern).collect();
-        all_of(patterns.into_iter().map(|pattern| {
-            let schema = |object: Node<'a>| {
-                object.value[KEYWORD].get(pattern).map_or(other_properties(object), |value| object.with(value))
-            };
-            self.schemas(schema(reader), schema(writer), &format!("{path}/{KEYWORD}/{pattern}"))
+    fn required(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
+        // As in Confluent's registry, a default stands in for a required property.
+        let has_default = |name: &str| reader.keyword("properties")[name].get("default").is_some();
+        let missing = self.missing_names(reader.keyword("required"), writer.keyword("required"))?.into_iter();
+        all_of(missing.filter(|name| self.is_exact || !name.as_str().is_some_and(has_default)).map(|name| {
+            problem(&format!("{path}/required"), format!("the reader requires {name}, and the writer does not"))
         }))
     }
 
-    fn dependency(&mut self, needed: Node<'_>, writer: Node<'_>, name: &str, path: &str) -> Problems {
-        let is_list = needed.value.is_array();
+    fn dependency(&mut self, needed: Node<'a>, writer: Constraint<'a>, name: &str, path: &str) -> Checked {
+        let (is_list, object) = (needed.value.is_array(), writer.node);
         let keywords = ["dependencies", if is_list { "dependentRequired" } else { "dependentSchemas" }];
         let written = keywords
             .into_iter()
-            .find_map(|keyword| writer.value[keyword].get(name).filter(|value| value.is_array() == is_list));
-        let written = written.map_or(writer.anything(), |value| writer.with(value));
+            .find_map(|keyword| object.keyword(keyword).get(name).filter(|value| value.is_array() == is_list));
+        let written = written.map_or(object.anything(), |value| object.with(value));
         if !is_list {
-            return self.schemas(needed, written, path);
+            let mut known = self.constraints(written, writer.closing)?;
+            known.push(writer);
+            return self.schema_from(needed, &known, path);
         }
-        let problem =
-            |other| Incompatibility::new(path, format!("the reader requires {other} with it, and the writer does not"));
-        self.missing_names(needed.value, written.value).into_iter().map(problem).collect()
+        let missing = self.missing_names(needed.value, written.value)?.into_iter();
+        all_of(
+            missing.map(|other| problem(path, format!("the reader requires {other} with it, and the writer does not"))),
+        )
     }
 
-    fn missing_names<'a>(&mut self, needed: &'a Value, written: &Value) -> Vec<&'a Value> {
+    fn missing_names(&self, needed: &'a Value, written: &Value) -> Result<Vec<&'a Value>, SchemaError> {
+        self.budget.spend(weight(needed) + weight(written))?;
         let written: HashSet<_> = written.as_array().into_iter().flatten().collect();
-        self.steps += written.len() + needed.as_array().map_or(0, Vec::len);
-        needed.as_array().into_iter().flatten().filter(|name| !written.contains(name)).collect()
+        Ok(needed.as_array().into_iter().flatten().filter(|name| !written.contains(name)).collect())
     }
 
-    pub(super) fn arrays(&mut self, reader: Node<'_>, writer: Node<'_>, path: &str) -> Problems {
-        let ((needed, needed_rest), (written, written_rest)) = (items(reader), items(writer));
-        let mut problems = all_of((0..needed.len().max(written.len())).map(|index| {
-            let (needed, written) =
-                (needed.get(index).unwrap_or(&needed_rest), written.get(index).unwrap_or(&written_rest));
-            self.schemas(*needed, *written, &format!("{path}/items/{index}"))
-        }));
-        problems.extend(self.schemas(needed_rest, written_rest, &format!("{path}/items")));
-        problems.extend(self.children(reader, writer, "contains", path));
-        problems
+    pub(super) fn arrays(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+        let ((first, rest), last) = (item_keywords(reader), prefix_length(reader).max(self.written_prefix(writer)?));
+        self.budget.spend(last)?;
+        let mut problems = all_of((0..=last).map(|index| {
+            let needed = reader.items_of(first).get(index).map(|value| reader.with(value)).or(reader.child(rest));
+            let Some(needed) = needed else { return Ok(Problems::new()) };
+            let path = if index < last { format!("{path}/items/{index}") } else { format!("{path}/items") };
+            self.member(needed, writer, Member::Item(index), &path)
+        }))?;
+        problems.extend(self.unevaluated_items(reader, writer, path)?);
+        problems.extend(self.contained(reader, writer, last, path)?);
+        Ok(problems)
     }
-}
 
-fn other_properties(object: Node<'_>) -> Node<'_> {
-    object.child("additionalProperties").or(object.child("unevaluatedProperties")).unwrap_or(object.anything())
-}
-
-/// The schemas of the first items, and that of all others.
-fn items(array: Node<'_>) -> (Vec<Node<'_>>, Node<'_>) {
-    let (first, rest) =
-        if array.value["items"].is_array() { ("items", "additionalItems") } else { ("prefixItems", "items") };
-    (array.list(first), array.child(rest).or(array.child("unevaluatedItems")).unwrap_or(array.anything()))
+    /// `contains` with its limits. The writer treats all items from `last` on alike.
+    fn contained(&mut self, reader: Node<'a>, writer: Constraint<'a>, last: usize, path: &str) -> Checked {
+        let Some(needed) = reader.child("contains") else { return Ok(Problems::new()) };
+        let (array, written, path) = (writer.node, writer.node.child("contains"), format!("{path}/contains"));
+        let limit = |node: Node<'_>, keyword, otherwise| node.keyword(keyword).as_f64().unwrap_or(otherwise);
+        let (least, most) = (limit(reader, "minContains", 1.0), limit(reader, "maxContains", f64::MAX));
+        let written_least = written.map_or(0.0, |_| limit(array, "minContains", 1.0));
+        let has_enough = least <= 0.0
+            || written_least >= least && self.schemas(needed, written.unwrap_or(array.anything()), &path)?.is_empty()
+            || limit(array, "minItems", 0.0).max(written_least) >= least
+                && all_of((0..=last).map(|index| self.member(needed, writer, Member::Item(index), &path)))?.is_empty();
+        if !has_enough {
+            return problem(
+                &path,
+                format!("the reader needs at least {least} such items, and the writer allows fewer"),
+            );
+        }
+        let has_too_many = limit(array, "maxItems", f64::MAX) > most
+            && (limit(array, "maxContains", f64::MAX) > most
+                || !written.map_or(Ok(false), |written| self.implies(needed, written))?);
+        match has_too_many {
+            true => problem(&path, format!("the reader accepts at most {most} such items, and the writer allows more")),
+            false => Ok(Problems::new()),
+        }
+    }
 }

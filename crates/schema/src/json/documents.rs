@@ -1,14 +1,15 @@
-//! A JSON Schema with its references, and the targets of `$ref` in them.
+//! A JSON Schema with its references, and the URLs and anchors in them.
 
 use std::collections::HashMap;
 
-use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
-use crate::{ReferencedText, SchemaError, parse_referenced_json};
+use super::dialect::Dialect;
+use super::node::Node;
+use crate::{Budget, ReferencedText, SchemaError};
 
 /// Keywords whose value is a schema or a list of schemas.
-const APPLICATORS: [&str; 15] = [
+pub(super) const APPLICATORS: [&str; 15] = [
     "additionalItems",
     "additionalProperties",
     "allOf",
@@ -26,141 +27,138 @@ const APPLICATORS: [&str; 15] = [
     "unevaluatedProperties",
 ];
 /// Keywords whose value has a schema for each of its keys.
-const SCHEMA_MAPS: [&str; 6] =
+pub(super) const SCHEMA_MAPS: [&str; 6] =
     ["$defs", "definitions", "dependencies", "dependentSchemas", "patternProperties", "properties"];
 /// Longest path to a subschema (bytes). Each subschema with an id stores its path.
 const MAX_POINTER_BYTES: usize = 4_096;
+/// The name under which `"$recursiveAnchor": true` is kept with the dynamic anchors.
+pub(super) const RECURSIVE_ANCHOR: &str = "";
 
-static ANYTHING: Value = Value::Bool(true);
+/// The index of a document, and a JSON pointer.
+pub(super) type Place = (usize, String);
 
-/// A subschema.
-#[derive(Clone, Copy)]
-pub(super) struct Node<'a> {
-    pub(super) value: &'a Value,
-    /// The schema around it that has a URL; `#` refers to it.
-    resource: &'a Value,
-    document: usize,
-    documents: &'a Documents,
-}
-
-impl<'a> Node<'a> {
-    pub(super) fn with(self, value: &'a Value) -> Self {
-        let has_url = value["$id"].as_str().is_some_and(|id| !id.starts_with('#'));
-        Self { value, resource: if has_url { value } else { self.resource }, ..self }
-    }
-
-    pub(super) fn anything(self) -> Self {
-        self.with(&ANYTHING)
-    }
-
-    pub(super) fn child(self, keyword: &str) -> Option<Self> {
-        self.value.get(keyword).map(|value| self.with(value))
-    }
-
-    pub(super) fn list(self, keyword: &str) -> Vec<Self> {
-        self.value[keyword].as_array().into_iter().flatten().map(|value| self.with(value)).collect()
-    }
-
-    pub(super) fn entries(self, keyword: &str) -> impl Iterator<Item = (&'a str, Self)> + use<'a> {
-        self.value[keyword].as_object().into_iter().flatten().map(move |(key, value)| (key.as_str(), self.with(value)))
-    }
-
-    /// The schema that `$ref` names.
-    pub(super) fn target(self) -> Option<Self> {
-        let reference = self.value["$ref"].as_str()?;
-        let (url, fragment) = reference.split_once('#').unwrap_or((reference, ""));
-        let base = if url.is_empty() { self.with(self.resource) } else { self.documents.resource(url)? };
-        let fragment = percent_decode_str(fragment).decode_utf8_lossy();
-        if let Some(value) = base.value.pointer(&fragment) {
-            return Some(base.with(value));
-        }
-        // Generated schemas often give ids to subschemas, and still mean the whole document by `#`.
-        let pointer =
-            self.documents.anchors.get(&(base.document, fragment.to_string())).map_or(&*fragment, String::as_str);
-        self.documents.node(base.document, pointer)
-    }
-}
-
+#[derive(Default)]
 pub(super) struct Documents {
     /// The schema, then its references.
-    values: Vec<Value>,
-    /// Document and JSON pointer, by the name of a reference or by `$id`.
-    urls: HashMap<String, (usize, String)>,
+    pub(super) values: Vec<Value>,
+    /// The name of each of them as a reference.
+    pub(super) names: Vec<String>,
+    /// By the name of a reference, or by `$id`.
+    pub(super) urls: HashMap<String, Place>,
     /// The same by the last segment, for relative URLs.
-    file_names: HashMap<String, (usize, String)>,
-    /// JSON pointers by document and anchor.
-    anchors: HashMap<(usize, String), String>,
+    file_names: HashMap<String, Place>,
+    /// By the address of a resource or document in `values`, and the anchor.
+    pub(super) anchors: HashMap<(usize, String), Place>,
+    pub(super) dynamic_anchors: HashMap<String, Vec<Place>>,
+    /// Whether validators of different drafts can disagree, because `$schema` is missing.
+    pub(super) depends_on_draft: bool,
 }
 
 impl Documents {
-    pub(super) fn new(root: Value, references: &[ReferencedText]) -> Result<Self, SchemaError> {
-        let values =
-            std::iter::once(Ok(root)).chain(references.iter().map(parse_referenced_json)).collect::<Result<_, _>>()?;
-        let mut documents = Self { values, urls: HashMap::new(), file_names: HashMap::new(), anchors: HashMap::new() };
-        let (mut urls, mut anchors) = (Vec::new(), HashMap::new());
-        for document in 0..documents.values.len() {
-            visit(documents.document(document), "", &mut |node, pointer| {
-                let id = node.value["$id"].as_str().or(node.value["id"].as_str());
-                if let Some(url) = id.filter(|id| !id.starts_with('#')) {
-                    urls.push((url.trim_end_matches('#').to_owned(), (document, pointer.to_owned())));
-                }
-                let anchor = node.value["$anchor"].as_str().or(node.value["$dynamicAnchor"].as_str());
-                if let Some(anchor) = anchor.or(id.and_then(|id| id.strip_prefix('#'))) {
-                    anchors.insert((document, anchor.to_owned()), pointer.to_owned());
-                }
-                Ok(())
-            })?;
+    pub(super) fn new(root: Value, references: &[ReferencedText], budget: &Budget) -> Result<Self, SchemaError> {
+        let referenced = references.iter().map(|reference| {
+            parse(reference.text.trim_start_matches('\u{feff}'), budget).map_err(|error| match error {
+                SchemaError::Invalid(reason) => SchemaError::new(format!("reference {}: {reason}", reference.name)),
+                other => other,
+            })
+        });
+        let values = std::iter::once(Ok(root)).chain(referenced).collect::<Result<_, _>>()?;
+        let names = std::iter::once(String::new()).chain(references.iter().map(|one| one.name.clone())).collect();
+        let (unindexed, mut index) = (Self { values, names, ..Self::default() }, Self::default());
+        for document in 0..unindexed.values.len() {
+            let root = Node::of_document(&unindexed, document, Dialect::AllKeywords);
+            visit(root, "", budget, &mut |node, pointer| index.add(node, root, pointer, budget))?;
         }
-        urls.extend(
-            references.iter().zip(1..).map(|(reference, document)| (reference.name.clone(), (document, String::new()))),
-        );
-        documents.file_names = urls.iter().map(|(url, place)| (file_name(url).to_owned(), place.clone())).collect();
-        (documents.urls, documents.anchors) = (urls.into_iter().collect(), anchors);
-        Ok(documents)
+        for (reference, document) in references.iter().zip(1..) {
+            index.add_url(&reference.name, (document, String::new()));
+        }
+        Ok(Self { values: unindexed.values, names: unindexed.names, ..index })
     }
 
-    pub(super) fn root(&self) -> Node<'_> {
-        self.document(0)
+    fn add(&mut self, node: Node<'_>, root: Node<'_>, pointer: &str, budget: &Budget) -> Result<(), SchemaError> {
+        let (schema, place) = (node.value, || (node.document, pointer.to_owned()));
+        let id = schema["$id"].as_str().or(schema["id"].as_str());
+        let dynamic =
+            [schema["$dynamicAnchor"].as_str(), (schema["$recursiveAnchor"] == true).then_some(RECURSIVE_ANCHOR)];
+        let anchors =
+            [schema["$anchor"].as_str(), id.and_then(|id| id.strip_prefix('#'))].into_iter().chain(dynamic).flatten();
+        for name in id.into_iter().chain(anchors.clone()) {
+            budget.reserve(3 * (256 + pointer.len() + name.len()))?;
+        }
+        if let Some(url) = id.filter(|id| !id.starts_with('#')) {
+            self.add_url(url.trim_end_matches('#'), place());
+        }
+        for anchor in anchors {
+            self.anchors.insert((address(node.resource), anchor.to_owned()), place());
+            // Generated schemas often give ids to subschemas, and still mean the whole document by `#`.
+            self.anchors.entry((address(root.value), anchor.to_owned())).or_insert_with(place);
+        }
+        for anchor in dynamic.into_iter().flatten() {
+            self.dynamic_anchors.entry(anchor.to_owned()).or_default().push(place());
+        }
+        self.depends_on_draft |= node.depends_on_draft();
+        Ok(())
     }
 
-    fn document(&self, document: usize) -> Node<'_> {
-        let value = &self.values[document];
-        Node { value, resource: value, document, documents: self }
+    fn add_url(&mut self, url: &str, place: Place) {
+        self.file_names.insert(file_name(url).to_owned(), place.clone());
+        self.urls.insert(url.to_owned(), place);
     }
 
-    fn node(&self, document: usize, pointer: &str) -> Option<Node<'_>> {
-        Some(self.document(document).with(self.values[document].pointer(pointer)?))
+    /// `undeclared` is the dialect of a schema without `$schema`.
+    pub(super) fn root(&self, undeclared: Dialect) -> Node<'_> {
+        Node::of_document(self, 0, Dialect::declared_by(&self.values[0]).unwrap_or(undeclared))
     }
 
     /// The schema whose URL is this one, or else the longest end of it.
-    pub(super) fn resource(&self, url: &str) -> Option<Node<'_>> {
+    pub(super) fn place_of(&self, url: &str) -> Option<&Place> {
         const MAX_SEGMENTS: usize = 32;
         let mut ends = std::iter::successors(Some(url), |url| Some(url.split_once('/')?.1)).take(MAX_SEGMENTS);
-        let (document, pointer) =
-            ends.find_map(|end| self.urls.get(end)).or_else(|| self.file_names.get(file_name(url)))?;
-        self.node(*document, pointer)
+        ends.find_map(|end| self.urls.get(end)).or_else(|| self.file_names.get(file_name(url)))
     }
 
-    pub(super) fn check_references(&self) -> Result<(), SchemaError> {
-        visit(self.root(), "", &mut |node, pointer| match node.value["$ref"].as_str() {
-            Some(url) if node.target().is_none() && !url.contains("://json-schema.org/") => Err(SchemaError::new(
-                format!("#{pointer}: $ref {url:?} is neither in the schema nor in its references"),
-            )),
-            _ => Ok(()),
-        })
+    pub(super) fn resource(&self, url: &str) -> Option<&Value> {
+        self.place_of(url).and_then(|(document, pointer)| self.values[*document].pointer(pointer))
     }
+}
+
+pub(super) fn address(value: &Value) -> usize {
+    std::ptr::from_ref(value).addr()
 }
 
 fn file_name(url: &str) -> &str {
     url.rsplit('/').next().unwrap_or(url)
 }
 
+/// Parses JSON after counting what its tree needs, which can be 150 times the size of the text.
+pub(super) fn parse(text: &str, budget: &Budget) -> Result<Value, SchemaError> {
+    budget.spend(text.len() / 2)?;
+    let (mut bytes, mut in_string, mut escaped) = (2 * text.len(), false, false);
+    for byte in text.bytes() {
+        bytes += match byte {
+            _ if in_string => 0,
+            // A node of a map has room for 11 entries, and a list for 4 items at first.
+            b'{' => 640,
+            b'[' => 128,
+            b',' => 112,
+            b'"' => 16,
+            _ => 0,
+        };
+        in_string ^= byte == b'"' && !escaped;
+        escaped = byte == b'\\' && !escaped;
+    }
+    budget.reserve(bytes)?;
+    serde_json::from_str(text).map_err(|error| SchemaError::new(format!("invalid JSON: {error}")))
+}
+
 /// Visits a schema and all its subschemas with their JSON pointers.
-fn visit(
+pub(super) fn visit(
     node: Node<'_>,
     pointer: &str,
+    budget: &Budget,
     each: &mut impl FnMut(Node<'_>, &str) -> Result<(), SchemaError>,
 ) -> Result<(), SchemaError> {
+    budget.spend(4 + pointer.len() / 32)?;
     if pointer.len() > MAX_POINTER_BYTES {
         return Err(SchemaError::new(format!("a path has more than {MAX_POINTER_BYTES} bytes: #{pointer}")));
     }
@@ -168,13 +166,14 @@ fn visit(
     each(node, pointer)?;
     for (keyword, value) in keywords {
         if APPLICATORS.contains(&keyword.as_str()) {
-            visit(node.with(value), &format!("{pointer}/{keyword}"), each)?;
-            for (index, item) in node.list(keyword).into_iter().enumerate() {
-                visit(item, &format!("{pointer}/{keyword}/{index}"), each)?;
+            visit(node.with(value), &format!("{pointer}/{keyword}"), budget, each)?;
+            for (index, item) in value.as_array().into_iter().flatten().enumerate() {
+                visit(node.with(item), &format!("{pointer}/{keyword}/{index}"), budget, each)?;
             }
         } else if SCHEMA_MAPS.contains(&keyword.as_str()) {
-            for (key, entry) in node.entries(keyword) {
-                visit(entry, &format!("{pointer}/{keyword}/{}", key.replace('~', "~0").replace('/', "~1")), each)?;
+            for (key, entry) in value.as_object().into_iter().flatten() {
+                let key = key.replace('~', "~0").replace('/', "~1");
+                visit(node.with(entry), &format!("{pointer}/{keyword}/{key}"), budget, each)?;
             }
         }
     }

@@ -2,17 +2,26 @@
 
 mod compatibility;
 mod containers;
+mod dialect;
 mod documents;
+mod members;
+mod node;
+mod patterns;
 mod scalars;
+#[cfg(test)]
+mod tests;
+mod unevaluated;
+mod validity;
 
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
 
-use jsonschema::{Draft, Retrieve, Uri, Validator};
+use jsonschema::{Retrieve, Uri, Validator};
 use serde_json::Value;
 
-use crate::{ReferencedText, SchemaError, parse_json};
+use crate::{Budget, ReferencedText, SchemaError};
 pub(crate) use compatibility::compare;
+use dialect::Dialect;
 use documents::Documents;
 
 pub(crate) struct JsonSchema {
@@ -24,45 +33,31 @@ pub(crate) struct JsonSchema {
 }
 
 impl JsonSchema {
-    pub(crate) fn parse(text: &str, references: &[ReferencedText]) -> Result<Self, SchemaError> {
-        let root = parse_json(text)?;
+    pub(crate) fn parse(text: &str, references: &[ReferencedText], budget: &Budget) -> Result<Self, SchemaError> {
+        let root = documents::parse(text, budget)?;
+        budget.reserve(4 * text.len())?;
         if !root.is_object() && !root.is_boolean() {
             return Err(SchemaError::new("a JSON Schema must be an object, true or false"));
         }
         let normalized = root.to_string();
-        let documents = Arc::new(Documents::new(root, references)?);
+        let documents = Arc::new(Documents::new(root, references, budget)?);
         Ok(Self { text: without_whitespace(text), normalized, documents, validator: OnceLock::new() })
     }
 
-    fn draft(&self) -> Draft {
-        let declared = self.documents.root().value["$schema"].as_str().unwrap_or_default();
-        let drafts = [
-            ("draft-04", Draft::Draft4),
-            ("draft-06", Draft::Draft6),
-            ("2019-09", Draft::Draft201909),
-            ("2020-12", Draft::Draft202012),
-        ];
-        drafts.into_iter().find(|(name, _)| declared.contains(name)).map_or(Draft::Draft7, |(_, draft)| draft)
+    fn dialect(&self) -> Dialect {
+        Dialect::declared_by(&self.documents.values[0]).unwrap_or(Dialect::Draft7)
     }
 
-    pub(crate) fn validate(&self) -> Result<(), SchemaError> {
-        let root = self.documents.root().value;
-        let checked = match self.draft() {
-            Draft::Draft4 => jsonschema::draft4::meta::validate(root),
-            Draft::Draft6 => jsonschema::draft6::meta::validate(root),
-            Draft::Draft201909 => jsonschema::draft201909::meta::validate(root),
-            Draft::Draft202012 => jsonschema::draft202012::meta::validate(root),
-            _ => jsonschema::draft7::meta::validate(root),
-        };
-        checked.map_err(|error| SchemaError::new(format!("#{}: {error}", error.instance_path())))?;
-        self.documents.check_references()
+    pub(crate) fn validate(&self, budget: &Budget) -> Result<(), SchemaError> {
+        validity::check(self.documents.root(Dialect::Draft7), self.dialect(), budget)
     }
 
     pub(crate) fn encode(&self, record: &Value) -> Result<Vec<u8>, SchemaError> {
         let validator = self.validator.get_or_init(|| {
-            let options = jsonschema::options().with_draft(self.draft()).with_base_uri("registry://subjects/");
+            let options =
+                jsonschema::options().with_draft(self.dialect().draft()).with_base_uri("registry://subjects/");
             let options = options.with_retriever(ReferenceRetriever(self.documents.clone()));
-            options.build(self.documents.root().value).map_err(SchemaError::new)
+            options.build(&self.documents.values[0]).map_err(SchemaError::new)
         });
         let checked = validator.as_ref().map_err(Clone::clone)?.validate(record);
         checked.map_err(|error| SchemaError::new(format!("#{}: {}", error.instance_path(), error.masked())))?;
@@ -75,7 +70,7 @@ struct ReferenceRetriever(Arc<Documents>);
 
 impl Retrieve for ReferenceRetriever {
     fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn Error + Send + Sync>> {
-        Ok(self.0.resource(uri.as_str()).ok_or("it is not among the schema's references")?.value.clone())
+        Ok(self.0.resource(uri.as_str()).ok_or("it is not among the schema's references")?.clone())
     }
 }
 

@@ -6,7 +6,7 @@ use std::fmt;
 use serde_json::Value;
 
 use super::compatibility::Problems;
-use super::documents::Node;
+use super::node::Node;
 use crate::Incompatibility;
 
 /// A set of JSON's types. Integers and other numbers count as two.
@@ -23,13 +23,13 @@ impl Types {
     pub(super) const ARRAY: Self = Self(1 << 5);
     pub(super) const OBJECT: Self = Self(1 << 6);
 
-    pub(super) fn of_schema(schema: &Value) -> Self {
+    pub(super) fn of_schema(schema: Node<'_>) -> Self {
         let named = |name: &Value| match TYPE_NAMES.iter().position(|known| name == known) {
             _ if name == "number" => Self::NUMBER.0,
             index => index.map_or(0, |index| 1 << index),
         };
-        let declared = match &schema["type"] {
-            _ if *schema == false => 0,
+        let declared = match schema.keyword("type") {
+            _ if *schema.value == false => 0,
             Value::Null => Self::ALL.0,
             Value::Array(names) => names.iter().fold(0, |types, name| types | named(name)),
             name => named(name),
@@ -72,16 +72,13 @@ impl fmt::Display for Types {
 }
 
 /// Keywords for the smallest and the largest size, and the type that they apply to.
-const SIZES: [(&str, &str, Types); 4] = [
+const SIZES: [(&str, &str, Types); 3] = [
     ("minLength", "maxLength", Types::STRING),
     ("minItems", "maxItems", Types::ARRAY),
-    ("minContains", "maxContains", Types::ARRAY),
     ("minProperties", "maxProperties", Types::OBJECT),
 ];
-/// The other keywords that restrict values, apart from `$ref`, `allOf`, `anyOf` and `oneOf`.
-const ASSERTIONS: [&str; 27] = [
-    "$dynamicRef",
-    "$recursiveRef",
+/// The other keywords that restrict values, apart from references, `allOf`, `anyOf` and `oneOf`.
+const ASSERTIONS: [&str; 25] = [
     "additionalProperties",
     "const",
     "contains",
@@ -109,81 +106,126 @@ const ASSERTIONS: [&str; 27] = [
     "uniqueItems",
 ];
 
+pub(super) fn assertions() -> impl Iterator<Item = &'static str> {
+    ASSERTIONS.into_iter().chain(SIZES.into_iter().flat_map(|(min, max, _)| [min, max]))
+}
+
 pub(super) fn has_assertions(node: Node<'_>) -> bool {
-    let mut keywords = ASSERTIONS.into_iter().chain(SIZES.into_iter().flat_map(|(min, max, _)| [min, max]));
-    *node.value == false || has_unknown_target(node) || keywords.any(|keyword| node.value.get(keyword).is_some())
+    *node.value == false || node.value.is_object() && assertions().any(|keyword| node.get(keyword).is_some())
 }
 
-fn has_unknown_target(node: Node<'_>) -> bool {
-    node.value["$ref"].is_string() && node.target().is_none()
+fn listed_values(schema: Node<'_>) -> Option<&[Value]> {
+    schema.get("const").map(std::slice::from_ref).or(schema.keyword("enum").as_array().map(Vec::as_slice))
 }
 
-pub(super) fn listed_values(schema: &Value) -> Option<&[Value]> {
-    schema.get("const").map(std::slice::from_ref).or(schema["enum"].as_array().map(Vec::as_slice))
+/// Work (steps) for hashing, comparing or printing a value.
+pub(super) fn weight(value: &Value) -> usize {
+    1 + match value {
+        Value::String(text) => text.len() / 32,
+        Value::Array(items) => items.iter().map(weight).sum(),
+        Value::Object(entries) => entries.iter().map(|(key, entry)| key.len() / 32 + weight(entry)).sum(),
+        _ => 0,
+    }
+}
+
+/// Work that [`compare`] has with the large values of one side.
+pub(super) fn steps(schema: Node<'_>) -> usize {
+    ["const", "enum", "pattern", "uniqueItems"].into_iter().map(|keyword| weight(schema.keyword(keyword))).sum()
 }
 
 /// Compares the keywords that apply to `types`.
 pub(super) fn compare(reader: Node<'_>, writer: Node<'_>, types: Types, path: &str) -> Problems {
-    let (own, written) = (reader.value, writer.value);
-    let differs = |keyword: &str| own.get(keyword).is_some_and(|value| *value != written[keyword]);
+    let differs = |keyword: &str| reader.get(keyword).is_some_and(|value| value != writer.keyword(keyword));
     let mut stricter = vec![
         ("pattern", types.has(Types::STRING) && differs("pattern")),
-        ("uniqueItems", types.has(Types::ARRAY) && own["uniqueItems"] == true && differs("uniqueItems")),
-        ("multipleOf", types.has(Types::NUMBER) && !is_multiple(&written["multipleOf"], &own["multipleOf"])),
-        ("$ref", has_unknown_target(reader) && differs("$ref")),
-        ("$dynamicRef", differs("$dynamicRef")),
-        ("$recursiveRef", differs("$recursiveRef")),
+        ("uniqueItems", types.has(Types::ARRAY) && *reader.keyword("uniqueItems") == true && differs("uniqueItems")),
+        (
+            "multipleOf",
+            types.has(Types::NUMBER) && !is_multiple(writer.keyword("multipleOf"), reader.keyword("multipleOf")),
+        ),
     ];
     for (min, max, _) in SIZES.into_iter().filter(|(_, _, sized)| types.has(*sized)) {
-        let least = if min == "minContains" { 1.0 } else { 0.0 };
-        stricter.push((min, own[min].as_f64().unwrap_or(least) > written[min].as_f64().unwrap_or(least)));
-        stricter.push((max, own[max].as_f64().unwrap_or(f64::MAX) < written[max].as_f64().unwrap_or(f64::MAX)));
+        let sizes =
+            |keyword, otherwise| [reader, writer].map(|node| node.keyword(keyword).as_f64().unwrap_or(otherwise));
+        let ([least, written_least], [most, written_most]) = (sizes(min, 0.0), sizes(max, f64::MAX));
+        stricter.extend([(min, least > written_least), (max, most < written_most)]);
     }
     if types.has(Types::NUMBER) {
-        for (keywords, sign) in [(["minimum", "exclusiveMinimum"], 1.0), (["maximum", "exclusiveMaximum"], -1.0)] {
-            let needed = bound(own, keywords, sign);
-            stricter.push((keywords[usize::from(needed.1)], needed > bound(written, keywords, sign)));
+        for (keywords, sign) in [(["minimum", "exclusiveMinimum"], 1), (["maximum", "exclusiveMaximum"], -1)] {
+            let needed = bound(reader, keywords, sign);
+            stricter.push((keywords[usize::from(needed.1)], needed > bound(writer, keywords, sign)));
         }
     }
     let problem = |keyword: &str| {
-        let written = written.get(keyword).map_or_else(|| "none".to_owned(), Value::to_string);
-        Incompatibility::new(
-            &format!("{path}/{keyword}"),
-            format!("the reader has {}, the writer {written}", own[keyword]),
-        )
+        let written = match writer.get(keyword) {
+            Some(value) if value.is_number() || value.is_boolean() || keyword == "pattern" => value.to_string(),
+            _ => "none".to_owned(),
+        };
+        let reason = format!("the reader has {}, the writer {written}", reader.keyword(keyword));
+        Incompatibility::new(&format!("{path}/{keyword}"), reason)
     };
     let limits = stricter.into_iter().filter(|(_, is_stricter)| *is_stricter).map(|(keyword, _)| problem(keyword));
-    limits.chain(compare_listed(own, written, types, path)).collect()
+    let lists =
+        ["const", "enum"].into_iter().filter_map(|keyword| compare_listed(reader, writer, keyword, types, path));
+    limits.chain(lists).collect()
 }
 
-/// A limit of numbers and whether it is exclusive. With `sign`, a greater result is stricter.
-fn bound(schema: &Value, [inclusive, exclusive]: [&str; 2], sign: f64) -> (f64, bool) {
-    let limit = |keyword: &str| schema[keyword].as_f64().map(|limit| limit * sign);
+/// A limit of numbers and whether it is exclusive. With `sign`, a greater result is stricter. The limit is a float and, for integers
+/// that a float cannot tell apart, the difference to it.
+fn bound(schema: Node<'_>, [inclusive, exclusive]: [&str; 2], sign: i8) -> ((f64, i128), bool) {
+    let limit = |keyword: &str| {
+        let number = schema.keyword(keyword).as_number()?;
+        let float = number.as_f64()?;
+        let difference = number.as_i128().map_or(0, |integer| integer - float as i128);
+        Some((float * f64::from(sign), difference * i128::from(sign)))
+    };
     // In draft 4 the exclusive keyword is a boolean.
-    let first = (limit(inclusive).unwrap_or(f64::MIN), schema[exclusive] == true);
+    let first = limit(inclusive).map_or(((f64::MIN, 0), false), |limit| (limit, *schema.keyword(exclusive) == true));
     limit(exclusive).map(|limit| (limit, true)).filter(|second| *second > first).unwrap_or(first)
 }
 
 fn is_multiple(written: &Value, needed: &Value) -> bool {
-    let Some(needed) = needed.as_f64() else { return true };
-    written
-        .as_f64()
-        .map(|written| written / needed)
-        .is_some_and(|times| times > 0.5 && (times - times.round()).abs() < 1e-9)
+    let Some((divisor, needed_exponent)) = decimal(needed) else { return true };
+    let Some((digits, exponent)) = decimal(written) else { return false };
+    match u32::try_from(needed_exponent - exponent) {
+        Ok(shift) => {
+            10u128.checked_pow(shift).and_then(|power| power.checked_mul(divisor)).is_some_and(|all| digits % all == 0)
+        }
+        // A divisor has fewer than 64 factors of 2 or 5.
+        Err(_) => (0..(exponent - needed_exponent).min(64)).fold(digits, |rest, _| rest * 10 % divisor) == 0,
+    }
 }
 
-fn compare_listed(reader: &Value, writer: &Value, types: Types, path: &str) -> Option<Incompatibility> {
-    let accepted: HashSet<_> = listed_values(reader)?.iter().collect();
+/// The digits of a positive number, and the power of ten by which they are multiplied.
+fn decimal(number: &Value) -> Option<(u128, i32)> {
+    let float = number.as_f64().filter(|float| *float > 0.0)?;
+    let text = number.as_u64().map_or_else(|| format!("{float:e}"), |integer| format!("{integer}e0"));
+    let (digits, exponent) = text.split_once('e')?;
+    let places = digits.split_once('.').map_or(0, |(_, fraction)| fraction.len() as i32);
+    Some((digits.replace('.', "").parse().ok()?, exponent.parse::<i32>().ok()? - places))
+}
+
+fn compare_listed(
+    reader: Node<'_>,
+    writer: Node<'_>,
+    keyword: &str,
+    types: Types,
+    path: &str,
+) -> Option<Incompatibility> {
+    let listed = reader.get(keyword)?;
+    let accepted: HashSet<_> =
+        if keyword == "const" { HashSet::from([listed]) } else { listed.as_array()?.iter().collect() };
     let reason = match listed_values(writer) {
         None => "the reader accepts only listed values, and the writer has no list".to_owned(),
         Some(written) => {
-            let missing =
-                written.iter().find(|value| types.has(Types::of_value(value)) && !accepted.contains(value))?;
+            // A writer with both keywords allows only what is in both.
+            let is_allowed = |value| {
+                writer.get("const").and(writer.get("enum")).is_none() || writer.items_of("enum").contains(value)
+            };
+            let mut written = written.iter().filter(|value| types.has(Types::of_value(value)));
+            let missing = written.find(|value| !accepted.contains(value) && is_allowed(*value))?;
             format!("the reader lacks the writer's value {missing}")
         }
     };
-    Some(Incompatibility::new(
-        &format!("{path}/{}", if reader.get("const").is_some() { "const" } else { "enum" }),
-        reason,
-    ))
+    Some(Incompatibility::new(&format!("{path}/{keyword}"), reason))
 }

@@ -6,28 +6,42 @@ use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::ProtobufSchema;
 use super::printer::{declared_oneof, type_name};
-use crate::{Incompatibility, MAX_INCOMPATIBILITIES};
+use crate::{Budget, Incompatibility, MAX_INCOMPATIBILITIES, SchemaError};
 
-pub(crate) fn compare(reader: &ProtobufSchema, writer: &ProtobufSchema) -> Vec<Incompatibility> {
+/// Work for a field or a nested message (steps), and memory for a pair of messages (bytes), both without their names.
+const MEMBER_STEPS: usize = 15;
+const PAIR_BYTES: usize = 256;
+
+pub(crate) fn compare(
+    reader: &ProtobufSchema,
+    writer: &ProtobufSchema,
+    budget: &Budget,
+) -> Result<Vec<Incompatibility>, SchemaError> {
     let (own, written) = (reader.file.package_name(), writer.file.package_name());
     if own != written {
-        return vec![Incompatibility::new("package", format!("the writer has {written:?}, the reader {own:?}"))];
+        return Ok(vec![Incompatibility::new("package", format!("the writer has {written:?}, the reader {own:?}"))]);
     }
+    let name_bytes = reader.longest_name + writer.longest_name;
     let (mut problems, mut seen) = (Vec::new(), HashSet::new());
     let by_name =
         |written: MessageDescriptor| (reader.file.parent_pool().get_message_by_name(written.full_name()), written);
     let mut pending: VecDeque<_> = writer.file.messages().map(by_name).collect();
-    while let Some((own, written)) = pending.pop_front() {
+    while problems.len() < MAX_INCOMPATIBILITIES
+        && let Some((own, written)) = pending.pop_front()
+    {
+        budget.spend(MEMBER_STEPS + name_bytes / 32)?;
         let Some(own) = own else {
             problems.push(Incompatibility::new(written.full_name(), "the reader lacks this message"));
             continue;
         };
-        if problems.len() >= MAX_INCOMPATIBILITIES
-            || !seen.insert([&own, &written].map(|message| message.full_name().to_owned()))
-        {
+        if !seen.insert([&own, &written].map(|message| message.full_name().to_owned())) {
             continue;
         }
+        // Messages with one short name can meet in every combination.
+        let members = own.fields().len() + written.fields().len() + written.child_messages().len();
+        budget.spend(members * (MEMBER_STEPS + name_bytes / 32))?;
         problems.extend(compare_messages(&own, &written));
+        let before = pending.len();
         pending.extend(
             written
                 .child_messages()
@@ -38,8 +52,9 @@ pub(crate) fn compare(reader: &ProtobufSchema, writer: &ProtobufSchema) -> Vec<I
         let kinds = written.fields().filter_map(|field| Some((own.get_field(field.number())?.kind(), field.kind())));
         let shared = kinds.filter(|(own, written)| encoding(own) == encoding(written));
         pending.extend(shared.filter_map(|(own, written)| Some((message_of(&own), message_of(&written)?))));
+        budget.reserve((1 + pending.len() - before) * PAIR_BYTES + name_bytes)?;
     }
-    problems
+    Ok(problems)
 }
 
 /// The message in a field, or in the values of its map.
@@ -54,7 +69,9 @@ fn message_of(kind: &Kind) -> Option<MessageDescriptor> {
 
 fn compare_messages(reader: &MessageDescriptor, writer: &MessageDescriptor) -> Vec<Incompatibility> {
     let mut problems = Vec::new();
-    let mut report = |path: &str, reason: &str| problems.push(Incompatibility::new(path, reason));
+    let mut report = |path: &str, reason: &str| {
+        problems.extend((problems.len() < MAX_INCOMPATIBILITIES).then(|| Incompatibility::new(path, reason)));
+    };
     let is_required = |field: &FieldDescriptor| field.cardinality() == Cardinality::Required;
     for own in reader.fields() {
         let written = writer.get_field(own.number());

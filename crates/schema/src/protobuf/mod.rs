@@ -1,58 +1,92 @@
 //! Protobuf schemas: proto2 and proto3, as text or as a serialized descriptor.
 
+mod adaptation;
 mod compatibility;
+mod cost;
+mod indexes;
 mod known_files;
+mod lexer;
+mod linker;
+mod parser;
 mod printer;
 mod records;
 mod source;
+#[cfg(test)]
+mod tests;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use prost_reflect::FileDescriptor;
-use protox::Compiler;
 
-use crate::{ReferencedText, SchemaError};
+use crate::{Budget, ReferencedText, SchemaError};
 pub(crate) use compatibility::compare;
-use source::{CustomOptions, MAIN_FILE, SchemaFiles};
+use indexes::Numbering;
+use linker::{Fidelity, LinkedFile, link};
+use source::Header;
+
+/// The name that Confluent's registry gives a schema's own file.
+const MAIN_FILE: &str = "default";
+const MAX_FIELD_NUMBER: i32 = (1 << 29) - 1;
 
 pub(crate) struct ProtobufSchema {
     /// As it was given, with its comments; for a serialized descriptor the normalized text.
     pub(crate) text: String,
     pub(crate) normalized: String,
+    pub(crate) normalized_without_meta: Option<String>,
+    /// Why `protoc` would refuse the schema.
+    pub(crate) defect: Option<SchemaError>,
     file: FileDescriptor,
+    header: Header,
+    numbering: Numbering,
+    longest_name: usize,
 }
 
 impl ProtobufSchema {
-    pub(crate) fn parse(text: &str, references: &[ReferencedText]) -> Result<Self, SchemaError> {
-        let file = match compile(text, references, CustomOptions::Checked) {
-            Ok(file) => file,
-            Err(error) if source::descriptor_bytes(text).is_some() => return Err(error),
-            // Other registries accept options whose definitions are not imported. Printing would lose them.
-            Err(error) => {
-                let file = compile(text, references, CustomOptions::Ignored).map_err(|_| error)?;
-                return Ok(Self { text: text.to_owned(), normalized: text.to_owned(), file });
-            }
-        };
-        let normalized = printer::print(&file);
-        match source::descriptor_bytes(text) {
-            // A descriptor can hold what no text can, and the text is what gets stored.
-            Some(_) => Self::parse(&normalized, references),
-            None => Ok(Self { text: text.to_owned(), normalized, file }),
+    pub(crate) fn parse(text: &str, references: &[ReferencedText], budget: &Budget) -> Result<Self, SchemaError> {
+        if source::descriptor_bytes(text).is_none() {
+            return Self::parse_text(text, references, budget);
         }
+        // A descriptor can hold what no text can, and the text is what gets stored.
+        let print = |fidelity| {
+            budget.temporarily(|| {
+                let linked = link(text, references, fidelity, budget)?;
+                Ok::<_, SchemaError>((printer::print(&linked, budget)?, linked.lacks_meta_import))
+            })
+        };
+        let (printed, lacks_meta_import) = print(Fidelity::Complete)?;
+        let without_meta = || {
+            let (printed, _) = print(Fidelity::WithoutCustomOptions)?;
+            budget.temporarily(|| Self::parse_text(&printed, references, budget).map(|schema| schema.normalized))
+        };
+        let normalized_without_meta = lacks_meta_import.then(without_meta).transpose()?;
+        Ok(Self { normalized_without_meta, ..Self::parse_text(&printed, references, budget)? })
+    }
+
+    fn parse_text(text: &str, references: &[ReferencedText], budget: &Budget) -> Result<Self, SchemaError> {
+        budget.reserve(2 * text.len())?;
+        let linked = link(text, references, Fidelity::Complete, budget)?;
+        // Printing would lose what the pool did not get.
+        let normalized = if linked.is_complete { printer::print(&linked, budget)? } else { text.to_owned() };
+        // The printer's text usually stands for a descriptor, as the serializer for Python sends it.
+        let numbering = match linked.declares_map_entries || linked.is_complete && normalized == text {
+            true => Numbering::Descriptor,
+            false => Numbering::Declared,
+        };
+        let LinkedFile { file, header, defect, longest_name, .. } = linked;
+        let text = text.to_owned();
+        Ok(Self { text, normalized, normalized_without_meta: None, defect, file, header, numbering, longest_name })
     }
 
     pub(crate) fn serialized(&self) -> String {
         let mut descriptor = source::dynamic_descriptor(&self.file.encode_to_vec()).expect("the pool has encoded it");
-        descriptor.clear_field_by_name("source_code_info");
+        self.header.write_to(&mut descriptor);
         BASE64_STANDARD.encode(prost::Message::encode_to_vec(&descriptor))
     }
 }
 
-fn compile(text: &str, references: &[ReferencedText], options: CustomOptions) -> Result<FileDescriptor, SchemaError> {
-    let mut compiler = Compiler::with_file_resolver(SchemaFiles::new(text, references, options));
-    // The debug form has line and column.
-    compiler
-        .open_file(MAIN_FILE)
-        .map_err(|error| SchemaError::new(format!("{error:?}").replacen("default:", "line ", 1)))?;
-    Ok(compiler.descriptor_pool().get_file_by_name(MAIN_FILE).expect("the file was compiled just now"))
+/// A field's name in JSON, unless it has `json_name`.
+fn camel_case(name: &str) -> String {
+    let after_underscore = std::iter::once(false).chain(name.chars().map(|character| character == '_'));
+    let letters = name.chars().zip(after_underscore).filter(|(character, _)| *character != '_');
+    letters.map(|(character, is_first)| if is_first { character.to_ascii_uppercase() } else { character }).collect()
 }

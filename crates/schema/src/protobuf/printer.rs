@@ -4,20 +4,23 @@
 
 use std::collections::HashSet;
 
-use prost_reflect::prost_types::FieldDescriptorProto;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
+use prost_reflect::prost_types::{FieldDescriptorProto, FileDescriptorProto};
 use prost_reflect::{
     DynamicMessage, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor,
     OneofDescriptor, ServiceDescriptor, Syntax, Value,
 };
 
-use super::source::MAX_DEPTH;
+use super::linker::LinkedFile;
+use super::{MAX_FIELD_NUMBER, camel_case};
+use crate::limits::MAX_PROTOBUF_DEPTH;
+use crate::{Budget, SchemaError};
 
-const MAX_FIELD_NUMBER: u32 = (1 << 29) - 1;
-
-pub(super) fn print(file: &FileDescriptor) -> String {
-    let mut printer = Printer { out: String::new(), depth: 0, syntax: file.syntax(), groups: HashSet::new() };
-    printer.file(file);
+pub(super) fn print(linked: &LinkedFile, budget: &Budget) -> Result<String, SchemaError> {
+    let header = &linked.header.0;
+    let syntax = if header.syntax() == "proto3" { Syntax::Proto3 } else { Syntax::Proto2 };
+    let mut printer = Printer { out: Ok(String::new()), depth: 0, syntax, groups: HashSet::new(), budget };
+    printer.file(&linked.file, header);
     printer.out
 }
 
@@ -47,17 +50,23 @@ fn named_type(kind: &Kind) -> String {
     }
 }
 
-struct Printer {
-    out: String,
+struct Printer<'a> {
+    out: Result<String, SchemaError>,
+    budget: &'a Budget,
     depth: usize,
     syntax: Syntax,
     /// Groups that are printed.
     groups: HashSet<String>,
 }
 
-impl Printer {
+impl Printer<'_> {
     fn line(&mut self, line: impl AsRef<str>) {
-        self.out.extend(["  ".repeat(self.depth).as_str(), line.as_ref(), "\n"]);
+        let Ok(out) = &mut self.out else { return };
+        let bytes = 2 * self.depth + line.as_ref().len();
+        match self.budget.spend(10 + bytes / 32).and_then(|()| self.budget.reserve(3 * bytes)) {
+            Ok(()) => out.extend(["  ".repeat(self.depth).as_str(), line.as_ref(), "\n"]),
+            Err(error) => self.out = Err(error),
+        }
     }
 
     fn block(&mut self, head: String, options: Option<DynamicMessage>, body: impl FnOnce(&mut Self)) {
@@ -76,16 +85,16 @@ impl Printer {
         assignments(options).into_iter().for_each(|option| self.line(format!("option {option};")));
     }
 
-    fn file(&mut self, file: &FileDescriptor) {
+    fn file(&mut self, file: &FileDescriptor, header: &FileDescriptorProto) {
         self.line(format!("syntax = \"proto{}\";", if self.syntax == Syntax::Proto3 { 3 } else { 2 }));
         if !file.package_name().is_empty() {
             self.line(format!("package {};", file.package_name()));
         }
-        let proto = file.file_descriptor_proto();
-        let mut imports: Vec<_> = proto.dependency.iter().zip(0..).collect();
+        let public: HashSet<_> = header.public_dependency.iter().collect();
+        let mut imports: Vec<_> = header.dependency.iter().zip(0..).collect();
         imports.sort();
         for (name, index) in imports {
-            let public = if proto.public_dependency.contains(&index) { "public " } else { "" };
+            let public = if public.contains(&index) { "public " } else { "" };
             self.line(format!("import {public}{};", quoted(name)));
         }
         self.options(&file.options());
@@ -103,7 +112,7 @@ impl Printer {
     }
 
     fn members(&mut self, message: &MessageDescriptor) {
-        let last = |end: u32| end.saturating_sub(1).min(MAX_FIELD_NUMBER);
+        let last = |end: u32| end.saturating_sub(1).min(MAX_FIELD_NUMBER as u32);
         message
             .reserved_ranges()
             .for_each(|range| self.line(format!("reserved {} to {};", range.start, last(range.end))));
@@ -166,7 +175,7 @@ impl Printer {
             // Only once: in a forged descriptor, a group may contain itself.
             Kind::Message(group)
                 if field.r#type() == Type::Group
-                    && self.depth < MAX_DEPTH
+                    && self.depth < MAX_PROTOBUF_DEPTH
                     && self.groups.insert(group.full_name().to_owned()) =>
             {
                 self.block(format!("{label}group {} {end}", group.name()), Some(group.options()), |printer| {
@@ -277,11 +286,4 @@ fn quoted(text: &str) -> String {
         _ => character.to_string(),
     });
     format!("\"{}\"", escaped.collect::<String>())
-}
-
-/// A field's name in JSON, unless it has `json_name`.
-fn camel_case(name: &str) -> String {
-    let after_underscore = std::iter::once(false).chain(name.chars().map(|character| character == '_'));
-    let letters = name.chars().zip(after_underscore).filter(|(character, _)| *character != '_');
-    letters.map(|(character, is_first)| if is_first { character.to_ascii_uppercase() } else { character }).collect()
 }

@@ -1,8 +1,7 @@
 //! Protobuf records as JSON, by Protobuf's own mapping. A record begins with the indexes of its message in the file.
 
 use prost::Message;
-use prost::encoding::{decode_varint, encode_varint};
-use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage, SerializeOptions};
+use prost_reflect::{DynamicMessage, ReflectMessage, SerializeOptions};
 use serde_json::Value;
 
 use super::ProtobufSchema;
@@ -20,23 +19,16 @@ impl ProtobufSchema {
                 .get_message_by_name(&format!("{}.{name}", self.file.package_name()))
                 .or_else(|| pool.get_message_by_name(name)),
         };
-        let message = message.filter(|message| message.parent_file() == self.file);
+        let message = message.filter(|message| message.parent_file() == self.file && !message.is_map_entry());
         let message = message
             .ok_or_else(|| SchemaError::new(format!("the schema has no message {}", name.unwrap_or_default())))?;
-        // A path alternates between the numbers of a descriptor's fields and indexes.
-        let indexes: Vec<_> = message.path().iter().skip(1).step_by(2).map(|index| *index as u64).collect();
-        let indexes = if indexes == [0] { &[][..] } else { &indexes };
-        let mut bytes = Vec::new();
-        [indexes.len() as u64].iter().chain(indexes).for_each(|number| encode_varint(number << 1, &mut bytes));
+        let mut bytes = self.encode_indexes(&message);
         bytes.extend(DynamicMessage::deserialize(message, record).map_err(SchemaError::new)?.encode_to_vec());
         Ok(bytes)
     }
 
-    pub(crate) fn decode(&self, mut bytes: &[u8]) -> Result<Value, SchemaError> {
-        let message = self
-            .take_message(&mut bytes)
-            .ok_or_else(|| SchemaError::new("the record names no message of its schema"))?;
-        let message = DynamicMessage::decode(message, bytes).map_err(SchemaError::new)?;
+    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Value, SchemaError> {
+        let message = self.decode_message(bytes)?;
         let options = SerializeOptions::new().use_proto_field_name(true);
         if self.is_too_deep(&message, 0) {
             return Err(SchemaError::new(format!("the record has more than {MAX_DEPTH} levels")));
@@ -65,13 +57,5 @@ impl ProtobufSchema {
         let (url, bytes) = (message.get_field_by_number(1)?, message.get_field_by_number(2)?);
         let inner = self.file.parent_pool().get_message_by_name(url.as_str()?.rsplit('/').next()?)?;
         DynamicMessage::decode(inner, bytes.as_bytes()?.clone()).ok()
-    }
-
-    /// The number of indexes and the indexes are zigzag varints. No index means the first message.
-    fn take_message(&self, bytes: &mut &[u8]) -> Option<MessageDescriptor> {
-        let mut next = || usize::try_from(decode_varint(bytes).ok()? >> 1).ok();
-        let count = next()?;
-        let outermost = self.file.messages().nth(if count == 0 { 0 } else { next()? })?;
-        (1..count).try_fold(outermost, |message, _| message.child_messages().nth(next()?))
     }
 }

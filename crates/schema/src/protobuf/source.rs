@@ -1,64 +1,149 @@
-//! The files that the Protobuf compiler may open: the schema, its references, and well-known files. Never the file system.
-
-use std::collections::HashMap;
+//! The files that a schema can import: its references and well-known files. Never the file system.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use prost::Message;
-use prost_reflect::prost_types::{FileDescriptorProto, UninterpretedOption};
-use prost_reflect::{DynamicMessage, ReflectMessage, Value};
-use protox::Error;
-use protox::file::{File, FileResolver, GoogleFileResolver};
+use prost::encoding::{WireType, decode_key, decode_varint};
+use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
+use prost_reflect::{DescriptorError, DescriptorPool, DynamicMessage, ReflectMessage, Value};
 
-use super::known_files;
-use crate::ReferencedText;
+use super::{known_files, parser};
+use crate::{Budget, SchemaError};
 
-/// The name that Confluent's registry gives a schema's own file.
-pub(super) const MAIN_FILE: &str = "default";
-/// The parser has no limit for nested brackets. `protoc` allows 32 levels of messages.
-pub(super) const MAX_DEPTH: usize = 48;
+/// The number of Confluent's extensions of options, such as `confluent.field_meta`.
+pub(super) const META_NUMBER: u32 = 1088;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum CustomOptions {
-    Checked,
-    Ignored,
+/// A file before its names and options are resolved.
+#[derive(Default)]
+pub(super) struct SourceFile {
+    pub(super) descriptor: FileDescriptorProto,
+    /// The same if it came in serialized form. Only this has its custom options.
+    pub(super) serialized: Option<DynamicMessage>,
+    /// The size of all options.
+    pub(super) option_tokens: usize,
+    /// Whether it has options of `confluent/meta.proto`.
+    pub(super) uses_meta: bool,
+    /// Why `protoc` would refuse a file that is usable.
+    pub(super) defect: Option<SchemaError>,
+    /// What the budget gets back when this is dropped.
+    pub(super) reserved_bytes: usize,
 }
 
-pub(super) struct SchemaFiles(HashMap<String, String>, CustomOptions);
-
-impl SchemaFiles {
-    pub(super) fn new(text: &str, references: &[ReferencedText], options: CustomOptions) -> Self {
-        let referenced = references.iter().map(|reference| (reference.name.clone(), reference.text.clone()));
-        Self(referenced.chain([(MAIN_FILE.to_owned(), text.to_owned())]).collect(), options)
-    }
-}
-
-impl FileResolver for SchemaFiles {
-    fn open_file(&self, name: &str) -> Result<File, Error> {
-        let Some(text) = self.0.get(name) else {
-            return match known_files::text(name) {
-                Some(text) => File::from_source(name, &text),
-                None => GoogleFileResolver::new().open_file(name),
-            };
-        };
+impl SourceFile {
+    pub(super) fn parse(name: &str, text: &str, budget: &Budget) -> Result<Self, SchemaError> {
+        budget.spend(text.len() / 32)?;
         match descriptor_bytes(text) {
-            Some(bytes) => open_descriptor(name, &bytes),
-            None if depth_of(text) > MAX_DEPTH => {
-                Err(Error::new(format!("brackets are nested deeper than {MAX_DEPTH} levels")))
-            }
-            None if self.1 == CustomOptions::Ignored => {
-                let mut descriptor = File::from_source(name, text)?.file_descriptor_proto().transcode_to_dynamic();
-                remove_custom_options(&mut descriptor);
-                descriptor.transcode_to().map(File::from_file_descriptor_proto).map_err(Error::new)
-            }
-            None => File::from_source(name, text),
+            Some(bytes) => Self::decode(name, &bytes, budget),
+            None => parser::parse(name, text, budget),
         }
     }
+
+    pub(super) fn well_known(name: &str, budget: &Budget) -> Result<Option<Self>, SchemaError> {
+        if let Some(text) = known_files::text(name) {
+            return parser::parse(name, &text, budget).map(Some);
+        }
+        let file = DescriptorPool::global().get_file_by_name(name).filter(|_| name.starts_with("google/protobuf/"));
+        let descriptor =
+            file.map(|file| FileDescriptorProto { source_code_info: None, ..file.file_descriptor_proto().clone() });
+        Ok(descriptor.map(|descriptor| Self { descriptor, ..Self::default() }))
+    }
+
+    fn decode(name: &str, bytes: &[u8], budget: &Budget) -> Result<Self, SchemaError> {
+        let reserved_bytes = decoded_size(bytes, 0) + 4 * bytes.len();
+        budget.spend(reserved_bytes / 50)?;
+        budget.reserve(reserved_bytes)?;
+        let invalid =
+            |_| SchemaError::new("it is neither the text of a .proto file nor a FileDescriptorProto in base64");
+        let mut serialized = dynamic_descriptor(bytes).map_err(invalid)?;
+        serialized.clear_field_by_name("source_code_info");
+        serialized.set_field_by_name("name", Value::String(name.to_owned()));
+        let mut file =
+            Self { descriptor: serialized.transcode_to().map_err(invalid)?, reserved_bytes, ..Self::default() };
+        if file.descriptor.syntax() == "editions" {
+            return Err(SchemaError::new(parser::NO_EDITIONS));
+        }
+        file.inspect_options(&serialized)?;
+        Ok(Self { serialized: Some(serialized), ..file })
+    }
+
+    fn inspect_options(&mut self, message: &DynamicMessage) -> Result<(), SchemaError> {
+        for (field, value) in message.fields() {
+            // Such options are text, which would reach a parser without the limit of depth.
+            if field.name() == "uninterpreted_option" {
+                return Err(SchemaError::new(
+                    "the descriptor has uninterpreted options; send the text of the .proto file",
+                ));
+            }
+            for inner in value.as_list().unwrap_or(std::slice::from_ref(value)).iter().filter_map(Value::as_message) {
+                if field.name() == "options" {
+                    self.option_tokens += inner.encoded_len().div_ceil(2);
+                    self.uses_meta |= inner.unknown_fields().any(|option| option.number() == META_NUMBER);
+                }
+                self.inspect_options(inner)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn add_to(self, pool: &mut DescriptorPool) -> Result<(), DescriptorError> {
+        let Some(mut serialized) = self.serialized else { return pool.add_file_descriptor_proto(self.descriptor) };
+        Header::of(&self.descriptor).write_to(&mut serialized);
+        copy_json_names(&self.descriptor.message_type, &mut serialized, "message_type");
+        pool.decode_file_descriptor_proto(serialized.encode_to_vec().as_slice())
+    }
+}
+
+/// A file's syntax and imports. The pool may be given others than those that the file declares.
+pub(super) struct Header(pub(super) FileDescriptorProto);
+
+impl Header {
+    pub(super) fn of(file: &FileDescriptorProto) -> Self {
+        Self(FileDescriptorProto {
+            syntax: file.syntax.clone().filter(|syntax| !syntax.is_empty()),
+            dependency: file.dependency.clone(),
+            public_dependency: file.public_dependency.clone(),
+            weak_dependency: file.weak_dependency.clone(),
+            ..Default::default()
+        })
+    }
+
+    pub(super) fn write_to(&self, file: &mut DynamicMessage) {
+        for name in ["syntax", "dependency", "public_dependency", "weak_dependency"] {
+            file.clear_field_by_name(name);
+        }
+        file.transcode_from(&self.0).expect("both are file descriptors");
+    }
+}
+
+fn copy_json_names(messages: &[DescriptorProto], parent: &mut DynamicMessage, list: &str) {
+    for (message, target) in messages.iter().zip(messages_in(parent, list)) {
+        for (field, target) in message.field.iter().zip(messages_in(target, "field")) {
+            if let Some(name) = &field.json_name {
+                target.set_field_by_name("json_name", Value::String(name.clone()));
+            }
+        }
+        copy_json_names(&message.nested_type, target, "nested_type");
+    }
+}
+
+fn messages_in<'a>(
+    parent: &'a mut DynamicMessage,
+    list: &str,
+) -> impl Iterator<Item = &'a mut DynamicMessage> + use<'a> {
+    parent
+        .get_field_by_name_mut(list)
+        .and_then(Value::as_list_mut)
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_message_mut)
 }
 
 /// No `.proto` text is valid base64: each statement ends with a semicolon or a brace.
 pub(super) fn descriptor_bytes(text: &str) -> Option<Vec<u8>> {
-    BASE64_STANDARD.decode(text.trim()).ok()
+    // Tools wrap base64 into lines.
+    let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=\r\n".contains(&byte);
+    let text = Some(text.trim()).filter(|text| text.bytes().all(is_base64))?;
+    BASE64_STANDARD.decode(text.replace(['\r', '\n'], "")).ok()
 }
 
 /// Unlike `FileDescriptorProto`, a dynamic message keeps custom options.
@@ -66,69 +151,30 @@ pub(super) fn dynamic_descriptor(bytes: &[u8]) -> Result<DynamicMessage, prost::
     DynamicMessage::decode(FileDescriptorProto::default().descriptor(), bytes)
 }
 
-fn open_descriptor(name: &str, bytes: &[u8]) -> Result<File, Error> {
-    let invalid = |_| Error::new("it is neither the text of a .proto file nor a FileDescriptorProto in base64");
-    let mut descriptor = dynamic_descriptor(bytes).map_err(invalid)?;
-    if has_unparsed_options(&descriptor) {
-        return Err(Error::new("the descriptor has uninterpreted options; send the text of the .proto file"));
+/// The memory (bytes) for these bytes as a dynamic message of any type: all that has a length may be a message.
+fn decoded_size(mut bytes: &[u8], depth: usize) -> usize {
+    const VALUE_BYTES: usize = 128;
+    const MESSAGE_BYTES: usize = 1_024;
+    /// The decoder's own limit.
+    const MAX_DEPTH: usize = 100;
+    let mut size = 0;
+    while depth <= MAX_DEPTH
+        && let Ok((_, kind)) = decode_key(&mut bytes)
+    {
+        let length = match kind {
+            WireType::Varint => decode_varint(&mut bytes).ok().map(|_| 0),
+            WireType::LengthDelimited => decode_varint(&mut bytes).ok().and_then(|length| usize::try_from(length).ok()),
+            WireType::SixtyFourBit => Some(8),
+            WireType::ThirtyTwoBit => Some(4),
+            WireType::StartGroup | WireType::EndGroup => Some(0),
+        };
+        let Some(value) = length.and_then(|length| bytes.split_off(..length)) else { break };
+        size += match kind {
+            WireType::LengthDelimited => MESSAGE_BYTES + decoded_size(value, depth + 1),
+            WireType::StartGroup => MESSAGE_BYTES,
+            _ => VALUE_BYTES,
+        };
     }
-    descriptor.set_field_by_name("name", Value::String(name.to_owned()));
-    File::decode_file_descriptor_proto(descriptor.encode_to_vec().as_slice()).map_err(invalid)
-}
-
-fn remove_custom_options(message: &mut DynamicMessage) {
-    let is_custom = |option: &Value| {
-        let option = option.as_message().and_then(|option| option.transcode_to::<UninterpretedOption>().ok());
-        option.is_some_and(|option| option.name.iter().any(|part| part.is_extension))
-    };
-    for (field, value) in message.fields_mut() {
-        match value {
-            Value::List(options) if field.name() == "uninterpreted_option" => {
-                options.retain(|option| !is_custom(option))
-            }
-            Value::List(items) => items.iter_mut().filter_map(Value::as_message_mut).for_each(remove_custom_options),
-            Value::Message(inner) => remove_custom_options(inner),
-            _ => {}
-        }
-    }
-}
-
-/// Such options are text, which would reach the parser without the limit of depth.
-fn has_unparsed_options(message: &DynamicMessage) -> bool {
-    message.fields().any(|(field, value)| {
-        let values = value.as_list().unwrap_or(std::slice::from_ref(value));
-        field.name() == "uninterpreted_option" || values.iter().filter_map(Value::as_message).any(has_unparsed_options)
-    })
-}
-
-/// The deepest nesting outside comments and strings. Each part of a dotted name counts, since in an option it opens a message.
-fn depth_of(text: &str) -> usize {
-    let (mut rest, mut depth, mut dots, mut deepest) = (text.as_bytes(), 0usize, 0, 0);
-    let skip_past = |rest: &mut &[u8], end: &[u8]| {
-        *rest = rest.windows(end.len()).position(|window| window == end).map_or(&[], |at| &rest[at + end.len()..]);
-    };
-    while let Some(&byte) = rest.split_off_first() {
-        match (byte, rest.first()) {
-            (b'/', Some(b'/')) | (b'#', _) => skip_past(&mut rest, b"\n"),
-            (b'/', Some(b'*')) => {
-                rest = &rest[1..];
-                skip_past(&mut rest, b"*/");
-            }
-            (b'"' | b'\'', _) => {
-                while let Some(&inner) = rest.split_off_first().filter(|inner| **inner != byte && **inner != b'\n') {
-                    if inner == b'\\' {
-                        rest.split_off_first();
-                    }
-                }
-            }
-            (b'{' | b'<' | b'[', _) => depth += 1,
-            (b'}' | b'>' | b']', _) => depth = depth.saturating_sub(1),
-            (b'.', _) => dots += 1,
-            (b';' | b'=' | b',' | b':', _) => dots = 0,
-            _ => {}
-        }
-        dots *= usize::from(byte != b'{');
-        deepest = deepest.max(depth).max(dots);
-    }
-    deepest
+    // What is no message may be packed numbers.
+    size + bytes.len() * VALUE_BYTES / 2
 }

@@ -1,0 +1,155 @@
+//! Which subschemas apply to a property or an item, and so what is known about its value.
+
+use super::compatibility::{Checked, Comparison, Constraint, Problems, all_of, any_of};
+use super::node::Node;
+use super::patterns::Match;
+use super::unevaluated::Guard;
+use crate::SchemaError;
+
+/// A property or an item, or all with something in common.
+#[derive(Clone, Copy)]
+pub(super) enum Member<'a, 'm> {
+    Property(Name<'a, 'm>),
+    Item(usize),
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Name<'a, 'm> {
+    /// `None` for names that are in no `properties`.
+    pub(super) text: Option<&'a str>,
+    /// A pattern that the name is assumed to match.
+    pub(super) matches: Option<&'a str>,
+    /// Schemas whose patterns the name is assumed not to match.
+    pub(super) misses: &'m [Node<'a>],
+}
+
+impl Member<'_, '_> {
+    pub(super) fn unevaluated_keyword(self) -> &'static str {
+        match self {
+            Self::Property(_) => "unevaluatedProperties",
+            Self::Item(_) => "unevaluatedItems",
+        }
+    }
+}
+
+/// The subschemas of one schema for a member.
+#[derive(Default)]
+pub(super) struct Applying<'a> {
+    /// All of these apply.
+    pub(super) certain: Vec<Node<'a>>,
+    /// These apply if their pattern matches.
+    pub(super) possible: Vec<(&'a str, Node<'a>)>,
+    /// This applies if no other does.
+    pub(super) additional: Option<Node<'a>>,
+}
+
+/// One way in which a writer can allow a member.
+#[derive(Default)]
+pub(super) struct Case<'a> {
+    /// The value satisfies all of these, and there is at least one.
+    pub(super) schemas: Vec<Node<'a>>,
+    /// A pattern that the name matches in this case.
+    pub(super) pattern: Option<&'a str>,
+    /// What holds for the whole object or array in this case.
+    pub(super) guards: Vec<Guard<'a>>,
+}
+
+impl<'a> Applying<'a> {
+    /// Whether one of them applies in any case.
+    pub(super) fn is_total(&self) -> bool {
+        !self.certain.is_empty() || self.additional.is_some()
+    }
+
+    /// `otherwise` stands in for a missing `additional`.
+    pub(super) fn cases(self, otherwise: Option<Node<'a>>) -> Vec<Case<'a>> {
+        if !self.certain.is_empty() {
+            return vec![Case { schemas: self.certain, ..Case::default() }];
+        }
+        let possible = self.possible.into_iter().map(|(pattern, schema)| (Some(pattern), schema));
+        let all = possible.chain(self.additional.or(otherwise).map(|schema| (None, schema)));
+        all.map(|(pattern, schema)| Case { schemas: vec![schema], pattern, guards: Vec::new() }).collect()
+    }
+}
+
+impl<'a> Comparison<'a> {
+    pub(super) fn applying(&mut self, schema: Node<'a>, member: Member<'a, '_>) -> Result<Applying<'a>, SchemaError> {
+        let name = match member {
+            Member::Property(name) => name,
+            Member::Item(index) => {
+                let (first, rest) = item_keywords(schema);
+                let own = schema.items_of(first).get(index).map(|value| schema.with(value)).or(schema.child(rest));
+                return self.hold(1).map(|()| Applying { certain: own.into_iter().collect(), ..Applying::default() });
+            }
+        };
+        self.budget.spend(4 + name.text.unwrap_or_default().len() / 16)?;
+        let declared =
+            name.text.and_then(|text| schema.keyword("properties").get(text)).map(|value| schema.with(value));
+        let (mut certain, mut possible) = (Vec::from_iter(declared), Vec::new());
+        for (pattern, subschema) in schema.entries("patternProperties") {
+            match self.matches(name, pattern)? {
+                Match::Yes => certain.push(subschema),
+                Match::Maybe => possible.push((pattern, subschema)),
+                Match::No => {}
+            }
+        }
+        self.hold(certain.len() + possible.len())?;
+        let additional = schema.child("additionalProperties").filter(|_| certain.is_empty());
+        Ok(Applying { certain, possible, additional })
+    }
+
+    fn matches(&mut self, name: Name<'a, '_>, pattern: &'a str) -> Result<Match, SchemaError> {
+        self.budget.spend((1 + name.misses.len()) * (1 + pattern.len() / 32))?;
+        Ok(match (name.text, name.matches) {
+            (_, Some(assumed)) if assumed == pattern => Match::Yes,
+            _ if name.misses.iter().any(|schema| schema.keyword("patternProperties").get(pattern).is_some()) => {
+                Match::No
+            }
+            (Some(text), _) => self.patterns.matches(pattern, text)?,
+            (None, Some(assumed)) if !self.patterns.may_overlap(assumed, pattern)? => Match::No,
+            (None, _) => Match::Maybe,
+        })
+    }
+
+    /// Whether every value that the writer allows for a member satisfies `needed`.
+    pub(super) fn member(
+        &mut self,
+        needed: Node<'a>,
+        writer: Constraint<'a>,
+        member: Member<'a, '_>,
+        path: &str,
+    ) -> Checked {
+        if *needed.value == true {
+            return Ok(Problems::new());
+        }
+        self.each_case(writer, member, |this, case| this.case(needed, case, path))
+    }
+
+    pub(super) fn case(&mut self, needed: Node<'a>, case: &Case<'a>, path: &str) -> Checked {
+        any_of(case.schemas.iter().map(|written| self.schemas(needed, *written, path)))
+    }
+
+    /// Checks all cases of the writer's own keywords, or else all that its closing schema leaves.
+    pub(super) fn each_case(
+        &mut self,
+        writer: Constraint<'a>,
+        member: Member<'a, '_>,
+        mut check: impl FnMut(&mut Self, &Case<'a>) -> Checked,
+    ) -> Checked {
+        self.scoped(|this| {
+            let own = this.applying(writer.node, member)?.cases(Some(writer.node.anything()));
+            let problems = all_of(own.iter().map(|case| check(this, case)))?;
+            match writer.closing {
+                Some(closing) if !problems.is_empty() => {
+                    let cases = this.cases_within(closing, writer.node, member)?;
+                    all_of(cases.iter().map(|case| check(this, case)))
+                }
+                _ => Ok(problems),
+            }
+        })
+    }
+}
+
+/// The keyword for the first items, and the one for all others.
+pub(super) fn item_keywords(array: Node<'_>) -> (&'static str, &'static str) {
+    if array.keyword("items").is_array() { ("items", "additionalItems") } else { ("prefixItems", "items") }
+}

@@ -1,0 +1,171 @@
+//! A subschema: its keywords as its draft reads them, and the targets of its references.
+
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+
+use super::dialect::Dialect;
+use super::documents::{APPLICATORS, Documents, Place, RECURSIVE_ANCHOR, address};
+use super::scalars;
+use crate::{Budget, SchemaError};
+
+pub(super) const REFERENCE_KEYWORDS: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRef"];
+
+static ANYTHING: Value = Value::Bool(true);
+static MISSING: Value = Value::Null;
+
+#[derive(Clone, Copy)]
+pub(super) struct Node<'a> {
+    pub(super) value: &'a Value,
+    /// The schema around it that has a URL; `#` refers to it.
+    pub(super) resource: &'a Value,
+    pub(super) document: usize,
+    dialect: Dialect,
+    /// The dialect of documents that declare none.
+    inherited: Dialect,
+    documents: &'a Documents,
+}
+
+impl<'a> Node<'a> {
+    pub(super) fn of_document(documents: &'a Documents, document: usize, inherited: Dialect) -> Self {
+        let value = &documents.values[document];
+        let dialect = Dialect::declared_by(value).unwrap_or(inherited);
+        Self { value, resource: value, document, dialect, inherited, documents }
+    }
+
+    pub(super) fn with(self, value: &'a Value) -> Self {
+        match value["$id"].as_str().is_some_and(|id| !id.starts_with('#')) {
+            true => {
+                Self { value, resource: value, dialect: Dialect::declared_by(value).unwrap_or(self.dialect), ..self }
+            }
+            false => Self { value, ..self },
+        }
+    }
+
+    pub(super) fn anything(self) -> Self {
+        self.with(&ANYTHING)
+    }
+
+    pub(super) fn get(self, keyword: &str) -> Option<&'a Value> {
+        self.value.get(keyword).filter(|_| self.dialect.applies(keyword, self.value))
+    }
+
+    /// Null if it is missing.
+    pub(super) fn keyword(self, keyword: &str) -> &'a Value {
+        self.get(keyword).unwrap_or(&MISSING)
+    }
+
+    pub(super) fn child(self, keyword: &str) -> Option<Self> {
+        self.get(keyword).map(|value| self.with(value))
+    }
+
+    pub(super) fn items_of(self, keyword: &str) -> &'a [Value] {
+        self.keyword(keyword).as_array().map(Vec::as_slice).unwrap_or_default()
+    }
+
+    pub(super) fn list(self, keyword: &str) -> impl Iterator<Item = Self> + use<'a> {
+        self.items_of(keyword).iter().map(move |value| self.with(value))
+    }
+
+    pub(super) fn entries(self, keyword: &str) -> impl Iterator<Item = (&'a str, Self)> + use<'a> {
+        self.keyword(keyword)
+            .as_object()
+            .into_iter()
+            .flatten()
+            .map(move |(key, value)| (key.as_str(), self.with(value)))
+    }
+
+    /// Whether it has keywords that count only because no draft is declared for it.
+    pub(super) fn depends_on_draft(self) -> bool {
+        let mut keywords = scalars::assertions().chain(APPLICATORS);
+        self.dialect == Dialect::AllKeywords
+            && keywords.any(|keyword| self.get(keyword).is_some() && !Dialect::Draft7.applies(keyword, self.value))
+    }
+
+    /// The schemas that one of [`REFERENCE_KEYWORDS`] can name. Several if that depends on the way to this schema.
+    pub(super) fn targets(self, keyword: &str, budget: &Budget) -> Result<Vec<Self>, SchemaError> {
+        let Some(reference) = self.keyword(keyword).as_str() else { return Ok(Vec::new()) };
+        budget.spend(5 + reference.len() / 2)?;
+        let Some(named) = self.resolve(reference, budget)? else { return Ok(Vec::new()) };
+        let fragment = reference.split_once('#').map_or("", |(_, fragment)| fragment);
+        let is_dynamic = |node: &Self| match keyword {
+            "$dynamicRef" => node.value["$dynamicAnchor"] == fragment,
+            "$recursiveRef" => node.value["$recursiveAnchor"] == true,
+            _ => false,
+        };
+        if !is_dynamic(&named) {
+            return Ok(vec![named]);
+        }
+        // The outermost resource with this anchor wins, and every way starts in the schema's own.
+        let (anchor, root) =
+            (if keyword == "$dynamicRef" { fragment } else { RECURSIVE_ANCHOR }, &self.documents.values[0]);
+        let mut candidates = Vec::new();
+        for place in self.documents.dynamic_anchors.get(anchor).into_iter().flatten() {
+            match self.at(place, budget)? {
+                Some(node) if address(node.resource) == address(root) => return Ok(vec![node]),
+                other => candidates.extend(other),
+            }
+        }
+        Ok(candidates)
+    }
+
+    fn resolve(self, reference: &str, budget: &Budget) -> Result<Option<Self>, SchemaError> {
+        let (url, fragment) = reference.split_once('#').unwrap_or((reference, ""));
+        let base = match url {
+            "" => Some(self.with(self.resource)),
+            _ => self.place_of(url, budget)?.map_or(Ok(None), |place| self.at(place, budget))?,
+        };
+        let Some(base) = base else { return Ok(None) };
+        let (fragment, document) = (percent_decode_str(fragment).decode_utf8_lossy(), self.root_of(base.document));
+        // Generated schemas often give ids to subschemas, and still mean the whole document by `#`.
+        if fragment.is_empty() || fragment.starts_with('/') {
+            return Ok(base.descend(&fragment).or_else(|| document.descend(&fragment)));
+        }
+        let anchor = |node: Self| self.documents.anchors.get(&(address(node.value), fragment.to_string()));
+        anchor(base).or_else(|| anchor(document)).map_or(Ok(None), |place| self.at(place, budget))
+    }
+
+    /// A relative URL means the document next to this one, if there is one.
+    fn place_of(self, url: &str, budget: &Budget) -> Result<Option<&'a Place>, SchemaError> {
+        for base in self.resource["$id"].as_str().into_iter().chain([self.documents.names[self.document].as_str()]) {
+            budget.spend(base.len() / 4)?;
+            if let Some(place) = self.documents.urls.get(&joined(base, url)) {
+                return Ok(Some(place));
+            }
+        }
+        Ok(self.documents.place_of(url))
+    }
+
+    fn root_of(self, document: usize) -> Self {
+        Self::of_document(self.documents, document, self.inherited)
+    }
+
+    fn at(self, (document, pointer): &Place, budget: &Budget) -> Result<Option<Self>, SchemaError> {
+        budget.spend(2 + pointer.len() / 4)?;
+        Ok(self.root_of(*document).descend(pointer))
+    }
+
+    /// Follows a JSON pointer step by step, so that ids on the way count.
+    fn descend(self, pointer: &str) -> Option<Self> {
+        pointer.split('/').skip(1).try_fold(self, |node, segment| {
+            let value = match node.value {
+                Value::Array(items) => items.get(segment.parse::<usize>().ok()?),
+                other if segment.contains('~') => other.get(segment.replace("~1", "/").replace("~0", "~")),
+                other => other.get(segment),
+            };
+            value.map(|value| node.with(value))
+        })
+    }
+}
+
+fn joined(base: &str, relative: &str) -> String {
+    let mut segments: Vec<_> = base.split('/').collect();
+    segments.pop();
+    for segment in relative.split('/') {
+        match segment {
+            "." => {}
+            ".." if segments.last().is_some_and(|last| *last != "..") => segments.truncate(segments.len() - 1),
+            _ => segments.push(segment),
+        }
+    }
+    segments.join("/")
+}

@@ -1,0 +1,265 @@
+//! `unevaluatedProperties` and `unevaluatedItems`. They apply to the members that no successful subschema for the same value names.
+
+use std::collections::{BTreeSet, HashSet};
+use std::rc::Rc;
+
+use super::compatibility::{Checked, Comparison, Constraint, NODE_STEPS, Problems, all_of, too_deep};
+use super::documents::address;
+use super::members::{Case, Member, Name, item_keywords};
+use super::node::{Node, REFERENCE_KEYWORDS};
+use crate::SchemaError;
+use crate::limits::MAX_COMPARISON_DEPTH;
+
+/// A condition under which a subschema counts.
+#[derive(Clone, Copy)]
+pub(super) enum Guard<'a> {
+    Holds(Node<'a>),
+    /// A branch of the `oneOf` in the schema with this address.
+    Chosen(Node<'a>, usize),
+    Fails(Node<'a>),
+    HasProperty(&'a str),
+}
+
+/// A schema for the same value as the closing schema, which evaluates its members if all guards hold.
+pub(super) struct Evaluator<'a> {
+    node: Node<'a>,
+    guards: Vec<Guard<'a>>,
+    /// Whether it has a reference whose target is not known, and which may evaluate any member.
+    is_open: bool,
+}
+
+pub(super) type Evaluators<'a> = Rc<[Evaluator<'a>]>;
+
+pub(super) fn is_closing(schema: Node<'_>) -> bool {
+    schema.get("unevaluatedProperties").or(schema.get("unevaluatedItems")).is_some()
+}
+
+impl<'a> Comparison<'a> {
+    pub(super) fn unevaluated_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+        let Some(needed) = reader.child("unevaluatedProperties") else { return Ok(Problems::new()) };
+        let (own, written) = (self.evaluators(reader)?, self.evaluators(writer.closing.unwrap_or(writer.node))?);
+        let mut names = BTreeSet::new();
+        for evaluator in own.iter().chain(written.iter()) {
+            self.hold(1 + evaluator.node.entries("properties").count())?;
+            names.extend(evaluator.node.entries("properties").map(|(name, _)| name));
+        }
+        all_of(names.into_iter().map(Some).chain([None]).map(|text| {
+            let path = text
+                .map_or_else(|| format!("{path}/unevaluatedProperties"), |name| format!("{path}/properties/{name}"));
+            self.unevaluated(needed, &own, writer, Member::Property(Name { text, ..Name::default() }), &path)
+        }))
+    }
+
+    pub(super) fn unevaluated_items(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+        let Some(needed) = reader.child("unevaluatedItems") else { return Ok(Problems::new()) };
+        let (own, path) = (self.evaluators(reader)?, format!("{path}/unevaluatedItems"));
+        let last = longest_prefix(&own).max(self.written_prefix(writer)?);
+        all_of((0..=last).map(|index| self.unevaluated(needed, &own, writer, Member::Item(index), &path)))
+    }
+
+    /// The writer treats all items from this index on alike.
+    pub(super) fn written_prefix(&mut self, writer: Constraint<'a>) -> Result<usize, SchemaError> {
+        let around = writer.closing.map(|closing| self.evaluators(closing)).transpose()?;
+        Ok(prefix_length(writer.node).max(around.map_or(0, |around| longest_prefix(&around))))
+    }
+
+    /// The names that the writer's closing schema treats differently from all others.
+    pub(super) fn names_around(&mut self, writer: Constraint<'a>) -> Result<Vec<&'a str>, SchemaError> {
+        let mut names = Vec::new();
+        let Some(closing) = writer.closing else { return Ok(names) };
+        for evaluator in self.evaluators(closing)?.iter() {
+            self.hold(1 + evaluator.node.entries("properties").count())?;
+            names.extend(evaluator.node.entries("properties").map(|(name, _)| name));
+        }
+        Ok(names)
+    }
+
+    /// In each case in which the writer allows the member, the reader has to evaluate it, or its value has to satisfy `needed`.
+    fn unevaluated(
+        &mut self,
+        needed: Node<'a>,
+        evaluators: &[Evaluator<'a>],
+        writer: Constraint<'a>,
+        member: Member<'a, '_>,
+        path: &str,
+    ) -> Checked {
+        self.each_case(writer, member, |this, case| {
+            let member = match member {
+                Member::Property(name) => Member::Property(Name { matches: case.pattern, ..name }),
+                Member::Item(_) => member,
+            };
+            let problems = this.case(needed, case, path)?;
+            for (index, evaluator) in evaluators.iter().enumerate().filter(|_| !problems.is_empty()) {
+                if this.scoped(|this| this.evaluates(evaluator, index > 0, writer, member, case))? {
+                    return Ok(Problems::new());
+                }
+            }
+            Ok(problems)
+        })
+    }
+
+    /// Whether one of the reader's schemas is sure to evaluate the member in this case.
+    fn evaluates(
+        &mut self,
+        evaluator: &Evaluator<'a>,
+        is_nested: bool,
+        writer: Constraint<'a>,
+        member: Member<'a, '_>,
+        case: &Case<'a>,
+    ) -> Result<bool, SchemaError> {
+        let node = evaluator.node;
+        // An open reference is the same on both sides.
+        let mut names_it = evaluator.is_open
+            || is_nested && node.get(member.unevaluated_keyword()).is_some()
+            || self.applying(node, member)?.is_total();
+        if let (false, Member::Item(_), Some(contained)) = (names_it, member, node.child("contains")) {
+            names_it = self.case(contained, case, "#")?.is_empty();
+        }
+        if !names_it || evaluator.guards.is_empty() {
+            return Ok(names_it);
+        }
+        let mut known = vec![writer];
+        for guard in &case.guards {
+            if let Guard::Holds(schema) | Guard::Chosen(schema, _) = guard {
+                known.extend(self.constraints(*schema, writer.closing)?);
+            }
+        }
+        for guard in &evaluator.guards {
+            if !self.guard_follows(*guard, &known, &case.guards)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn guard_follows(
+        &mut self,
+        needed: Guard<'a>,
+        known: &[Constraint<'a>],
+        guards: &[Guard<'a>],
+    ) -> Result<bool, SchemaError> {
+        if let Guard::Holds(schema) | Guard::Chosen(schema, _) = needed {
+            return self.follows(schema, known);
+        }
+        self.budget.spend(guards.len())?;
+        for guard in guards {
+            match (needed, *guard) {
+                (Guard::HasProperty(name), Guard::HasProperty(written)) if name == written => return Ok(true),
+                (Guard::Fails(condition), Guard::Fails(written)) if self.implies(condition, written)? => {
+                    return Ok(true);
+                }
+                _ => {}
+            }
+        }
+        Ok(false)
+    }
+
+    /// The ways in which `closing` allows a member, given that `inside` holds.
+    pub(super) fn cases_within(
+        &mut self,
+        closing: Node<'a>,
+        inside: Node<'a>,
+        member: Member<'a, '_>,
+    ) -> Result<Vec<Case<'a>>, SchemaError> {
+        let evaluators = self.evaluators(closing)?;
+        let mut places = evaluators.iter().filter(|evaluator| address(evaluator.node.value) == address(inside.value));
+        let given = places.next().filter(|_| places.next().is_none()).map_or(&[][..], |only| &only.guards);
+        let (mut cases, mut certain, mut is_total) = (Vec::new(), Vec::new(), false);
+        for (index, Evaluator { node, guards, is_open }) in evaluators.iter().enumerate() {
+            self.budget.spend(1 + guards.len() * given.len())?;
+            if guards.iter().any(|guard| given.iter().any(|other| are_exclusive(*guard, *other))) {
+                continue;
+            }
+            let applying = self.applying(*node, member)?;
+            if guards.is_empty() {
+                certain.extend(&applying.certain);
+                is_total |= applying.is_total();
+            }
+            let contained = node.child("contains").filter(|_| matches!(member, Member::Item(_)));
+            let nested = node.child(member.unevaluated_keyword()).filter(|_| index > 0);
+            let others = [contained, nested, is_open.then(|| node.anything())].into_iter().flatten();
+            let others =
+                others.filter(|_| !applying.is_total()).map(|schema| Case { schemas: vec![schema], ..Case::default() });
+            let others: Vec<_> = others.collect();
+            for case in applying.cases(None).into_iter().chain(others) {
+                self.hold(1 + guards.len())?;
+                cases.push(Case { guards: guards.clone(), ..case });
+            }
+        }
+        if !is_total {
+            let rest = closing.child(member.unevaluated_keyword()).unwrap_or(closing.anything());
+            cases.push(Case { schemas: vec![rest], ..Case::default() });
+        }
+        Ok(if certain.is_empty() { cases } else { vec![Case { schemas: certain, ..Case::default() }] })
+    }
+
+    /// The schema itself, and then all that it applies to the same value.
+    fn evaluators(&mut self, schema: Node<'a>) -> Result<Evaluators<'a>, SchemaError> {
+        if let Some(known) = self.evaluators.get(&address(schema.value)) {
+            return Ok(known.clone());
+        }
+        let (mut found, mut unguarded) = (Vec::new(), HashSet::new());
+        self.add_evaluators(schema, &[], &mut Vec::new(), &mut unguarded, &mut found)?;
+        let found = Evaluators::from(found);
+        self.evaluators.insert(address(schema.value), found.clone());
+        Ok(found)
+    }
+
+    fn add_evaluators(
+        &mut self,
+        node: Node<'a>,
+        guards: &[Guard<'a>],
+        way: &mut Vec<usize>,
+        unguarded: &mut HashSet<usize>,
+        found: &mut Vec<Evaluator<'a>>,
+    ) -> Result<(), SchemaError> {
+        self.budget.spend(NODE_STEPS + guards.len() + way.len() / 16)?;
+        if way.len() > MAX_COMPARISON_DEPTH {
+            return Err(too_deep());
+        }
+        let own = address(node.value);
+        if way.contains(&own) || unguarded.contains(&own) {
+            return Ok(());
+        }
+        unguarded.extend(guards.is_empty().then_some(own));
+        let mut inner: Vec<_> = node.list("allOf").map(|part| (part, None)).collect();
+        let mut is_open = false;
+        for keyword in REFERENCE_KEYWORDS.into_iter().filter(|keyword| node.keyword(keyword).is_string()) {
+            match node.targets(keyword, self.budget)?.as_slice() {
+                [target] => inner.push((*target, None)),
+                _ => is_open = true,
+            }
+        }
+        inner.extend(node.list("anyOf").map(|branch| (branch, Some(Guard::Holds(branch)))));
+        inner.extend(node.list("oneOf").map(|branch| (branch, Some(Guard::Chosen(branch, own)))));
+        if let Some(condition) = node.child("if") {
+            inner.extend(
+                [condition].into_iter().chain(node.child("then")).map(|part| (part, Some(Guard::Holds(condition)))),
+            );
+            inner.extend(node.child("else").map(|part| (part, Some(Guard::Fails(condition)))));
+        }
+        inner.extend(node.entries("dependentSchemas").map(|(name, part)| (part, Some(Guard::HasProperty(name)))));
+        self.budget.reserve((1 + guards.len() + inner.len()) * 4 * size_of::<Guard<'_>>())?;
+        found.push(Evaluator { node, guards: guards.to_vec(), is_open });
+        way.push(own);
+        for (part, guard) in inner {
+            self.add_evaluators(part, &[guards, guard.as_slice()].concat(), way, unguarded, found)?;
+        }
+        way.pop();
+        Ok(())
+    }
+}
+
+/// Whether they are different branches of one `oneOf`.
+fn are_exclusive(left: Guard<'_>, right: Guard<'_>) -> bool {
+    matches!((left, right), (Guard::Chosen(one, choice), Guard::Chosen(other, same))
+        if choice == same && address(one.value) != address(other.value))
+}
+
+pub(super) fn prefix_length(array: Node<'_>) -> usize {
+    array.items_of(item_keywords(array).0).len()
+}
+
+fn longest_prefix(evaluators: &[Evaluator<'_>]) -> usize {
+    evaluators.iter().map(|evaluator| prefix_length(evaluator.node)).max().unwrap_or_default()
+}

@@ -1,0 +1,134 @@
+//! Changes to a parsed file that the descriptor pool would refuse, although `protoc` or another registry accepts it.
+
+use std::collections::{HashMap, HashSet};
+
+use prost_reflect::prost_types::{
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, UninterpretedOption,
+};
+
+use super::camel_case;
+use crate::{Budget, SchemaError};
+
+/// Lets the pool accept names of fields that differ only in case and underscores, as far as `protoc` does.
+pub(super) fn allow_similar_names(file: &mut FileDescriptorProto) {
+    let is_proto3 = file.syntax() == "proto3";
+    let mut has_similar_names = false;
+    each_message(&mut file.message_type, &mut |message| {
+        let mut names = HashSet::new();
+        if !message.field.iter().all(|field| names.insert(field.name().replace('_', "").to_ascii_lowercase())) {
+            has_similar_names = true;
+            if !is_proto3 {
+                separate_json_names(&mut message.field);
+            }
+        }
+    });
+    // Records of proto3 are valid in proto2, where the pool only compares JSON names.
+    if has_similar_names && is_proto3 && enums_start_with_zero(file) {
+        file.syntax = None;
+    }
+}
+
+/// Fields that would have the same name in JSON keep their own.
+fn separate_json_names(fields: &mut [FieldDescriptorProto]) {
+    let json_name = |field: &FieldDescriptorProto| field.json_name.clone().unwrap_or_else(|| camel_case(field.name()));
+    let mut uses = HashMap::<_, usize>::new();
+    fields.iter().for_each(|field| *uses.entry(json_name(field)).or_default() += 1);
+    for field in fields.iter_mut().filter(|field| uses[&json_name(field)] > 1) {
+        field.json_name = field.name.clone();
+    }
+}
+
+fn enums_start_with_zero(file: &mut FileDescriptorProto) -> bool {
+    let check = |enums: &[EnumDescriptorProto]| {
+        enums.iter().all(|values| values.value.first().is_none_or(|first| first.number() == 0))
+    };
+    let mut all = check(&file.enum_type);
+    each_message(&mut file.message_type, &mut |message| all &= check(&message.enum_type));
+    all
+}
+
+/// Removes the faults that do not keep records from being read, and that other registries do not check.
+pub(super) fn repair(file: &mut FileDescriptorProto, budget: &Budget) -> Result<(), SchemaError> {
+    retain_options(
+        file,
+        |option| matches!(option.name.as_slice(), [only] if only.name_part == "map_entry" && !only.is_extension),
+    );
+    if file.syntax() == "proto3" && !enums_start_with_zero(file) {
+        file.syntax = None;
+    }
+    let mut repaired = repair_enums(&mut file.enum_type, file.message_type.iter().map(DescriptorProto::name), budget);
+    each_message(&mut file.message_type, &mut |message| {
+        message.reserved_range.clear();
+        separate_json_names(&mut message.field);
+        let names =
+            message.field.iter().map(|field| field.name()).chain(message.nested_type.iter().map(DescriptorProto::name));
+        if repaired.is_ok() {
+            repaired = repair_enums(&mut message.enum_type, names, budget);
+        }
+    });
+    repaired
+}
+
+/// The values of an enum are names in the scope around it, but not in Java. A name that is taken gets the enum's as a prefix.
+fn repair_enums<'a>(
+    enums: &mut [EnumDescriptorProto],
+    siblings: impl Iterator<Item = &'a str>,
+    budget: &Budget,
+) -> Result<(), SchemaError> {
+    if enums.is_empty() {
+        return Ok(());
+    }
+    let mut names: HashSet<_> = siblings.map(str::to_owned).collect();
+    names.extend(enums.iter().map(|values| values.name().to_owned()));
+    for values in enums {
+        values.reserved_range.clear();
+        let (prefix, mut numbers) = (values.name().to_owned(), HashSet::new());
+        for value in &mut values.value {
+            if !names.insert(value.name().to_owned()) {
+                budget.reserve(prefix.len())?;
+                value.name = Some(format!("{prefix}_{}", value.name()));
+            }
+            if !numbers.insert(value.number()) {
+                values.options.get_or_insert_default().allow_alias = Some(true);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether it kept all options.
+pub(super) fn retain_options(file: &mut FileDescriptorProto, keep: impl Fn(&UninterpretedOption) -> bool) -> bool {
+    let mut kept_all = true;
+    // Each kind of definition has its own type of options.
+    macro_rules! retain_in {
+        ($definitions:expr) => {
+            for options in $definitions.into_iter().filter_map(|definition| definition.options.as_mut()) {
+                kept_all &= options.uninterpreted_option.iter().all(&keep);
+                options.uninterpreted_option.retain(&keep);
+            }
+        };
+    }
+    retain_in!([&mut *file]);
+    retain_in!(&mut file.extension);
+    retain_in!(&mut file.service);
+    retain_in!(file.service.iter_mut().flat_map(|service| &mut service.method));
+    retain_in!(&mut file.enum_type);
+    retain_in!(file.enum_type.iter_mut().flat_map(|values| &mut values.value));
+    each_message(&mut file.message_type, &mut |message| {
+        retain_in!([&mut *message]);
+        retain_in!(message.field.iter_mut().chain(&mut message.extension));
+        retain_in!(&mut message.oneof_decl);
+        retain_in!(&mut message.extension_range);
+        retain_in!(&mut message.enum_type);
+        retain_in!(message.enum_type.iter_mut().flat_map(|values| &mut values.value));
+    });
+    kept_all
+}
+
+/// Visits these messages and all that are nested in them.
+pub(super) fn each_message(messages: &mut [DescriptorProto], visit: &mut impl FnMut(&mut DescriptorProto)) {
+    for message in messages {
+        visit(message);
+        each_message(&mut message.nested_type, visit);
+    }
+}

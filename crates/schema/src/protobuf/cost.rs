@@ -1,0 +1,180 @@
+//! What the descriptor pool will need for a file. The pool cannot be interrupted, so this is counted beforehand.
+//!
+//! It copies full names for each definition and each use, collects all errors, and searches ranges, enum values and extensions one by
+//! one. The tests compare the estimate of memory with what is allocated.
+
+use prost::Message;
+use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto};
+
+use super::source::SourceFile;
+use crate::{Budget, SchemaError};
+
+/// For a message, field, enum value or other definition: work (steps), memory that stays, and memory for copies and errors (bytes).
+const DEFINITION_STEPS: usize = 50;
+const DEFINITION_BYTES: usize = 1_300;
+const DEFINITION_PEAK_BYTES: usize = 1_500;
+const ERROR_BYTES: usize = 600;
+const OPTION_TOKEN_STEPS: usize = 10;
+const OPTION_TOKEN_BYTES: usize = 256;
+/// Comparisons of numbers or names in one step.
+const SEARCHES_PER_STEP: usize = 16;
+
+/// Sizes in all files so far, on which the cost of the next one depends.
+#[derive(Default)]
+pub(super) struct Sizes {
+    /// The longest full name, or name of a file.
+    pub(super) longest_name: usize,
+    longest_default: usize,
+    extensions: usize,
+    most_ranges: usize,
+    most_values: usize,
+    most_oneof_fields: usize,
+}
+
+/// The scope of a definition.
+#[derive(Clone, Copy)]
+struct Scope {
+    name_bytes: usize,
+    depth: usize,
+}
+
+struct Count<'a> {
+    sizes: &'a mut Sizes,
+    budget: &'a Budget,
+    definitions: usize,
+    /// Full names and paths of all definitions.
+    name_bytes: usize,
+    /// Uses of types, and the scopes in which they are looked up.
+    uses: usize,
+    lookups: usize,
+    defaults: usize,
+    extensions: usize,
+    errors: usize,
+    deepest: usize,
+}
+
+impl Sizes {
+    /// Charges the budget for adding a file. Returns the memory (bytes) that is free again afterwards.
+    pub(super) fn charge(&mut self, source: &SourceFile, budget: &Budget) -> Result<usize, SchemaError> {
+        let file = &source.descriptor;
+        self.longest_name = self.longest_name.max(file.name().len());
+        let scope = Scope { name_bytes: file.package().len(), depth: file.package().split('.').count() };
+        let mut count = Count {
+            sizes: self,
+            budget,
+            definitions: scope.depth,
+            name_bytes: scope.depth * scope.name_bytes,
+            uses: 0,
+            lookups: 0,
+            defaults: 0,
+            extensions: 0,
+            errors: 0,
+            deepest: scope.depth,
+        };
+        count.members(scope, &file.message_type, &file.enum_type, &file.extension)?;
+        for service in &file.service {
+            let inner = count.define(scope, service.name());
+            for method in &service.method {
+                let own = count.define(inner, method.name());
+                count.use_types(own, 2);
+            }
+        }
+        let Count { definitions, name_bytes, uses, lookups, defaults, extensions, errors, deepest, .. } = count;
+        let (tokens, name, text) = (source.option_tokens, self.longest_name, file.encoded_len());
+        let option_searches = self.extensions + self.most_oneof_fields + self.longest_default / 64;
+        let searches = defaults * self.most_values + extensions * self.most_ranges + tokens * option_searches;
+        let lookup_steps = (lookups + tokens * deepest / 4) * (1 + name / 64);
+        budget.spend(definitions * DEFINITION_STEPS + tokens * OPTION_TOKEN_STEPS + (name_bytes + text) / 32)?;
+        budget.spend(lookup_steps + searches / SEARCHES_PER_STEP)?;
+        budget.reserve(definitions * DEFINITION_BYTES + 3 * name_bytes + 4 * text + 2 * uses * name)?;
+        let errors = (errors + extensions * self.most_ranges) * (ERROR_BYTES + 2 * file.name().len() + 16 * deepest);
+        let copies = definitions * (DEFINITION_PEAK_BYTES + 6 * file.name().len()) + 6 * name_bytes + 4 * text;
+        let peak = copies + errors + 4 * uses * name + tokens * (OPTION_TOKEN_BYTES + 2 * name + 8 * deepest);
+        budget.reserve(peak)?;
+        Ok(peak)
+    }
+}
+
+impl Count<'_> {
+    /// Returns the scope inside the definition.
+    fn define(&mut self, scope: Scope, name: &str) -> Scope {
+        let inner = Scope { name_bytes: scope.name_bytes + 1 + name.len(), depth: scope.depth + 1 };
+        self.definitions += 1;
+        self.name_bytes += inner.name_bytes + 8 * inner.depth;
+        self.deepest = self.deepest.max(inner.depth);
+        self.sizes.longest_name = self.sizes.longest_name.max(inner.name_bytes);
+        inner
+    }
+
+    fn use_types(&mut self, scope: Scope, count: usize) {
+        self.uses += count;
+        self.lookups += count * scope.depth;
+    }
+
+    fn members(
+        &mut self,
+        scope: Scope,
+        messages: &[DescriptorProto],
+        enums: &[EnumDescriptorProto],
+        extensions: &[FieldDescriptorProto],
+    ) -> Result<(), SchemaError> {
+        self.extensions += extensions.len();
+        self.sizes.extensions += extensions.len();
+        extensions.iter().for_each(|extension| self.field(scope, extension));
+        enums.iter().try_for_each(|values| self.enumeration(scope, values))?;
+        messages.iter().try_for_each(|message| self.message(scope, message))
+    }
+
+    fn message(&mut self, scope: Scope, message: &DescriptorProto) -> Result<(), SchemaError> {
+        let scope = self.define(scope, message.name());
+        // Its descriptors and tables are larger than those of a field.
+        self.definitions += 1;
+        message.field.iter().for_each(|field| self.field(scope, field));
+        for oneof in &message.oneof_decl {
+            self.define(scope, oneof.name());
+        }
+        let in_oneofs = message.field.iter().filter(|field| field.oneof_index.is_some() && !field.proto3_optional());
+        self.sizes.most_oneof_fields = self.sizes.most_oneof_fields.max(in_oneofs.count());
+        let ranges = message.reserved_range.len() + message.extension_range.len();
+        self.sizes.most_ranges = self.sizes.most_ranges.max(ranges);
+        self.small_parts(scope, ranges + message.reserved_name.len());
+        self.budget.spend(message.field.len() * ranges / SEARCHES_PER_STEP)?;
+        for field in &message.field {
+            self.errors +=
+                message.reserved_range.iter().filter(|range| (range.start..range.end).contains(&field.number)).count();
+        }
+        self.members(scope, &message.nested_type, &message.enum_type, &message.extension)
+    }
+
+    fn field(&mut self, scope: Scope, field: &FieldDescriptorProto) {
+        let own = self.define(scope, field.name());
+        self.use_types(own, field.type_name.iter().chain(&field.extendee).count());
+        self.defaults += usize::from(field.type_name.is_some() && field.default_value.is_some());
+        self.sizes.longest_default = self.sizes.longest_default.max(field.default_value().len());
+    }
+
+    fn enumeration(&mut self, scope: Scope, values: &EnumDescriptorProto) -> Result<(), SchemaError> {
+        self.define(scope, values.name());
+        let (count, ranges) = (values.value.len(), &values.reserved_range);
+        self.sizes.most_values = self.sizes.most_values.max(count);
+        self.small_parts(scope, ranges.len() + values.reserved_name.len());
+        // Each value is inserted into a sorted list, which moves all greater ones.
+        let out_of_order = values.value.iter().scan(None, |greatest, value| {
+            let is_late = value.number <= *greatest;
+            *greatest = value.number.max(*greatest);
+            Some(usize::from(is_late))
+        });
+        self.budget.spend(count * ranges.len() / SEARCHES_PER_STEP + out_of_order.sum::<usize>() * count / 256)?;
+        for value in &values.value {
+            self.define(scope, value.name());
+            self.errors += ranges.iter().filter(|range| (range.start..=range.end).contains(&value.number)).count();
+        }
+        Ok(())
+    }
+
+    /// Ranges and reserved names, each of which is printed as a line.
+    fn small_parts(&mut self, scope: Scope, count: usize) {
+        self.definitions += count.div_ceil(4);
+        self.name_bytes += count * scope.depth;
+    }
+}

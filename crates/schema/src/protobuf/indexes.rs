@@ -1,0 +1,75 @@
+//! The indexes at the start of a record, which name its message: one for each level of nesting.
+//!
+//! Serializers disagree about nested messages that follow a map, so a record can have two readings.
+
+use prost::encoding::{decode_varint, encode_varint};
+use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
+
+use super::ProtobufSchema;
+use crate::SchemaError;
+
+/// Which nested messages have an index.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Numbering {
+    /// Not the entries of maps, as in Confluent's serializers for Java and JavaScript.
+    Declared,
+    /// All that the descriptor has, as in those for Python and Go.
+    Descriptor,
+}
+
+impl Numbering {
+    fn children(self, parent: &MessageDescriptor) -> impl Iterator<Item = MessageDescriptor> {
+        parent.child_messages().filter(move |child| self == Self::Descriptor || !child.is_map_entry())
+    }
+
+    fn other(self) -> Self {
+        if self == Self::Declared { Self::Descriptor } else { Self::Declared }
+    }
+}
+
+impl ProtobufSchema {
+    /// The number of indexes and the indexes are zigzag varints. No index means the first message.
+    pub(super) fn encode_indexes(&self, message: &MessageDescriptor) -> Vec<u8> {
+        let nesting = std::iter::successors(Some(message.clone()), MessageDescriptor::parent_message);
+        let indexes = nesting.filter_map(|message| match message.parent_message() {
+            Some(parent) => self.numbering.children(&parent).position(|child| child == message),
+            None => self.file.messages().position(|outermost| outermost == message),
+        });
+        let indexes = Some(indexes.collect::<Vec<_>>()).filter(|indexes| *indexes != [0]).unwrap_or_default();
+        let mut bytes = Vec::new();
+        for number in std::iter::once(indexes.len()).chain(indexes.into_iter().rev()) {
+            encode_varint((number as u64) << 1, &mut bytes);
+        }
+        bytes
+    }
+
+    /// Decodes a record as the message that it names. Of two readings, the second counts only if it fits better.
+    pub(super) fn decode_message(&self, record: &[u8]) -> Result<DynamicMessage, SchemaError> {
+        let mut readings: Vec<_> = [self.numbering, self.numbering.other()]
+            .into_iter()
+            .filter_map(|one| self.named_message(record, one))
+            .collect();
+        readings.dedup_by(|left, right| left.0 == right.0);
+        let is_ambiguous = readings.len() > 1;
+        let decoded = readings.into_iter().map(|(message, bytes)| DynamicMessage::decode(message, bytes));
+        let best = decoded.min_by_key(|decoded| match decoded {
+            Ok(message) if is_ambiguous => unknown_fields(message),
+            _ => usize::MAX,
+        });
+        best.ok_or_else(|| SchemaError::new("the record names no message of its schema"))?.map_err(SchemaError::new)
+    }
+
+    /// The message, and the bytes after the indexes.
+    fn named_message<'a>(&self, mut bytes: &'a [u8], numbering: Numbering) -> Option<(MessageDescriptor, &'a [u8])> {
+        let mut next = || usize::try_from(decode_varint(&mut bytes).ok()? >> 1).ok();
+        let count = next()?;
+        let outermost = self.file.messages().nth(if count == 0 { 0 } else { next()? })?;
+        let message = (1..count).try_fold(outermost, |parent, _| numbering.children(&parent).nth(next()?))?;
+        (!message.is_map_entry()).then_some((message, bytes))
+    }
+}
+
+fn unknown_fields(message: &DynamicMessage) -> usize {
+    let values = message.fields().flat_map(|(_, value)| value.as_list().unwrap_or(std::slice::from_ref(value)));
+    message.unknown_fields().count() + values.filter_map(Value::as_message).map(unknown_fields).sum::<usize>()
+}

@@ -1,0 +1,182 @@
+//! The tokens of a `.proto` file.
+
+use std::fmt::Display;
+
+use crate::{Budget, SchemaError};
+
+/// What the parser needs for a token: work (steps) and memory (bytes).
+const TOKEN_STEPS: usize = 2;
+const TOKEN_BYTES: usize = 224;
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Token {
+    Word,
+    Number,
+    /// A string, with its escapes replaced.
+    Quoted(Vec<u8>),
+    Symbol,
+    End,
+}
+
+/// Stands at one token.
+pub(super) struct Lexer<'a> {
+    file_name: &'a str,
+    text: &'a str,
+    pub(super) token: Token,
+    pub(super) start: usize,
+    end: usize,
+    /// In the value of an option, `#` starts a comment.
+    pub(super) in_text_format: bool,
+    /// Tokens so far.
+    pub(super) count: usize,
+    pub(super) reserved_bytes: usize,
+    budget: &'a Budget,
+}
+
+impl<'a> Lexer<'a> {
+    /// Stands before the first token.
+    pub(super) fn new(file_name: &'a str, text: &'a str, budget: &'a Budget) -> Self {
+        let token = Token::End;
+        Self { file_name, text, token, start: 0, end: 0, in_text_format: false, count: 0, reserved_bytes: 0, budget }
+    }
+
+    /// The token as it was written.
+    pub(super) fn spelling(&self) -> &'a str {
+        &self.text[self.start..self.end]
+    }
+
+    pub(super) fn error(&self, reason: impl Display) -> SchemaError {
+        self.error_at(self.start, reason)
+    }
+
+    pub(super) fn error_at(&self, offset: usize, reason: impl Display) -> SchemaError {
+        let before = &self.text[..offset];
+        let line = before.matches('\n').count() + 1;
+        let column = before.chars().rev().take_while(|character| *character != '\n').count() + 1;
+        match self.file_name {
+            super::MAIN_FILE => SchemaError::new(format!("line {line}:{column}: {reason}")),
+            name => SchemaError::new(format!("{name}:{line}:{column}: {reason}")),
+        }
+    }
+
+    /// Counts tokens, or copies of them, with this number of bytes in all.
+    pub(super) fn charge(&mut self, tokens: usize, bytes: usize) -> Result<(), SchemaError> {
+        let memory = tokens * TOKEN_BYTES + 2 * bytes;
+        self.count += tokens;
+        self.reserved_bytes += memory;
+        self.budget.spend(tokens * TOKEN_STEPS + bytes / 32)?;
+        self.budget.reserve(memory)
+    }
+
+    /// Goes to the next token, and returns the spelling of this one.
+    pub(super) fn advance(&mut self) -> Result<&'a str, SchemaError> {
+        let spelling = self.spelling();
+        self.skip_space()?;
+        let rest = &self.text.as_bytes()[self.start..];
+        let (token, length) = match rest {
+            [] => (Token::End, 0),
+            [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => (Token::Number, number_length(rest)),
+            [first, ..] if is_in_word(*first) => {
+                (Token::Word, rest.iter().take_while(|byte| is_in_word(**byte)).count())
+            }
+            [b'"' | b'\'', ..] => unquoted(rest).map_err(|reason| self.error(reason))?,
+            [first, ..] if b".-+(){}[]<>,=:;/".contains(first) => (Token::Symbol, 1),
+            _ => {
+                let character = self.text[self.start..].chars().next().unwrap_or_default();
+                return Err(self.error(format!("the character {character:?} is allowed only in strings and comments")));
+            }
+        };
+        (self.token, self.end) = (token, self.start + length);
+        self.charge(1, length)?;
+        Ok(spelling)
+    }
+
+    fn skip_space(&mut self) -> Result<(), SchemaError> {
+        let mut rest = &self.text[self.end..];
+        loop {
+            rest = rest.trim_start_matches([' ', '\t', '\n', '\r', '\x0b', '\x0c']);
+            self.start = self.text.len() - rest.len();
+            if rest.starts_with("//") || self.in_text_format && rest.starts_with('#') {
+                rest = rest.split_once('\n').map_or("", |(_, after)| after);
+            } else if let Some(comment) = rest.strip_prefix("/*") {
+                (_, rest) = comment.split_once("*/").ok_or_else(|| self.error("the comment has no end"))?;
+            } else {
+                return self.budget.spend((self.start - self.end) / 8);
+            }
+        }
+    }
+}
+
+fn is_in_word(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'_'
+}
+
+fn number_length(text: &[u8]) -> usize {
+    let is_hex = matches!(text, [b'0', b'x' | b'X', ..]);
+    let continues = |pair: &&[u8]| match pair {
+        [b'e' | b'E', b'+' | b'-'] => !is_hex,
+        _ => is_in_word(pair[1]) || pair[1] == b'.',
+    };
+    1 + text.windows(2).take_while(continues).count()
+}
+
+/// The string at the start of `text`, and its length there.
+fn unquoted(text: &[u8]) -> Result<(Token, usize), &'static str> {
+    let (mut rest, mut value) = (&text[1..], Vec::new());
+    loop {
+        match rest.split_off_first() {
+            None | Some(b'\n') => return Err("the string has no end on its line"),
+            Some(byte) if *byte == text[0] => return Ok((Token::Quoted(value), text.len() - rest.len())),
+            Some(b'\\') => unescape(&mut rest, &mut value).ok_or("the string has an invalid escape sequence")?,
+            Some(byte) => value.push(*byte),
+        }
+    }
+}
+
+/// Replaces what follows a backslash.
+fn unescape(rest: &mut &[u8], value: &mut Vec<u8>) -> Option<()> {
+    if let Some(code) = take_digits(rest, 8, 1, 3) {
+        // As in protoc, 0o400 and above lose their highest bit.
+        value.push(code as u8);
+        return Some(());
+    }
+    let character = match *rest.split_off_first()? {
+        b'x' | b'X' => return take_digits(rest, 16, 1, 2).map(|code| value.push(code as u8)),
+        b'u' => {
+            let mut units = vec![take_digits(rest, 16, 4, 4)? as u16];
+            if (0xd800..0xdc00).contains(&units[0]) {
+                *rest = rest.strip_prefix(b"\\u")?;
+                units.push(take_digits(rest, 16, 4, 4)? as u16);
+            }
+            char::decode_utf16(units).next()?.ok()?
+        }
+        b'U' => char::from_u32(take_digits(rest, 16, 8, 8)?)?,
+        b'a' => '\x07',
+        b'b' => '\x08',
+        b'f' => '\x0c',
+        b'n' => '\n',
+        b'r' => '\r',
+        b't' => '\t',
+        b'v' => '\x0b',
+        same @ (b'?' | b'\\' | b'\'' | b'"') => char::from(same),
+        _ => return None,
+    };
+    value.extend(character.encode_utf8(&mut [0; 4]).bytes());
+    Some(())
+}
+
+fn take_digits(rest: &mut &[u8], radix: u32, least: usize, most: usize) -> Option<u32> {
+    let digits = rest.iter().take(most).map_while(|byte| char::from(*byte).to_digit(radix));
+    let (count, number) = digits.fold((0, 0), |(count, number), digit| (count + 1, number * radix + digit));
+    *rest = &rest[count..];
+    (count >= least).then_some(number)
+}
+
+/// A decimal, octal or hexadecimal integer.
+pub(super) fn integer_of(spelling: &str) -> Option<u64> {
+    match spelling.as_bytes() {
+        [b'0', b'x' | b'X', ..] => u64::from_str_radix(&spelling[2..], 16).ok(),
+        [b'0', ..] => u64::from_str_radix(spelling, 8).ok(),
+        _ => spelling.parse().ok(),
+    }
+}

@@ -1,0 +1,265 @@
+//! Messages, fields and extensions.
+
+use std::collections::HashSet;
+
+use prost_reflect::prost_types::descriptor_proto::{ExtensionRange, ReservedRange};
+use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
+use prost_reflect::prost_types::{
+    DescriptorProto, ExtensionRangeOptions, FieldDescriptorProto, MessageOptions, OneofDescriptorProto,
+};
+
+use super::{Parsed, Parser, Token, tag};
+use crate::protobuf::{MAX_FIELD_NUMBER, camel_case};
+
+/// A list in a descriptor, with its number there.
+type Tagged<'l, T> = (i32, &'l mut Vec<T>);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Place {
+    Message,
+    Oneof,
+    Extend,
+}
+
+const SCALARS: [(&str, Type); 15] = [
+    ("string", Type::String),
+    ("int32", Type::Int32),
+    ("int64", Type::Int64),
+    ("bool", Type::Bool),
+    ("double", Type::Double),
+    ("float", Type::Float),
+    ("bytes", Type::Bytes),
+    ("uint32", Type::Uint32),
+    ("uint64", Type::Uint64),
+    ("sint32", Type::Sint32),
+    ("sint64", Type::Sint64),
+    ("fixed32", Type::Fixed32),
+    ("fixed64", Type::Fixed64),
+    ("sfixed32", Type::Sfixed32),
+    ("sfixed64", Type::Sfixed64),
+];
+/// Only a message set can have extensions above `MAX_FIELD_NUMBER`.
+const MAX_MESSAGE_SET_NUMBER: i32 = i32::MAX - 1;
+
+impl Parser<'_> {
+    pub(super) fn message(&mut self) -> Parsed<DescriptorProto> {
+        let name = self.declared_name()?;
+        self.message_body(name)
+    }
+
+    fn message_body(&mut self, name: Option<String>) -> Parsed<DescriptorProto> {
+        let mut message = DescriptorProto { name, ..Default::default() };
+        self.block(|parser| parser.member(&mut message))?;
+        self.add_optional_oneofs(&mut message)?;
+        let options = message.options.iter().flat_map(|options| &options.uninterpreted_option);
+        if !options.flat_map(|option| &option.name).any(|part| part.name_part == "message_set_wire_format") {
+            let reserved = message.reserved_range.iter_mut().map(|range| &mut range.end);
+            for end in reserved.chain(message.extension_range.iter_mut().map(|range| &mut range.end)) {
+                *end = (*end).min(Some(MAX_FIELD_NUMBER + 1));
+            }
+        }
+        Ok(message)
+    }
+
+    fn member(&mut self, message: &mut DescriptorProto) -> Parsed<()> {
+        let nested = (tag::NESTED_MESSAGE, &mut message.nested_type);
+        match self.lexer.spelling() {
+            "message" => self.append(nested.0, nested.1, Self::message)?,
+            "enum" => self.append(tag::NESTED_ENUM, &mut message.enum_type, Self::enumeration)?,
+            "extend" => self.extend((tag::NESTED_EXTENSION, &mut message.extension), nested)?,
+            "oneof" => self.oneof(message)?,
+            "option" => message.options.get_or_insert_default().uninterpreted_option.push(self.option_statement()?),
+            "reserved" => {
+                let ranges = self.reserved(&mut message.reserved_name, 1, MAX_MESSAGE_SET_NUMBER)?.into_iter();
+                let range = |(start, last): (i32, i32)| ReservedRange { start: Some(start), end: Some(last + 1) };
+                message.reserved_range.extend(ranges.map(range));
+            }
+            "extensions" => self.extension_ranges(&mut message.extension_range)?,
+            _ => self.append(tag::MEMBER, &mut message.field, |parser| parser.field(Place::Message, nested))?,
+        }
+        Ok(())
+    }
+
+    fn extension_ranges(&mut self, list: &mut Vec<ExtensionRange>) -> Parsed<()> {
+        self.lexer.advance()?;
+        let ranges = self.ranges(1, MAX_MESSAGE_SET_NUMBER)?;
+        let (count, start) = (self.lexer.count, self.lexer.start);
+        let options = Some(self.option_list()?).filter(|options| !options.is_empty());
+        let options = options.map(|uninterpreted_option| ExtensionRangeOptions { uninterpreted_option });
+        let (tokens, bytes) = (self.lexer.count - count, self.lexer.start - start);
+        for (first, last) in ranges {
+            self.lexer.charge(tokens, bytes)?;
+            self.option_tokens += tokens + bytes / 32;
+            list.push(ExtensionRange { start: Some(first), end: Some(last + 1), options: options.clone() });
+        }
+        self.expect(";")
+    }
+
+    fn oneof(&mut self, message: &mut DescriptorProto) -> Parsed<()> {
+        let (start, fields_before) = (self.lexer.start, message.field.len());
+        let oneof_index = Some(message.oneof_decl.len() as i32);
+        let mut oneof = OneofDescriptorProto { name: self.declared_name()?, options: None };
+        self.block(|parser| {
+            if parser.lexer.spelling() == "option" {
+                oneof.options.get_or_insert_default().uninterpreted_option.push(parser.option_statement()?);
+                return Ok(());
+            }
+            parser.append(tag::MEMBER, &mut message.field, |parser| {
+                let field = parser.field(Place::Oneof, (tag::NESTED_MESSAGE, &mut message.nested_type))?;
+                Ok(FieldDescriptorProto { oneof_index, ..field })
+            })
+        })?;
+        if message.field.len() == fields_before {
+            return Err(self.lexer.error_at(start, "a oneof needs at least one field"));
+        }
+        message.oneof_decl.push(oneof);
+        Ok(())
+    }
+
+    /// In proto3, each `optional` field gets a oneof of its own, with a name that is free.
+    fn add_optional_oneofs(&mut self, message: &mut DescriptorProto) -> Parsed<()> {
+        if !message.field.iter().any(FieldDescriptorProto::proto3_optional) {
+            return Ok(());
+        }
+        let names =
+            message.field.iter().map(|field| field.name()).chain(message.oneof_decl.iter().map(|oneof| oneof.name()));
+        let mut names: HashSet<_> = names.map(str::to_owned).collect();
+        for field in message.field.iter_mut().filter(|field| field.proto3_optional()) {
+            let mut name = format!("_{}", field.name().strip_prefix('_').unwrap_or(field.name()));
+            while !names.insert(name.clone()) {
+                self.lexer.charge(1, name.len())?;
+                name.insert(0, 'X');
+            }
+            field.oneof_index = Some(message.oneof_decl.len() as i32);
+            message.oneof_decl.push(OneofDescriptorProto { name: Some(name), options: None });
+        }
+        Ok(())
+    }
+
+    pub(super) fn extend(
+        &mut self,
+        (tag, extensions): Tagged<'_, FieldDescriptorProto>,
+        (message_tag, messages): Tagged<'_, DescriptorProto>,
+    ) -> Parsed<()> {
+        self.lexer.advance()?;
+        let extendee = self.type_name()?;
+        self.block(|parser| {
+            parser.lexer.charge(0, extendee.len())?;
+            parser.append(tag, extensions, |parser| {
+                let field = parser.field(Place::Extend, (message_tag, messages))?;
+                Ok(FieldDescriptorProto { extendee: Some(extendee.clone()), ..field })
+            })
+        })
+    }
+
+    /// Maps and groups also add to `messages`.
+    fn field(&mut self, place: Place, messages: Tagged<'_, DescriptorProto>) -> Parsed<FieldDescriptorProto> {
+        let start = self.lexer.start;
+        let label = self.label()?;
+        let is_group = self.take("group")?;
+        let mut field = if is_group { FieldDescriptorProto::default() } else { self.field_type()? };
+        let entry = if field.type_name() == "map" && self.take("<")? { Some(self.map_entry()?) } else { None };
+        if let Some(reason) = self.misplaced(place, label, is_group, entry.is_some()) {
+            return Err(self.lexer.error_at(start, reason));
+        }
+        let name = self.word()?;
+        self.expect("=")?;
+        (field.name, field.number) = (Some(name.to_owned()), Some(self.integer(1, MAX_FIELD_NUMBER)?));
+        field.set_label(if entry.is_some() { Label::Repeated } else { label.unwrap_or(Label::Optional) });
+        field.proto3_optional = (self.is_proto3 && label == Some(Label::Optional)).then_some(true);
+        self.field_options(&mut field)?;
+        if is_group {
+            if !name.starts_with(|first: char| first.is_ascii_uppercase()) {
+                return Err(self.lexer.error_at(start, "the name of a group must start with a capital letter"));
+            }
+            (field.name, field.type_name) = (Some(name.to_ascii_lowercase()), Some(name.to_owned()));
+            field.set_type(Type::Group);
+            // The group is not inside its field, but beside it.
+            let own = self.path.split_off(self.path.len() - 2);
+            self.append(messages.0, messages.1, |parser| parser.message_body(field.type_name.clone()))?;
+            self.path.extend(own);
+            return Ok(field);
+        }
+        if let Some(entry) = entry {
+            field.type_name = Some(camel_case(&format!("_{name}")) + "Entry");
+            field.set_type(Type::Message);
+            self.append_map_entry(DescriptorProto { name: field.type_name.clone(), ..entry }, start, messages);
+        }
+        self.expect(";")?;
+        Ok(field)
+    }
+
+    fn append_map_entry(&mut self, entry: DescriptorProto, start: usize, (tag, messages): Tagged<'_, DescriptorProto>) {
+        let inside = self.sought.strip_prefix(&self.path[..self.path.len() - 2]);
+        if inside.is_some_and(|inside| inside.starts_with(&[tag, messages.len() as i32])) {
+            self.found = Some(start);
+        }
+        messages.push(entry);
+    }
+
+    fn label(&mut self) -> Parsed<Option<Label>> {
+        let label = match self.lexer.spelling() {
+            "optional" => Label::Optional,
+            "required" => Label::Required,
+            "repeated" => Label::Repeated,
+            _ => return Ok(None),
+        };
+        self.lexer.advance()?;
+        Ok(Some(label))
+    }
+
+    /// Why such a field cannot be in this place.
+    fn misplaced(&self, place: Place, label: Option<Label>, is_group: bool, is_map: bool) -> Option<&'static str> {
+        Some(match (place, label) {
+            (Place::Message, None) if is_map => return None,
+            _ if is_map => "a map cannot have a label, be in a oneof, or be an extension",
+            _ if is_group && self.is_proto3 => "proto3 has no groups; use a nested message",
+            (Place::Oneof, Some(_)) => "a field in a oneof cannot be optional, required or repeated",
+            (Place::Extend, Some(Label::Required)) => "an extension cannot be required",
+            (_, Some(Label::Required)) if self.is_proto3 => "proto3 has no required fields",
+            (Place::Message | Place::Extend, None) if !self.is_proto3 => {
+                "in proto2 a field must be optional, required or repeated; for proto3, start the file with syntax = \"proto3\";"
+            }
+            _ => return None,
+        })
+    }
+
+    /// A field that has only its type.
+    fn field_type(&mut self) -> Parsed<FieldDescriptorProto> {
+        let mut field = FieldDescriptorProto::default();
+        match SCALARS.iter().find(|(name, _)| *name == self.lexer.spelling()) {
+            Some((_, scalar)) => {
+                self.lexer.advance()?;
+                field.set_type(*scalar);
+            }
+            None if self.lexer.token == Token::Word || self.lexer.spelling() == "." => {
+                field.type_name = Some(self.type_name()?)
+            }
+            None => return Err(self.unexpected("a field or '}'")),
+        }
+        Ok(field)
+    }
+
+    /// What follows `map<`.
+    fn map_entry(&mut self) -> Parsed<DescriptorProto> {
+        let (start, key) = (self.lexer.start, self.field_type()?);
+        if key.r#type.is_none() || matches!(key.r#type(), Type::Float | Type::Double | Type::Bytes) {
+            return Err(self.lexer.error_at(start, "the keys of a map must be integers, bool or string"));
+        }
+        self.expect(",")?;
+        let value = self.field_type()?;
+        self.expect(">")?;
+        let named = |field, name: &str, number| FieldDescriptorProto {
+            name: Some(name.to_owned()),
+            json_name: Some(name.to_owned()),
+            number: Some(number),
+            label: Some(Label::Optional.into()),
+            ..field
+        };
+        Ok(DescriptorProto {
+            field: vec![named(key, "key", 1), named(value, "value", 2)],
+            options: Some(MessageOptions { map_entry: Some(true), ..Default::default() }),
+            ..Default::default()
+        })
+    }
+}

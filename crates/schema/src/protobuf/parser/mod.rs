@@ -1,0 +1,346 @@
+//! Parses a `.proto` file into a descriptor whose names and options are not yet resolved.
+//!
+//! `protox` has such a parser, but it cannot be interrupted, keeps the position of each token, and refuses some files that `protoc`
+//! accepts. The tests compare the two.
+
+mod messages;
+mod options;
+
+use prost_reflect::prost_types::enum_descriptor_proto::EnumReservedRange;
+use prost_reflect::prost_types::{
+    EnumDescriptorProto, EnumValueDescriptorProto, FileDescriptorProto, MethodDescriptorProto, ServiceDescriptorProto,
+};
+
+use super::lexer::{Lexer, Token, integer_of};
+use super::source::SourceFile;
+use crate::limits::MAX_PROTOBUF_DEPTH;
+use crate::{Budget, SchemaError};
+
+type Parsed<T> = Result<T, SchemaError>;
+
+pub(super) const NO_EDITIONS: &str =
+    "Protobuf editions are not supported; write the schema with syntax = \"proto3\" or syntax = \"proto2\"";
+
+/// Numbers of the fields of descriptors, of which paths consist.
+mod tag {
+    pub(super) const FILE_MESSAGE: i32 = 4;
+    pub(super) const FILE_ENUM: i32 = 5;
+    pub(super) const FILE_SERVICE: i32 = 6;
+    pub(super) const FILE_EXTENSION: i32 = 7;
+    /// The fields of a message, the values of an enum, and the methods of a service.
+    pub(super) const MEMBER: i32 = 2;
+    pub(super) const NESTED_MESSAGE: i32 = 3;
+    pub(super) const NESTED_ENUM: i32 = 4;
+    pub(super) const NESTED_EXTENSION: i32 = 6;
+    pub(super) const FILE_OPTIONS: i32 = 8;
+    pub(super) const UNINTERPRETED_OPTION: i32 = 999;
+}
+
+pub(super) fn parse(name: &str, text: &str, budget: &Budget) -> Parsed<SourceFile> {
+    let mut parser = Parser::new(name, text, &[], budget);
+    let descriptor = FileDescriptorProto { name: Some(name.to_owned()), ..parser.file()? };
+    let Parser { lexer, option_tokens, uses_meta, defect, .. } = parser;
+    let reserved_bytes = lexer.reserved_bytes;
+    Ok(SourceFile { descriptor, serialized: None, option_tokens, uses_meta, defect, reserved_bytes })
+}
+
+/// An error with the line and column of the definition that has this path in the file's descriptor.
+pub(super) fn error_at_path(name: &str, text: &str, path: &[i32], reason: &str, budget: &Budget) -> SchemaError {
+    let mut parser = Parser::new(name, text, path, budget);
+    match (budget.temporarily(|| parser.file().map(drop)), parser.found) {
+        (Err(error), _) => error,
+        (Ok(()), Some(offset)) => parser.lexer.error_at(offset, reason),
+        (Ok(()), None) => SchemaError::new(reason),
+    }
+}
+
+struct Parser<'a> {
+    lexer: Lexer<'a>,
+    is_proto3: bool,
+    /// The path of the current definition.
+    path: Vec<i32>,
+    sought: &'a [i32],
+    /// Where the innermost definition on the path `sought` starts.
+    found: Option<usize>,
+    depth: usize,
+    option_tokens: usize,
+    uses_meta: bool,
+    defect: Option<SchemaError>,
+}
+
+impl<'a> Parser<'a> {
+    fn new(name: &'a str, text: &'a str, sought: &'a [i32], budget: &'a Budget) -> Self {
+        Self {
+            lexer: Lexer::new(name, text, budget),
+            is_proto3: false,
+            path: Vec::new(),
+            sought,
+            found: None,
+            depth: 0,
+            option_tokens: 0,
+            uses_meta: false,
+            defect: None,
+        }
+    }
+
+    fn file(&mut self) -> Parsed<FileDescriptorProto> {
+        self.lexer.advance()?;
+        let mut file = FileDescriptorProto { syntax: self.syntax()?, ..Default::default() };
+        while self.lexer.token != Token::End {
+            match self.lexer.spelling() {
+                ";" => self.expect(";")?,
+                "package" if file.package.is_some() => return Err(self.lexer.error("the file has a second package")),
+                "package" => {
+                    self.lexer.advance()?;
+                    file.package = Some(self.dotted_name()?);
+                    self.expect(";")?;
+                }
+                "import" => self.import(&mut file)?,
+                "option" => {
+                    let options = &mut file.options.get_or_insert_default().uninterpreted_option;
+                    self.path.push(tag::FILE_OPTIONS);
+                    self.append(tag::UNINTERPRETED_OPTION, options, Self::option_statement)?;
+                    self.path.pop();
+                }
+                "message" => self.append(tag::FILE_MESSAGE, &mut file.message_type, Self::message)?,
+                "enum" => self.append(tag::FILE_ENUM, &mut file.enum_type, Self::enumeration)?,
+                "service" => self.append(tag::FILE_SERVICE, &mut file.service, Self::service)?,
+                "extend" => self
+                    .extend((tag::FILE_EXTENSION, &mut file.extension), (tag::FILE_MESSAGE, &mut file.message_type))?,
+                "edition" => return Err(self.lexer.error(NO_EDITIONS)),
+                _ => return Err(self.unexpected("message, enum, import, package, option, service or extend")),
+            }
+        }
+        Ok(file)
+    }
+
+    /// `None` for proto2, as in the descriptors of `protoc`.
+    fn syntax(&mut self) -> Parsed<Option<String>> {
+        if !self.take("syntax")? {
+            return Ok(None);
+        }
+        self.expect("=")?;
+        let (start, syntax) = (self.lexer.start, self.text()?);
+        self.is_proto3 = match syntax.as_str() {
+            "proto2" => false,
+            "proto3" => true,
+            "editions" => return Err(self.lexer.error_at(start, NO_EDITIONS)),
+            _ => {
+                return Err(self.lexer.error_at(start, format!("unknown syntax {syntax:?}; expected proto2 or proto3")));
+            }
+        };
+        self.expect(";")?;
+        Ok(self.is_proto3.then_some(syntax))
+    }
+
+    fn import(&mut self, file: &mut FileDescriptorProto) -> Parsed<()> {
+        self.lexer.advance()?;
+        let index = file.dependency.len() as i32;
+        if self.take("public")? {
+            file.public_dependency.push(index);
+        } else if self.take("weak")? {
+            file.weak_dependency.push(index);
+        }
+        file.dependency.push(self.text()?);
+        self.expect(";")
+    }
+
+    fn enumeration(&mut self) -> Parsed<EnumDescriptorProto> {
+        let mut values = EnumDescriptorProto { name: self.declared_name()?, ..Default::default() };
+        self.block(|parser| match parser.lexer.spelling() {
+            "option" => {
+                values.options.get_or_insert_default().uninterpreted_option.push(parser.option_statement()?);
+                Ok(())
+            }
+            "reserved" => {
+                let ranges = parser.reserved(&mut values.reserved_name, i32::MIN, i32::MAX)?.into_iter();
+                let range = |(start, end)| EnumReservedRange { start: Some(start), end: Some(end) };
+                values.reserved_range.extend(ranges.map(range));
+                Ok(())
+            }
+            _ => parser.append(tag::MEMBER, &mut values.value, Self::enum_value),
+        })?;
+        Ok(values)
+    }
+
+    fn enum_value(&mut self) -> Parsed<EnumValueDescriptorProto> {
+        let name = Some(self.word()?.to_owned());
+        self.expect("=")?;
+        let number = Some(self.integer(i32::MIN, i32::MAX)?);
+        let mut value = EnumValueDescriptorProto { name, number, options: None };
+        for option in self.option_list()? {
+            value.options.get_or_insert_default().uninterpreted_option.push(option);
+        }
+        self.expect(";")?;
+        Ok(value)
+    }
+
+    fn service(&mut self) -> Parsed<ServiceDescriptorProto> {
+        let mut service = ServiceDescriptorProto { name: self.declared_name()?, ..Default::default() };
+        self.block(|parser| match parser.lexer.spelling() {
+            "option" => {
+                service.options.get_or_insert_default().uninterpreted_option.push(parser.option_statement()?);
+                Ok(())
+            }
+            "rpc" => parser.append(tag::MEMBER, &mut service.method, Self::method),
+            _ => Err(parser.unexpected("rpc or option")),
+        })?;
+        Ok(service)
+    }
+
+    fn method(&mut self) -> Parsed<MethodDescriptorProto> {
+        let mut method = MethodDescriptorProto { name: self.declared_name()?, ..Default::default() };
+        (method.client_streaming, method.input_type) = self.method_type()?;
+        self.expect("returns")?;
+        (method.server_streaming, method.output_type) = self.method_type()?;
+        if !self.take(";")? {
+            self.block(|parser| {
+                method.options.get_or_insert_default().uninterpreted_option.push(parser.option_statement()?);
+                Ok(())
+            })?;
+        }
+        Ok(method)
+    }
+
+    /// Whether it is a stream, and its type.
+    fn method_type(&mut self) -> Parsed<(Option<bool>, Option<String>)> {
+        self.expect("(")?;
+        let parsed = (self.take("stream")?.then_some(true), Some(self.type_name()?));
+        self.expect(")")?;
+        Ok(parsed)
+    }
+
+    /// Adds the names of a `reserved` statement to `names`, or returns its ranges.
+    fn reserved(&mut self, names: &mut Vec<String>, min: i32, max: i32) -> Parsed<Vec<(i32, i32)>> {
+        self.lexer.advance()?;
+        let mut ranges = Vec::new();
+        match self.lexer.token {
+            Token::Quoted(_) => names.extend(self.separated(Self::text)?),
+            _ => ranges = self.ranges(min, max)?,
+        }
+        self.expect(";")?;
+        Ok(ranges)
+    }
+
+    /// The first and the last number of each range.
+    fn ranges(&mut self, min: i32, max: i32) -> Parsed<Vec<(i32, i32)>> {
+        self.separated(|parser| {
+            let start = parser.integer(min, max)?;
+            match parser.take("to")? {
+                false => Ok((start, start)),
+                true if parser.take("max")? => Ok((start, max)),
+                true => Ok((start, parser.integer(min, max)?)),
+            }
+        })
+    }
+
+    /// Parses the next item of a list that has the number `tag` in its descriptor.
+    fn append<T>(&mut self, tag: i32, list: &mut Vec<T>, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<()> {
+        self.path.extend([tag, list.len() as i32]);
+        if self.sought.starts_with(&self.path) {
+            self.found = Some(self.lexer.start);
+        }
+        list.push(parse(self)?);
+        self.path.truncate(self.path.len() - 2);
+        Ok(())
+    }
+
+    /// Statements in braces.
+    fn block(&mut self, mut statement: impl FnMut(&mut Self) -> Parsed<()>) -> Parsed<()> {
+        self.depth += 1;
+        self.check_depth(self.depth)?;
+        self.expect("{")?;
+        while !self.take("}")? {
+            if !self.take(";")? {
+                statement(self)?;
+            }
+        }
+        self.depth -= 1;
+        Ok(())
+    }
+
+    fn check_depth(&self, depth: usize) -> Parsed<()> {
+        match depth > MAX_PROTOBUF_DEPTH {
+            true => Err(self.lexer.error(format!("the schema is nested deeper than {MAX_PROTOBUF_DEPTH} levels"))),
+            false => Ok(()),
+        }
+    }
+
+    /// One or more items with commas between them.
+    fn separated<T>(&mut self, mut item: impl FnMut(&mut Self) -> Parsed<T>) -> Parsed<Vec<T>> {
+        let mut items = vec![item(self)?];
+        while self.take(",")? {
+            items.push(item(self)?);
+        }
+        Ok(items)
+    }
+
+    /// The name after a keyword.
+    fn declared_name(&mut self) -> Parsed<Option<String>> {
+        self.lexer.advance()?;
+        Ok(Some(self.word()?.to_owned()))
+    }
+
+    fn type_name(&mut self) -> Parsed<String> {
+        Ok(if self.take(".")? { format!(".{}", self.dotted_name()?) } else { self.dotted_name()? })
+    }
+
+    fn dotted_name(&mut self) -> Parsed<String> {
+        let first = self.word()?;
+        self.rest_of_name(first)
+    }
+
+    fn rest_of_name(&mut self, first: &str) -> Parsed<String> {
+        let (mut name, mut dots) = (first.to_owned(), 0);
+        while self.take(".")? {
+            dots += 1;
+            self.check_depth(dots)?;
+            name.extend([".", self.word()?]);
+        }
+        Ok(name)
+    }
+
+    fn word(&mut self) -> Parsed<&'a str> {
+        if self.lexer.token == Token::Word { self.lexer.advance() } else { Err(self.unexpected("a name")) }
+    }
+
+    fn integer(&mut self, min: i32, max: i32) -> Parsed<i32> {
+        let sign = if self.take("-")? { -1 } else { 1 };
+        let number = integer_of(self.lexer.spelling()).and_then(|number| i32::try_from(sign * i128::from(number)).ok());
+        let number = number.filter(|number| (min..=max).contains(number));
+        let number = number.ok_or_else(|| self.unexpected(&format!("an integer from {min} to {max}")))?;
+        self.lexer.advance()?;
+        Ok(number)
+    }
+
+    /// Adjacent strings are one.
+    fn bytes(&mut self) -> Parsed<Vec<u8>> {
+        let mut joined = None::<Vec<u8>>;
+        while let Token::Quoted(part) = &mut self.lexer.token {
+            joined.get_or_insert_default().append(part);
+            self.lexer.advance()?;
+        }
+        joined.ok_or_else(|| self.unexpected("a string"))
+    }
+
+    fn text(&mut self) -> Parsed<String> {
+        let start = self.lexer.start;
+        String::from_utf8(self.bytes()?).map_err(|_| self.lexer.error_at(start, "the string is not valid UTF-8"))
+    }
+
+    /// Skips the token if it is this keyword or symbol.
+    fn take(&mut self, spelling: &str) -> Parsed<bool> {
+        if self.lexer.spelling() == spelling { self.lexer.advance().map(|_| true) } else { Ok(false) }
+    }
+
+    fn expect(&mut self, spelling: &str) -> Parsed<()> {
+        if self.take(spelling)? { Ok(()) } else { Err(self.unexpected(&format!("'{spelling}'"))) }
+    }
+
+    fn unexpected(&self, expected: &str) -> SchemaError {
+        match self.lexer.token {
+            Token::End => self.lexer.error(format!("expected {expected}, but the file ends")),
+            _ => self.lexer.error(format!("expected {expected}, but found '{}'", self.lexer.spelling())),
+        }
+    }
+}

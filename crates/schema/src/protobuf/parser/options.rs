@@ -1,0 +1,166 @@
+//! Options, as written. The descriptor pool looks up their definitions.
+
+use std::fmt::Write;
+
+use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
+use prost_reflect::prost_types::uninterpreted_option::NamePart;
+use prost_reflect::prost_types::{FieldDescriptorProto, UninterpretedOption};
+
+use super::{Parsed, Parser, Token, integer_of};
+
+impl Parser<'_> {
+    pub(super) fn option_statement(&mut self) -> Parsed<UninterpretedOption> {
+        self.expect("option")?;
+        let option = self.option()?;
+        self.expect(";")?;
+        Ok(option)
+    }
+
+    /// Options in brackets, if there are any.
+    pub(super) fn option_list(&mut self) -> Parsed<Vec<UninterpretedOption>> {
+        if !self.take("[")? {
+            return Ok(Vec::new());
+        }
+        let options = self.separated(Self::option)?;
+        self.expect("]")?;
+        Ok(options)
+    }
+
+    /// `default` and `json_name` look like options, but are parts of the field.
+    pub(super) fn field_options(&mut self, field: &mut FieldDescriptorProto) -> Parsed<()> {
+        let start = self.lexer.start;
+        for option in self.option_list()? {
+            let checked = match option.name.as_slice() {
+                [NamePart { name_part, is_extension: false }] if name_part == "default" => {
+                    self.default_value(field, option).and_then(|value| set_once(&mut field.default_value, value))
+                }
+                [NamePart { name_part, is_extension: false }] if name_part == "json_name" => {
+                    let name = option.string_value.and_then(|name| String::from_utf8(name).ok());
+                    name.ok_or("json_name must be a string").and_then(|name| set_once(&mut field.json_name, name))
+                }
+                _ => {
+                    field.options.get_or_insert_default().uninterpreted_option.push(option);
+                    Ok(())
+                }
+            };
+            checked.map_err(|reason| self.lexer.error_at(start, reason))?;
+        }
+        Ok(())
+    }
+
+    /// The text that a descriptor has for a default. The pool checks its range.
+    fn default_value(&self, field: &FieldDescriptorProto, value: UninterpretedOption) -> Result<String, &'static str> {
+        if self.is_proto3 || field.label() == Label::Repeated {
+            return Err("only optional and required fields of proto2 can have a default");
+        }
+        let integer = value.positive_int_value.map(i128::from).or(value.negative_int_value.map(i128::from));
+        let text = match field.r#type.map(|_| field.r#type()) {
+            None | Some(Type::Bool) => value.identifier_value,
+            Some(Type::String) => value.string_value.and_then(|bytes| String::from_utf8(bytes).ok()),
+            Some(Type::Bytes) => value.string_value.map(|bytes| bytes.escape_ascii().to_string()),
+            Some(Type::Float | Type::Double) => {
+                let number = value.double_value.or(integer.map(|integer| integer as f64));
+                number.map(|number| number.to_string().to_ascii_lowercase())
+            }
+            Some(_) => integer.map(|integer| integer.to_string()),
+        };
+        text.ok_or("the default does not have the field's type")
+    }
+
+    fn option(&mut self) -> Parsed<UninterpretedOption> {
+        let count = self.lexer.count;
+        let mut name = vec![self.option_name_part()?];
+        while self.take(".")? {
+            self.check_depth(name.len())?;
+            name.push(self.option_name_part()?);
+        }
+        self.expect("=")?;
+        let option = UninterpretedOption { name, ..self.option_value()? };
+        self.option_tokens += self.lexer.count - count;
+        Ok(option)
+    }
+
+    fn option_name_part(&mut self) -> Parsed<NamePart> {
+        if !self.take("(")? {
+            return Ok(NamePart { name_part: self.word()?.to_owned(), is_extension: false });
+        }
+        let name_part = self.type_name()?;
+        self.expect(")")?;
+        self.uses_meta |= name_part.trim_start_matches('.').starts_with("confluent.") && name_part.ends_with("_meta");
+        Ok(NamePart { name_part, is_extension: true })
+    }
+
+    fn option_value(&mut self) -> Parsed<UninterpretedOption> {
+        let mut value = UninterpretedOption::default();
+        match (&self.lexer.token, self.lexer.spelling()) {
+            (Token::Quoted(_), _) => value.string_value = Some(self.bytes()?),
+            (_, "{") => value.aggregate_value = Some(self.text_format("{", "}")?),
+            (_, "[") => {
+                // Confluent's registry stores such lists.
+                if self.defect.is_none() {
+                    self.defect =
+                        Some(self.lexer.error("an option cannot be a list; repeat the option for each value"));
+                }
+                value.aggregate_value = Some(format!("[{}]", self.text_format("[", "]")?));
+            }
+            (Token::Word, word) => {
+                (value.identifier_value, value.double_value) = (Some(word.to_owned()), special_float(word));
+                self.lexer.advance()?;
+            }
+            _ => return self.number(),
+        }
+        Ok(value)
+    }
+
+    fn number(&mut self) -> Parsed<UninterpretedOption> {
+        let mut value = UninterpretedOption::default();
+        let (is_negative, spelling) = (self.take("-")?, self.lexer.spelling());
+        match integer_of(spelling) {
+            Some(integer) if !is_negative => value.positive_int_value = Some(integer),
+            Some(integer) if integer <= 1 << 63 => value.negative_int_value = Some((integer as i64).wrapping_neg()),
+            _ => {
+                let float =
+                    if self.lexer.token == Token::Number { spelling.parse().ok() } else { special_float(spelling) };
+                let float: f64 = float.ok_or_else(|| self.unexpected("a value"))?;
+                value.double_value = Some(if is_negative { -float } else { float });
+            }
+        }
+        self.lexer.advance()?;
+        Ok(value)
+    }
+
+    /// What is between two brackets, without comments. The parser of the text format has no limit of depth.
+    fn text_format(&mut self, open: &str, close: &str) -> Parsed<String> {
+        let (mut text, mut unclosed, mut depth) = (String::new(), 0, 0usize);
+        self.lexer.in_text_format = true;
+        self.lexer.advance()?;
+        while unclosed > 0 || self.lexer.spelling() != close {
+            let spelling = self.lexer.spelling();
+            unclosed += i32::from(spelling == open) - i32::from(spelling == close);
+            match spelling {
+                "{" | "<" | "[" => depth += 1,
+                "}" | ">" | "]" => depth = depth.saturating_sub(1),
+                _ => {}
+            }
+            self.check_depth(depth)?;
+            match &self.lexer.token {
+                Token::End => return Err(self.unexpected(&format!("'{close}'"))),
+                Token::Quoted(bytes) => write!(text, "\"{}\" ", bytes.escape_ascii()).expect("a string can grow"),
+                _ => text.extend([spelling, " "]),
+            }
+            self.lexer.advance()?;
+        }
+        self.lexer.in_text_format = false;
+        self.lexer.advance()?;
+        text.pop();
+        Ok(text)
+    }
+}
+
+fn special_float(word: &str) -> Option<f64> {
+    matches!(word, "inf" | "nan" | "NaN").then(|| word.parse().ok()).flatten()
+}
+
+fn set_once(place: &mut Option<String>, value: String) -> Result<(), &'static str> {
+    place.replace(value).map_or(Ok(()), |_| Err("the field has this option twice"))
+}
