@@ -4,11 +4,14 @@
 
 mod avro;
 mod budget;
+mod decimal;
+mod exact_json;
 pub mod framing;
 mod json;
 mod level;
 mod limits;
 mod protobuf;
+mod records;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +27,7 @@ pub use budget::Budget;
 pub use level::CompatibilityLevel;
 use limits::{MAX_INCOMPATIBILITIES, STACK_BYTES};
 pub use limits::{MAX_REFERENCES, MAX_REQUEST_MEMORY_BYTES, MAX_REQUEST_STEPS, MAX_SCHEMA_BYTES};
+pub use records::{EncodedRecord, Notation};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -175,7 +179,8 @@ impl Schema {
         budget.spend(1)?;
         match &self.0 {
             Format::Json(schema) => with_large_stack(|| schema.validate())?,
-            Format::Avro(_) | Format::Protobuf(_) => Ok(()),
+            Format::Avro(schema) => schema.validate(),
+            Format::Protobuf(_) => Ok(()),
         }
     }
 
@@ -229,24 +234,6 @@ impl Schema {
         let mut problems = budget.temporarily(|| with_large_stack(compare))??;
         problems.truncate(MAX_INCOMPATIBILITIES);
         Ok(problems)
-    }
-
-    /// Encodes a record, without the schema's id. `message`: for Protobuf, the name of another message than the first.
-    pub fn encode(&self, record: &Value, message: Option<&str>) -> Result<Vec<u8>, SchemaError> {
-        match &self.0 {
-            Format::Avro(schema) => schema.encode(record),
-            Format::Json(schema) => schema.encode(record),
-            Format::Protobuf(schema) => schema.encode(record, message),
-        }
-    }
-
-    /// Decodes the bytes that follow a schema's id.
-    pub fn decode(&self, bytes: &[u8]) -> Result<Value, SchemaError> {
-        match &self.0 {
-            Format::Avro(schema) => schema.decode(bytes),
-            Format::Json(_) => parse_json(bytes),
-            Format::Protobuf(schema) => schema.decode(bytes),
-        }
     }
 }
 

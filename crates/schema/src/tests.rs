@@ -50,7 +50,7 @@ fn avro_changes() {
         record,
         &[
             ["", a, "R.a", ""],
-            ["", r#"{"name":"a","type":"string","default":null}"#, "", ""],
+            ["", r#"{"name":"a","type":"string","default":null}"#, "R.a", ""],
             [a, r#"{"name":"b","type":"int","aliases":["a"]}"#, "", "R.a"],
         ],
     );

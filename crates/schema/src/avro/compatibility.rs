@@ -1,140 +1,194 @@
-//! Avro's rules of schema resolution.
+//! Walks through a reader's and a writer's schema, and reports where the reader fails.
 //!
-//! `apache-avro` decides on types without parts. The walk through the others is ours, because its check does not follow names to
-//! their definitions, ignores aliases of types, and names no path.
+//! The walk is done twice, because a consumer may follow either set of [`Rules`]: those of the specification, and those of the Java
+//! library, which chooses other branches of unions and applies aliases in another way.
 
 use std::collections::{HashSet, VecDeque};
 
-use apache_avro::Schema;
-use apache_avro::schema::{EnumSchema, RecordSchema};
-use apache_avro::schema_compatibility::SchemaCompatibility;
+use super::AvroSchema;
+use super::java::JavaRules;
+use super::specification::SpecificationRules;
+use super::types::{Field, Kind, Type, TypeId, Types};
+use crate::limits::MAX_INCOMPATIBILITIES;
+use crate::{Budget, Incompatibility, SchemaError};
 
-use super::printer::DEFAULT_KEY;
-use super::{AvroSchema, NamedTypes, type_name};
-use crate::{Budget, Incompatibility, MAX_INCOMPATIBILITIES, SchemaError, shortened};
+/// Memory for an entry in a table of types or pairs of types, which may have twice the size that it needs (bytes).
+pub(super) const ENTRY_BYTES: usize = 128;
+/// A longer path is cut anyway.
+const PATH_BYTES: usize = 1_000;
 
 pub(crate) fn compare(
     reader: &AvroSchema,
     writer: &AvroSchema,
     budget: &Budget,
 ) -> Result<Vec<Incompatibility>, SchemaError> {
-    let path = type_name(&reader.root);
-    let (reader_types, writer_types) = match (reader.types(), writer.types()) {
-        (Ok(reader), Ok(writer)) => (reader, writer),
-        (Err(error), _) | (_, Err(error)) => return Err(error),
-    };
-    let mut comparison =
-        Comparison { reader_types, writer_types, pending: VecDeque::new(), seen: HashSet::new(), problems: Vec::new() };
-    comparison.enqueue(&reader.root, &writer.root, path);
-    while comparison.problems.len() < MAX_INCOMPATIBILITIES
-        && let Some((reader, writer, path)) = comparison.pending.pop_front()
-    {
-        budget.spend(1)?;
-        comparison.compare(reader, writer, &path);
+    if reader.resolved == writer.resolved {
+        return Ok(Vec::new());
     }
-    Ok(comparison.problems)
+    let problems =
+        budget.temporarily(|| walk(reader, writer, &mut SpecificationRules::new(reader, writer, budget)?, budget))?;
+    if !problems.is_empty() {
+        return Ok(problems);
+    }
+    let mut java = JavaRules::new(reader, writer, budget)?;
+    let problems = walk(reader, writer, &mut java, budget)?;
+    Ok(if problems.is_empty() { java.failure.into_iter().collect() } else { problems })
 }
 
-struct Comparison<'a> {
-    reader_types: NamedTypes<'a>,
-    writer_types: NamedTypes<'a>,
-    /// The reader's type, the writer's type, and their path.
-    pending: VecDeque<(&'a Schema, &'a Schema, String)>,
-    seen: HashSet<(*const Schema, *const Schema)>,
+/// How a reader resolves a writer's schema. The first id is always the reader's.
+pub(super) trait Rules<'a> {
+    /// Added to a finding.
+    const NOTE: &'static str;
+
+    /// Whether two types that are not unions match, apart from their parts.
+    fn matches(&self, reader: TypeId, writer: TypeId) -> bool;
+
+    /// The branch of the reader's union that reads the writer's type.
+    fn branch(&mut self, union: TypeId, writer: TypeId) -> Result<Option<TypeId>, SchemaError>;
+
+    /// The field of the writer's record from which a field of the reader gets its value.
+    fn source(&self, name: &str, field: &Field, writer: TypeId) -> Option<&'a Field>;
+
+    /// Whether the reader takes the writer's union as it is.
+    fn needs_no_resolution(&mut self, reader: TypeId, union: TypeId) -> Result<bool, SchemaError>;
+
+    /// Whether the reader can use the default of its field.
+    fn can_use_default(&mut self, field: &'a Field) -> Result<bool, SchemaError>;
+}
+
+fn walk<'a>(
+    reader: &'a AvroSchema,
+    writer: &'a AvroSchema,
+    rules: &mut impl Rules<'a>,
+    budget: &Budget,
+) -> Result<Vec<Incompatibility>, SchemaError> {
+    let mut walk = Walk {
+        readers: &reader.types,
+        writers: &writer.types,
+        rules,
+        budget,
+        root: reader.types[reader.root].label(),
+        segments: Vec::new(),
+        pending: VecDeque::new(),
+        seen: HashSet::new(),
+        problems: Vec::new(),
+    };
+    walk.enqueue(reader.root, writer.root, None)?;
+    while walk.problems.len() < MAX_INCOMPATIBILITIES
+        && let Some((reader, writer, path)) = walk.pending.pop_front()
+    {
+        walk.compare(reader, writer, path)?;
+    }
+    Ok(walk.problems)
+}
+
+/// The index of the last segment, or `None` for the root.
+type Path = Option<usize>;
+
+struct Walk<'w, 'a, R> {
+    readers: &'a Types,
+    writers: &'a Types,
+    rules: &'w mut R,
+    budget: &'w Budget,
+    root: String,
+    /// Each with the path before it, and its separator.
+    segments: Vec<(Path, &'static str, &'a str)>,
+    pending: VecDeque<(TypeId, TypeId, Path)>,
+    seen: HashSet<(TypeId, TypeId)>,
     problems: Vec<Incompatibility>,
 }
 
-impl<'a> Comparison<'a> {
-    fn enqueue(&mut self, reader: &'a Schema, writer: &'a Schema, path: String) {
-        let (reader, writer) = (self.reader_types.resolve(reader), self.writer_types.resolve(writer));
-        if self.seen.insert((reader, writer)) {
-            self.pending.push_back((reader, writer, shortened(path)));
+impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
+    fn enqueue(&mut self, reader: TypeId, writer: TypeId, path: Path) -> Result<(), SchemaError> {
+        self.budget.spend(2)?;
+        let are_named = self.readers[reader].name.is_some() && self.writers[writer].name.is_some();
+        if !are_named || self.seen.insert((reader, writer)) {
+            self.budget.reserve(ENTRY_BYTES)?;
+            self.pending.push_back((reader, writer, path));
+        }
+        Ok(())
+    }
+
+    fn extend(&mut self, path: Path, separator: &'static str, name: &'a str) -> Result<Path, SchemaError> {
+        self.budget.reserve(ENTRY_BYTES / 2)?;
+        self.segments.push((path, separator, name));
+        Ok(Some(self.segments.len() - 1))
+    }
+
+    fn report(&mut self, path: Path, reason: &str) {
+        if self.problems.len() < MAX_INCOMPATIBILITIES {
+            let indexes: Vec<_> = std::iter::successors(path, |index| self.segments[*index].0).collect();
+            let mut text = self.root.clone();
+            for (_, separator, name) in indexes.into_iter().rev().map(|index| self.segments[index]) {
+                if text.len() < PATH_BYTES {
+                    text.extend([separator, name]);
+                }
+            }
+            self.problems.push(Incompatibility::new(&text, reason));
         }
     }
 
-    fn report(&mut self, path: &str, reason: String) {
-        self.problems.push(Incompatibility::new(path, reason));
-    }
-
-    fn compare(&mut self, reader: &'a Schema, writer: &'a Schema, path: &str) {
-        match (reader, writer) {
-            (_, Schema::Union(union)) => {
-                union.variants().iter().for_each(|branch| self.enqueue(reader, branch, path.to_owned()))
-            }
-            (Schema::Union(union), _) => {
-                let branches = union.variants().iter().map(|branch| self.reader_types.resolve(branch));
-                // Types in different namespaces may have the same short name.
-                match branches
-                    .filter(|branch| matches(branch, writer))
-                    .min_by_key(|branch| branch.name() != writer.name())
-                {
-                    Some(branch) => self.enqueue(branch, writer, path.to_owned()),
-                    None => {
-                        self.report(path, format!("the reader's union lacks the writer's type {}", describe(writer)))
-                    }
+    fn compare(&mut self, reader: TypeId, writer: TypeId, path: Path) -> Result<(), SchemaError> {
+        let (own, written) = (&self.readers[reader], &self.writers[writer]);
+        self.budget.spend(written.steps)?;
+        match (&own.kind, &written.kind) {
+            (_, Kind::Union(branches)) => {
+                if !self.rules.needs_no_resolution(reader, writer)? {
+                    branches.iter().try_for_each(|branch| self.enqueue(reader, *branch, path))?;
                 }
             }
-            _ if !matches(reader, writer) => {
-                self.report(
-                    path,
-                    format!("the writer's type {} cannot be read as {}", describe(writer), describe(reader)),
-                );
+            (Kind::Union(_), _) => match self.rules.branch(reader, writer)? {
+                Some(branch) => self.enqueue(branch, writer, path)?,
+                None => {
+                    let kind = written.describe();
+                    self.report(path, &format!("the reader's union lacks the writer's type {kind}{}", R::NOTE));
+                }
+            },
+            _ if !self.rules.matches(reader, writer) => {
+                let (written, own) = (written.describe(), own.describe());
+                self.report(path, &format!("the writer's type {written} cannot be read as {own}{}", R::NOTE));
             }
-            (Schema::Array(reader), Schema::Array(writer)) => {
-                self.enqueue(&reader.items, &writer.items, format!("{path}[]"))
+            (Kind::Array(own), Kind::Array(written)) => {
+                self.extend(path, "[]", "").and_then(|path| self.enqueue(*own, *written, path))?
             }
-            (Schema::Map(reader), Schema::Map(writer)) => {
-                self.enqueue(&reader.types, &writer.types, format!("{path}{{}}"))
+            (Kind::Map(own), Kind::Map(written)) => {
+                self.extend(path, "{}", "").and_then(|path| self.enqueue(*own, *written, path))?
             }
-            (Schema::Record(reader), Schema::Record(writer)) => self.compare_fields(reader, writer, path),
-            (Schema::Enum(reader), Schema::Enum(writer)) => self.compare_symbols(reader, writer, path),
+            (Kind::Record(_), _) => self.compare_fields(own, writer, path)?,
+            (Kind::Enum { symbols: known, has_default: false }, Kind::Enum { symbols, .. }) => {
+                let missing: Vec<_> = symbols.names().filter(|symbol| known.position(symbol).is_none()).collect();
+                if !missing.is_empty() {
+                    self.report(path, &format!("the reader's enum has no default, and lacks {}", missing.join(", ")));
+                }
+            }
             _ => {}
         }
+        Ok(())
     }
 
-    fn compare_fields(&mut self, reader: &'a RecordSchema, writer: &'a RecordSchema, path: &str) {
-        let written: std::collections::HashMap<_, _> = writer.fields.iter().map(|field| (&field.name, field)).collect();
-        for field in &reader.fields {
-            let path = format!("{path}.{}", field.name);
-            match std::iter::once(&field.name).chain(&field.aliases).find_map(|name| written.get(name)) {
-                Some(written) => self.enqueue(&field.schema, &written.schema, path),
-                None if field.custom_attributes.contains_key(DEFAULT_KEY) => {}
-                None => {
-                    self.report(&path, "the writer lacks this field, and the reader has no default for it".to_owned())
+    fn compare_fields(&mut self, record: &'a Type, writer: TypeId, path: Path) -> Result<(), SchemaError> {
+        self.budget.spend(record.steps)?;
+        for (name, field) in record.fields() {
+            let reason = match self.rules.source(name, field, writer) {
+                Some(written) => {
+                    self.extend(path, ".", name).and_then(|path| self.enqueue(field.kind, written.kind, path))?;
+                    continue;
                 }
+                None if field.default.is_none() => format!("the reader has no default for it{}", R::NOTE),
+                None if self.rules.can_use_default(field)? => continue,
+                None => unusable_default(&self.readers[field.kind]),
+            };
+            let path = self.extend(path, ".", name)?;
+            self.report(path, &format!("the writer lacks this field, and {reason}"));
+            if self.problems.len() == MAX_INCOMPATIBILITIES {
+                break;
             }
         }
-    }
-
-    fn compare_symbols(&mut self, reader: &EnumSchema, writer: &EnumSchema, path: &str) {
-        let known: HashSet<_> = reader.symbols.iter().collect();
-        let missing: Vec<_> = writer.symbols.iter().filter(|symbol| !known.contains(symbol)).cloned().collect();
-        if !missing.is_empty() && reader.default.is_none() {
-            self.report(path, format!("the reader's enum has no default, and lacks {}", missing.join(", ")));
-        }
+        Ok(())
     }
 }
 
-/// Whether two types match, apart from their parts.
-fn matches(reader: &Schema, writer: &Schema) -> bool {
-    let has_name = || {
-        let (Some(own), Some(written)) = (reader.name(), writer.name()) else { return false };
-        let mut aliases = reader.aliases().into_iter().flatten();
-        own.name() == written.name() || aliases.any(|alias| alias.fullname(None) == written.fullname(None))
-    };
-    match (reader, writer) {
-        (Schema::Array(_), Schema::Array(_)) | (Schema::Map(_), Schema::Map(_)) => true,
-        (Schema::Record(_), Schema::Record(_)) | (Schema::Enum(_), Schema::Enum(_)) => has_name(),
-        (Schema::Fixed(own), Schema::Fixed(written)) => has_name() && own.size == written.size,
-        (Schema::Record(_), _) | (_, Schema::Record(_)) => false,
-        _ => SchemaCompatibility::can_read(writer, reader).is_ok(),
-    }
-}
-
-fn describe(schema: &Schema) -> String {
-    match schema {
-        Schema::Fixed(fixed) => format!("{} of {} bytes", type_name(schema), fixed.size),
-        Schema::Decimal(decimal) => format!("decimal({}, {})", decimal.precision, decimal.scale),
-        _ => type_name(schema),
-    }
+pub(super) fn unusable_default(kind: &Type) -> String {
+    let advice = "correct it, or for null use a union that starts with \"null\"";
+    format!("the reader's default is not a valid {}; {advice}", kind.label())
 }

@@ -1,61 +1,79 @@
-//! Avro schemas.
+//! Avro schemas. Where implementations differ, Apache Avro's Java library 1.12 is the reference.
 
+mod aliases;
+mod branches;
 mod compatibility;
+mod decoder;
+mod defaults;
+mod encoder;
+mod java;
+mod layout;
+mod limits;
+mod logical;
+mod names;
+mod parser;
 mod printer;
-mod records;
+mod scalars;
+mod specification;
+#[cfg(test)]
+mod tests;
+mod types;
 
-use apache_avro::Schema;
-use apache_avro::schema::{Name, ResolvedSchema};
-
-use crate::{Budget, ReferencedText, SchemaError, parse_json, parse_referenced_json};
+use crate::exact_json::{Json, without_comments};
+use crate::{Budget, ReferencedText, SchemaError};
 pub(crate) use compatibility::compare;
-use printer::{NO_NAMESPACE, Printer, Style};
+use names::Definitions;
+use printer::Style;
+use types::{TypeId, Types};
 
 pub(crate) struct AvroSchema {
     pub(crate) text: String,
     /// With the definitions of referenced types.
     pub(crate) resolved: String,
-    root: Schema,
+    types: Types,
+    root: TypeId,
+    /// The first name that Java refuses, apart from those of referenced types.
+    invalid_name: Option<SchemaError>,
 }
 
 impl AvroSchema {
     pub(crate) fn parse(text: &str, references: &[ReferencedText], budget: &Budget) -> Result<Self, SchemaError> {
-        budget.spend(text.len())?;
-        let json = parse_json(text)?;
-        let referenced = references.iter().map(parse_referenced_json).collect::<Result<Vec<_>, _>>()?;
-        let definitions = printer::definitions(&referenced);
-        let print = |style| Printer::print(&json, &definitions, style);
-        let root = Schema::parse_str(&print(Style::Structure)?).map_err(SchemaError::new)?;
-        Ok(Self { text: print(Style::Stored)?, resolved: print(Style::Resolved)?, root })
+        let schema = budget.temporarily(|| {
+            let text = without_comments(text);
+            let json = Json::parse_within(&text, budget)?;
+            let texts = references.iter().map(|reference| reference.text.trim_start_matches('\u{feff}'));
+            let texts: Vec<_> = texts.map(without_comments).collect();
+            let referenced = references.iter().zip(&texts).map(|(reference, text)| {
+                Json::parse_within(text, budget)
+                    .map_err(|error| described(error, |reason| format!("reference {}: {reason}", reference.name)))
+            });
+            let referenced = referenced.collect::<Result<Vec<_>, _>>()?;
+            let definitions = Definitions::collect(&json, &referenced, budget)?;
+            let parsed = parser::parse(&json, &definitions, budget)?;
+            let print = |style| printer::print(&json, &definitions, style, budget);
+            let (text, resolved) = (print(Style::Stored)?, print(Style::Resolved)?);
+            let bytes = parsed.bytes + text.len() + resolved.len();
+            let parser::Parsed { types, root, invalid_name, .. } = parsed;
+            Ok((Self { text, resolved, types, root, invalid_name }, bytes))
+        });
+        schema.and_then(|(schema, bytes)| budget.reserve(bytes).map(|()| schema))
     }
 
-    fn types(&self) -> Result<NamedTypes<'_>, SchemaError> {
-        ResolvedSchema::new(&self.root).map(NamedTypes).map_err(SchemaError::new)
+    /// Other registries have stored schemas with any names, so only new ones are checked.
+    pub(crate) fn validate(&self) -> Result<(), SchemaError> {
+        self.invalid_name.clone().map_or(Ok(()), Err)
     }
 }
 
-/// The records, enums and fixed types of a schema.
-struct NamedTypes<'a>(ResolvedSchema<'a>);
-
-impl<'a> NamedTypes<'a> {
-    /// Replaces a name by its definition.
-    fn resolve(&self, schema: &'a Schema) -> &'a Schema {
-        match schema {
-            Schema::Ref { name } => self.0.get_names().get(name).copied().unwrap_or(schema),
-            _ => schema,
-        }
+/// Says more about an invalid schema, and leaves errors of the budget as they are.
+fn described(error: SchemaError, describe: impl FnOnce(&str) -> String) -> SchemaError {
+    match error {
+        SchemaError::Invalid(reason) => SchemaError::new(describe(&reason)),
+        other => other,
     }
 }
 
-fn full_name(name: &Name) -> String {
-    if name.namespace() == Some(NO_NAMESPACE) { name.name().to_owned() } else { name.fullname(None) }
-}
-
-/// The name of a type in messages, and of a union's branch in Avro's JSON encoding.
-fn type_name(schema: &Schema) -> String {
-    match (schema.name(), schema) {
-        (Some(name), _) => full_name(name),
-        (_, Schema::Decimal(_)) => "bytes".to_owned(),
-        _ => format!("{:?}", apache_avro::schema::SchemaKind::from(schema)).to_lowercase(),
-    }
+/// The steps for hashing or comparing a text.
+fn steps_for(bytes: usize) -> usize {
+    1 + bytes / 32
 }

@@ -58,15 +58,14 @@ impl JsonSchema {
         self.documents.check_references()
     }
 
-    pub(crate) fn encode(&self, record: &Value) -> Result<Vec<u8>, SchemaError> {
+    pub(crate) fn check_record(&self, record: &Value) -> Result<(), SchemaError> {
         let validator = self.validator.get_or_init(|| {
             let options = jsonschema::options().with_draft(self.draft()).with_base_uri("registry://subjects/");
             let options = options.with_retriever(ReferenceRetriever(self.documents.clone()));
             options.build(self.documents.root().value).map_err(SchemaError::new)
         });
         let checked = validator.as_ref().map_err(Clone::clone)?.validate(record);
-        checked.map_err(|error| SchemaError::new(format!("#{}: {}", error.instance_path(), error.masked())))?;
-        Ok(record.to_string().into_bytes())
+        checked.map_err(|error| SchemaError::new(format!("#{}: {}", error.instance_path(), error.masked())))
     }
 }
 

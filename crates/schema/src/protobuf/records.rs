@@ -32,7 +32,7 @@ impl ProtobufSchema {
         Ok(bytes)
     }
 
-    pub(crate) fn decode(&self, mut bytes: &[u8]) -> Result<Value, SchemaError> {
+    pub(crate) fn decode(&self, mut bytes: &[u8]) -> Result<String, SchemaError> {
         let message = self
             .take_message(&mut bytes)
             .ok_or_else(|| SchemaError::new("the record names no message of its schema"))?;
@@ -41,7 +41,11 @@ impl ProtobufSchema {
         if self.is_too_deep(&message, 0) {
             return Err(SchemaError::new(format!("the record has more than {MAX_DEPTH} levels")));
         }
-        message.serialize_with_options(serde_json::value::Serializer, &options).map_err(SchemaError::new)
+        // A `Value` would turn the float 0.1 into 0.10000000149011612.
+        let mut text = Vec::new();
+        let mut printer = serde_json::Serializer::new(&mut text);
+        message.serialize_with_options(&mut printer, &options).map_err(SchemaError::new)?;
+        String::from_utf8(text).map_err(SchemaError::new)
     }
 
     fn is_too_deep(&self, message: &DynamicMessage, depth: usize) -> bool {

@@ -1,0 +1,136 @@
+//! Aliases as Avro's Java library applies them: it renames the writer's types and fields before it resolves the schema. So an alias
+//! wins over a name, and the aliases of fields count only for a record with the same full name.
+
+use std::collections::{HashMap, HashSet};
+
+use super::AvroSchema;
+use super::compatibility::ENTRY_BYTES;
+use super::defaults::{Defaults, Purpose};
+use super::types::{Field, Name, TypeId, Types};
+use crate::exact_json::Json;
+use crate::{Budget, Incompatibility, SchemaError};
+
+/// The writer's schema with the reader's aliases.
+pub(super) struct Renamed<'a> {
+    pub(super) types: &'a Types,
+    names: HashMap<&'a Name, &'a Name>,
+    /// Of the records for which the reader has aliases of fields.
+    fields: HashMap<TypeId, HashMap<&'a str, &'a Field>>,
+    /// Why Java fails to rename.
+    pub(super) failure: Option<Incompatibility>,
+}
+
+impl<'a> Renamed<'a> {
+    pub(super) fn new(reader: &'a AvroSchema, writer: &'a AvroSchema, budget: &'a Budget) -> Result<Self, SchemaError> {
+        let mut renamed = Self { types: &writer.types, names: HashMap::new(), fields: HashMap::new(), failure: None };
+        let mut field_aliases = HashMap::<&Name, HashMap<&str, &str>>::new();
+        let mut names = HashMap::new();
+        for (named, name) in reader.types.iter().filter_map(|named| Some((named, named.name.as_ref()?))) {
+            budget.spend(named.steps + named.aliases.iter().map(Name::steps).sum::<usize>())?;
+            names.extend(named.aliases.iter().map(|alias| (alias, name)));
+            let aliases =
+                named.fields().iter().flat_map(|(name, field)| field.aliases.iter().map(move |alias| (alias, name)));
+            let aliases: HashMap<_, _> = aliases.map(|(alias, name)| (alias.as_str(), name.as_str())).collect();
+            budget.reserve((named.aliases.len() + aliases.len()) * ENTRY_BYTES)?;
+            if !aliases.is_empty() {
+                field_aliases.insert(name, aliases);
+            }
+        }
+        if (names.is_empty() && field_aliases.is_empty()) || differ_only_in_annotations(reader, writer, budget)? {
+            return Ok(renamed);
+        }
+        renamed.names = names;
+        for id in 0..writer.types.len() {
+            budget.spend(writer.types[id].steps)?;
+            if let Some(aliases) = renamed.name(id).and_then(|name| field_aliases.get(name)) {
+                renamed.rename_fields(id, aliases, budget)?;
+            }
+            renamed.check_union(id, budget)?;
+        }
+        if let Some(path) = Defaults::new(&writer.types, Purpose::Copying, budget).first_unusable()? {
+            let reason = "the writer's default has the wrong type, so Java cannot apply aliases to its schema; remove the \
+                          reader's aliases";
+            renamed.failure.get_or_insert_with(|| Incompatibility::new(&path, reason));
+        }
+        Ok(renamed)
+    }
+
+    fn rename_fields(
+        &mut self,
+        id: TypeId,
+        aliases: &HashMap<&str, &'a str>,
+        budget: &Budget,
+    ) -> Result<(), SchemaError> {
+        let record = &self.types[id];
+        budget.reserve((record.fields().len() + 1) * ENTRY_BYTES)?;
+        let fields = self.fields.entry(id).or_default();
+        for (name, field) in record.fields() {
+            let name = aliases.get(name.as_str()).copied().unwrap_or(name);
+            budget.spend(super::steps_for(name.len()))?;
+            if fields.insert(name, field).is_some() && self.failure.is_none() {
+                let reason = "two fields of the writer get this name by the reader's aliases; remove an alias";
+                self.failure = Some(Incompatibility::new(&format!("{}.{name}", record.label()), reason));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_union(&mut self, id: TypeId, budget: &Budget) -> Result<(), SchemaError> {
+        let mut seen = HashSet::new();
+        for branch in self.types[id].branches() {
+            let Some(name) = self.name(*branch) else { continue };
+            budget.spend(name.steps() + self.types[*branch].name.as_ref().map_or(0, Name::steps))?;
+            if !seen.insert(name) && self.failure.is_none() {
+                let reason =
+                    "two branches of the writer's union get this name by the reader's aliases; remove an alias";
+                self.failure = Some(Incompatibility::new(&name.to_string(), reason));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn name(&self, id: TypeId) -> Option<&'a Name> {
+        self.types[id].name.as_ref().map(|name| self.names.get(name).copied().unwrap_or(name))
+    }
+
+    pub(super) fn field(&self, record: TypeId, name: &str) -> Option<&'a Field> {
+        match self.fields.get(&record) {
+            Some(fields) => fields.get(name).copied(),
+            None => self.types[record].field(name),
+        }
+    }
+}
+
+/// Java applies no aliases to a schema that equals the reader's, for which docs and aliases do not count.
+fn differ_only_in_annotations(reader: &AvroSchema, writer: &AvroSchema, budget: &Budget) -> Result<bool, SchemaError> {
+    fn entries<'j>(object: &'j Json<'j>) -> impl Iterator<Item = (&'j str, &'j Json<'j>)> {
+        let entries = object.entries().iter().map(|(key, value)| (key.as_ref(), value));
+        entries.filter(|(key, _)| !matches!(*key, "doc" | "aliases"))
+    }
+    fn is_equal(left: &Json<'_>, right: &Json<'_>) -> bool {
+        match (left, right) {
+            (Json::Array(left), Json::Array(right)) => {
+                left.len() == right.len() && left.iter().zip(right).all(|(left, right)| is_equal(left, right))
+            }
+            (Json::Object(_), Json::Object(_)) => {
+                entries(left).map(|entry| entry.0).eq(entries(right).map(|entry| entry.0))
+                    && entries(left).zip(entries(right)).all(|((key, left), (_, right))| match key {
+                        "type" | "fields" | "items" | "values" => is_equal(left, right),
+                        _ => left == right,
+                    })
+            }
+            _ => left == right,
+        }
+    }
+    if reader.types.len() != writer.types.len() {
+        return Ok(false);
+    }
+    budget.temporarily(|| {
+        match (Json::parse_within(&reader.resolved, budget), Json::parse_within(&writer.resolved, budget)) {
+            (Ok(reader), Ok(writer)) => Ok(is_equal(&reader, &writer)),
+            // With its references, a schema may have more levels than the parser of JSON allows.
+            (Err(SchemaError::Invalid(_)), _) | (_, Err(SchemaError::Invalid(_))) => Ok(false),
+            (Err(error), _) | (_, Err(error)) => Err(error),
+        }
+    })
+}

@@ -1,0 +1,61 @@
+//! Finds branches of a reader's unions without looking at all of them.
+
+use std::collections::HashMap;
+use std::rc::Rc;
+
+use super::compatibility::ENTRY_BYTES;
+use super::types::{Kind, Name, TypeId, Types};
+use crate::{Budget, SchemaError};
+
+#[derive(Default)]
+pub(super) struct Branches<'a> {
+    /// At most one of each kind.
+    pub(super) unnamed: Vec<TypeId>,
+    pub(super) records: Vec<TypeId>,
+    pub(super) positions: HashMap<&'a Name, usize>,
+    /// By short name and, for fixed types, size.
+    namesakes: HashMap<(&'a str, Option<usize>), Vec<TypeId>>,
+}
+
+impl<'a> Branches<'a> {
+    pub(super) fn namesakes(&self, name: &'a Name, size: Option<usize>) -> &[TypeId] {
+        self.namesakes.get(&(name.short.as_str(), size)).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// The unions that a comparison has come to.
+#[derive(Default)]
+pub(super) struct Unions<'a>(HashMap<TypeId, Rc<Branches<'a>>>);
+
+impl<'a> Unions<'a> {
+    pub(super) fn get(
+        &mut self,
+        types: &'a Types,
+        union: TypeId,
+        budget: &Budget,
+    ) -> Result<Rc<Branches<'a>>, SchemaError> {
+        if let Some(known) = self.0.get(&union) {
+            return Ok(known.clone());
+        }
+        let mut branches = Branches::default();
+        for (position, id) in types[union].branches().iter().enumerate() {
+            let Some(name) = &types[*id].name else {
+                branches.unnamed.push(*id);
+                continue;
+            };
+            budget.spend(2 * name.steps())?;
+            branches.positions.insert(name, position);
+            branches.namesakes.entry((&name.short, types[*id].size())).or_default().push(*id);
+            if matches!(types[*id].kind, Kind::Record(_)) {
+                branches.records.push(*id);
+            }
+        }
+        let branches = Rc::new(branches);
+        // Most unions are small, and their tables would take more memory than the schema.
+        if branches.positions.len() > 2 {
+            budget.reserve((branches.positions.len() + 2) * 2 * ENTRY_BYTES)?;
+            self.0.insert(union, branches.clone());
+        }
+        Ok(branches)
+    }
+}

@@ -1,0 +1,206 @@
+//! Prints Avro records as JSON. Bytes are strings of the code points 0 to 255, as in Avro's JSON encoding. A union is printed as its
+//! plain value.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use serde_json::Value;
+
+use super::AvroSchema;
+use super::limits::{MAX_RECORD_DEPTH, MAX_RECORD_GROWTH_BYTES};
+use super::logical::{Logical, print_duration, print_uuid};
+use super::types::{Kind, Type, TypeId, Types};
+use crate::decimal::Decimal;
+use crate::exact_json::{push, push_comma, push_key, push_string};
+use crate::{Notation, SchemaError};
+
+impl AvroSchema {
+    pub(crate) fn decode(&self, bytes: &[u8], notation: Notation) -> Result<String, SchemaError> {
+        // An escape takes six characters for one byte.
+        let limit = MAX_RECORD_GROWTH_BYTES + 6 * bytes.len();
+        let mut decoder = Decoder { types: &self.types, notation, input: Input(bytes), out: String::new(), limit };
+        decoder.value(self.root, 0)?;
+        match decoder.input.0.len() {
+            0 => Ok(decoder.out),
+            left => Err(SchemaError::new(format!("{left} bytes follow the record"))),
+        }
+    }
+}
+
+struct Input<'a>(&'a [u8]);
+
+impl<'a> Input<'a> {
+    fn take(&mut self, count: usize) -> Result<&'a [u8], SchemaError> {
+        self.0.split_off(..count).ok_or_else(|| SchemaError::new("the record ends before its last value"))
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], SchemaError> {
+        self.take(N)?.try_into().map_err(SchemaError::new)
+    }
+
+    fn number<T: TryFrom<i64>>(&mut self, what: &str) -> Result<T, SchemaError> {
+        let mut zigzag = 0u64;
+        for shift in (0..64).step_by(7) {
+            let [byte] = self.array()?;
+            zigzag |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 && (shift < 63 || byte <= 1) {
+                return T::try_from((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64)).map_err(|_| invalid(what));
+            }
+        }
+        Err(invalid(what))
+    }
+
+    fn bytes(&mut self) -> Result<&'a [u8], SchemaError> {
+        self.number("length").and_then(|length| self.take(length))
+    }
+
+    fn text(&mut self) -> Result<&'a str, SchemaError> {
+        str::from_utf8(self.bytes()?).map_err(|_| SchemaError::new("a string is not UTF-8"))
+    }
+
+    /// The number of items in the next block of an array or map; 0 at its end.
+    fn block(&mut self) -> Result<u64, SchemaError> {
+        let count: i64 = self.number("count")?;
+        if count < 0 {
+            self.number::<u64>("size of a block")?;
+        }
+        Ok(count.unsigned_abs())
+    }
+
+    fn choice<'c, T>(&mut self, choices: &'c [T], what: &str) -> Result<&'c T, SchemaError> {
+        choices.get(self.number::<usize>(what)?).ok_or_else(|| invalid(what))
+    }
+}
+
+fn invalid(what: &str) -> SchemaError {
+    SchemaError::new(format!("the record has an invalid {what}"))
+}
+
+struct Decoder<'a> {
+    types: &'a Types,
+    notation: Notation,
+    input: Input<'a>,
+    out: String,
+    limit: usize,
+}
+
+impl Decoder<'_> {
+    fn value(&mut self, id: TypeId, depth: usize) -> Result<(), SchemaError> {
+        if depth > MAX_RECORD_DEPTH {
+            return Err(SchemaError::new(format!("the record has more than {MAX_RECORD_DEPTH} levels")));
+        }
+        if self.out.len() > self.limit {
+            return Err(SchemaError::new(format!("the record has more than {} MiB as JSON", self.limit >> 20)));
+        }
+        match &self.types[id].kind {
+            Kind::Union(branches) => {
+                let branch = self.input.choice(branches, "branch of a union")?;
+                self.value(*branch, depth)?;
+            }
+            Kind::Array(item) => {
+                self.out.push('[');
+                while let count @ 1.. = self.input.block()? {
+                    for _ in 0..count {
+                        push_comma(&mut self.out);
+                        self.value(*item, depth + 1)?;
+                    }
+                }
+                self.out.push(']');
+            }
+            Kind::Map(item) => {
+                let (start, mut entries) = (self.out.len(), BTreeMap::new());
+                while let count @ 1.. = self.input.block()? {
+                    for _ in 0..count {
+                        let key = self.input.text()?;
+                        entries.insert(key, self.entry(key, *item, depth)?);
+                    }
+                }
+                self.finish_object(start, entries.into_values());
+            }
+            Kind::Record(fields) => {
+                let start = self.out.len();
+                let entries = fields.entries.iter().map(|(name, field)| self.entry(name, field.kind, depth));
+                let entries = entries.collect::<Result<Vec<_>, _>>()?;
+                self.finish_object(start, fields.sorted.iter().map(|position| entries[*position].clone()));
+            }
+            _ => self.scalar(&self.types[id])?,
+        }
+        Ok(())
+    }
+
+    /// Prints a key and its value, and returns where they are.
+    fn entry(&mut self, key: &str, id: TypeId, depth: usize) -> Result<Range<usize>, SchemaError> {
+        self.out.push('{');
+        let start = self.out.len();
+        push_key(&mut self.out, key);
+        self.value(id, depth + 1).map(|()| start..self.out.len())
+    }
+
+    /// Replaces the entries that were printed from `start` on by an object that has them in this order.
+    fn finish_object(&mut self, start: usize, entries: impl Iterator<Item = Range<usize>>) {
+        let printed = self.out.split_off(start);
+        self.out.push('{');
+        for entry in entries {
+            push_comma(&mut self.out);
+            self.out.push_str(&printed[entry.start - start..entry.end - start]);
+        }
+        self.out.push('}');
+    }
+
+    fn scalar(&mut self, scalar: &Type) -> Result<(), SchemaError> {
+        let (input, out) = (&mut self.input, &mut self.out);
+        let logical = scalar.logical.filter(|_| self.notation == Notation::Logical);
+        match &scalar.kind {
+            Kind::Boolean => match input.array()? {
+                [byte @ (0 | 1)] => push(out, byte == 1),
+                _ => return Err(invalid("boolean")),
+            },
+            Kind::Int => push_integer(out, input.number::<i32>("int")?.into(), logical),
+            Kind::Long => push_integer(out, input.number("long")?, logical),
+            Kind::Float => push_double(out, widened(f32::from_le_bytes(input.array()?))),
+            Kind::Double => push_double(out, f64::from_le_bytes(input.array()?)),
+            Kind::Bytes => push_bytes(out, input.bytes()?, logical),
+            Kind::Fixed(size) => push_bytes(out, input.take(*size)?, logical),
+            Kind::String => push_string(out, input.text()?),
+            Kind::Enum { symbols, .. } => push_string(out, &input.choice(&symbols.entries, "symbol of an enum")?.0),
+            _ => out.push_str("null"),
+        }
+        Ok(())
+    }
+}
+
+/// The double with the same shortest text: 0.1 as a float is another number as a double.
+pub(super) fn widened(number: f32) -> f64 {
+    number.to_string().parse().unwrap_or(f64::NAN)
+}
+
+fn push_double(out: &mut String, number: f64) {
+    if number.is_finite() { push(out, Value::from(number)) } else { push_string(out, &number.to_string()) }
+}
+
+fn push_integer(out: &mut String, number: i64, logical: Option<Logical>) {
+    match logical {
+        Some(Logical::Temporal(temporal)) if let Some(text) = temporal.print(number) => push_string(out, &text),
+        _ => push(out, number),
+    }
+}
+
+/// Bytes that are no value of their logical type are printed as they are.
+fn push_bytes(out: &mut String, bytes: &[u8], logical: Option<Logical>) {
+    let quoted = |text: String| format!("\"{text}\"");
+    let printed = logical.and_then(|logical| match logical {
+        Logical::Decimal { scale, .. } => Some(Decimal::from_bytes(bytes, scale.try_into().ok()?)?.to_string()),
+        Logical::BigDecimal => {
+            let mut input = Input(bytes);
+            let (digits, scale) = (input.bytes().ok()?, input.number("scale").ok()?);
+            Some(Decimal::from_bytes(digits, scale).filter(|_| input.0.is_empty())?.to_string())
+        }
+        Logical::Uuid => print_uuid(bytes).map(quoted),
+        Logical::Duration => print_duration(bytes).map(quoted),
+        Logical::Temporal(_) => None,
+    });
+    match printed {
+        Some(json) => out.push_str(&json),
+        None => push_string(out, &bytes.iter().copied().map(char::from).collect::<String>()),
+    }
+}

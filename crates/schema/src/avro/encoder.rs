@@ -1,0 +1,222 @@
+//! Encodes JSON as Avro records. A union is given as its plain value, or with the name of a branch, as in `{"string": "a"}`.
+
+use std::collections::HashMap;
+use std::fmt;
+
+use super::AvroSchema;
+use super::limits::{MAX_ENCODING_STEPS, MAX_RECORD_DEPTH, MAX_RECORD_GROWTH_BYTES};
+use super::scalars::{self, Loss, write_bytes, write_long};
+use super::types::{Field, Kind, NamedList, TypeId, Types};
+use crate::exact_json::Json;
+use crate::{EncodedRecord, Notation, SchemaError};
+
+/// Of the reasons why no branch of a union fits, more do not fit into a message.
+const REPORTED_BRANCHES: usize = 10;
+
+impl AvroSchema {
+    pub(crate) fn encode(
+        &self,
+        record: &Json<'_>,
+        text_bytes: usize,
+        notation: Notation,
+    ) -> Result<EncodedRecord, SchemaError> {
+        let mut encoder = Encoder {
+            types: &self.types,
+            out: Vec::new(),
+            warning: None,
+            choices: HashMap::new(),
+            steps_left: MAX_ENCODING_STEPS.saturating_mul(1 + text_bytes / 1_000),
+            // A double takes eight bytes for two characters.
+            limit: MAX_RECORD_GROWTH_BYTES + 5 * text_bytes,
+        };
+        encoder.value(self.root, record, &Place { parent: None, segment: Segment::Root, depth: 0, notation })?;
+        Ok(EncodedRecord { bytes: encoder.out, warning: encoder.warning })
+    }
+}
+
+/// Where a value is. It is printed as a path.
+struct Place<'a> {
+    parent: Option<&'a Self>,
+    segment: Segment<'a>,
+    depth: usize,
+    notation: Notation,
+}
+
+enum Segment<'a> {
+    Root,
+    Field(&'a str),
+    /// A field that the record leaves out.
+    Default(&'a str),
+    Item(usize),
+    /// Keys of maps are data, and stay out of messages.
+    Entry,
+}
+
+impl<'a> Place<'a> {
+    fn child(&'a self, segment: Segment<'a>) -> Self {
+        Self { parent: Some(self), segment, depth: self.depth + 1, notation: self.notation }
+    }
+
+    fn error(&self, reason: impl fmt::Display) -> SchemaError {
+        SchemaError::new(format!("{self} {reason}"))
+    }
+}
+
+impl fmt::Display for Place<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.parent.map_or(Ok(()), |parent| parent.fmt(formatter))?;
+        match self.segment {
+            Segment::Root => formatter.write_str("$"),
+            Segment::Field(name) => write!(formatter, ".{name}"),
+            Segment::Default(name) => write!(formatter, ".{name}(default)"),
+            Segment::Item(index) => write!(formatter, "[{index}]"),
+            Segment::Entry => formatter.write_str("{}"),
+        }
+    }
+}
+
+/// The position of a union's branch, and the value for it.
+type Choice<'a> = (usize, &'a Json<'a>);
+
+struct Encoder<'a> {
+    types: &'a Types,
+    out: Vec<u8>,
+    warning: Option<String>,
+    /// By union and value. Without them, nested unions would take exponential time.
+    choices: HashMap<(TypeId, *const Json<'a>), Result<Choice<'a>, SchemaError>>,
+    steps_left: usize,
+    limit: usize,
+}
+
+impl<'a> Encoder<'a> {
+    fn value(&mut self, id: TypeId, json: &'a Json<'a>, place: &Place<'_>) -> Result<Loss, SchemaError> {
+        if place.depth > MAX_RECORD_DEPTH {
+            return Err(SchemaError::new(format!("the record has more than {MAX_RECORD_DEPTH} levels")));
+        }
+        let too_large = self.out.len() > self.limit || self.types[id].size().is_some_and(|size| size > self.limit);
+        if self.steps_left == 0 || too_large {
+            return Err(SchemaError::new(
+                "the record is too large or too complex; name the branches of its unions, or give more fields",
+            ));
+        }
+        self.steps_left -= 1;
+        let mut loss = Loss::None;
+        match (&self.types[id].kind, json) {
+            (Kind::Union(branches), _) => loss = self.union(id, branches, json, place)?,
+            (Kind::Record(fields), Json::Object(_)) => loss = self.record(fields, json, place)?,
+            (Kind::Array(kind), Json::Array(items)) => {
+                self.start_block(items.len());
+                for (index, item) in items.iter().enumerate() {
+                    loss = loss.max(self.value(*kind, item, &place.child(Segment::Item(index)))?);
+                }
+                self.out.push(0);
+            }
+            (Kind::Map(kind), Json::Object(entries)) => {
+                self.start_block(entries.len());
+                for (key, value) in entries {
+                    write_bytes(&mut self.out, key.as_bytes());
+                    loss = loss.max(self.value(*kind, value, &place.child(Segment::Entry))?);
+                }
+                self.out.push(0);
+            }
+            _ => {
+                let written = scalars::write(&mut self.out, &self.types[id], json, place.notation);
+                let written = written.map_err(|reason| place.error(reason))?;
+                if self.warning.is_none() {
+                    self.warning = written.warning.map(|warning| format!("{place} {warning}"));
+                }
+                loss = written.loss;
+            }
+        }
+        Ok(loss)
+    }
+
+    fn start_block(&mut self, count: usize) {
+        if count > 0 {
+            write_long(&mut self.out, count as i64);
+        }
+    }
+
+    fn record(
+        &mut self,
+        fields: &'a NamedList<Field>,
+        given: &'a Json<'a>,
+        place: &Place<'_>,
+    ) -> Result<Loss, SchemaError> {
+        if let Some((unknown, _)) = given.entries().iter().find(|(key, _)| fields.position(key).is_none()) {
+            return Err(place.child(Segment::Field(unknown)).error("is not in the schema"));
+        }
+        let mut loss = Loss::None;
+        for (name, field) in &fields.entries {
+            let place = place.child(Segment::Field(name));
+            match (given.get(name), &field.default) {
+                (Some(value), _) => loss = loss.max(self.value(field.kind, value, &place)?),
+                (None, Some(default)) => {
+                    let place = Place { segment: Segment::Default(name), notation: Notation::Underlying, ..place };
+                    self.value(field.kind, default, &place)?;
+                }
+                (None, None) => return Err(place.error("is missing, and has no default")),
+            }
+        }
+        Ok(loss)
+    }
+
+    /// Takes the named branch, or the first one that holds the value exactly, or else the one that comes closest.
+    fn union(
+        &mut self,
+        id: TypeId,
+        branches: &[TypeId],
+        json: &'a Json<'a>,
+        place: &Place<'_>,
+    ) -> Result<Loss, SchemaError> {
+        let key = (id, std::ptr::from_ref(json));
+        if let Some(known) = self.choices.get(&key) {
+            return self.branch(branches, known.clone()?, place);
+        }
+        let named = match json.entries() {
+            [(name, value)] => branches.iter().position(|branch| self.types[*branch].label() == *name).zip(Some(value)),
+            _ => None,
+        };
+        let (start, had_warning) = (self.out.len(), self.warning.is_some());
+        let (mut best, mut reasons) = (None::<(Loss, Choice<'a>)>, Vec::new());
+        let has_parts = matches!(json, Json::Array(_) | Json::Object(_));
+        for (attempt, choice) in
+            named.into_iter().chain((0..branches.len()).map(|position| (position, json))).enumerate()
+        {
+            if matches!(self.types[branches[choice.0]].kind, Kind::Null)
+                && *choice.1 != Json::Null
+                && branches.len() > 1
+            {
+                continue;
+            }
+            match self.branch(branches, choice, place) {
+                Ok(loss) if loss == Loss::None || (attempt == 0 && named.is_some()) => {
+                    self.choices.extend(has_parts.then_some((key, Ok(choice))));
+                    return Ok(loss);
+                }
+                Ok(loss) => best = best.filter(|best| best.0 <= loss).or(Some((loss, choice))),
+                Err(error) if self.steps_left == 0 => return Err(error),
+                Err(error) => reasons.extend((reasons.len() < REPORTED_BRANCHES).then(|| error.to_string())),
+            }
+            self.out.truncate(start);
+            self.warning.take_if(|_| !had_warning);
+        }
+        reasons.dedup();
+        let choice = best.map(|(_, choice)| choice).ok_or_else(|| match reasons.is_empty() {
+            true => place.error("has a union without branches"),
+            false => SchemaError::new(reasons.join(", and ")),
+        });
+        self.choices.extend(has_parts.then(|| (key, choice.clone())));
+        self.branch(branches, choice?, place)
+    }
+
+    fn branch(
+        &mut self,
+        branches: &[TypeId],
+        (position, json): Choice<'a>,
+        place: &Place<'_>,
+    ) -> Result<Loss, SchemaError> {
+        write_long(&mut self.out, position as i64);
+        self.value(branches[position], json, place)
+    }
+}

@@ -1,0 +1,113 @@
+//! Finds the definition that a name in a schema means.
+
+use std::collections::HashMap;
+use std::fmt;
+
+use super::limits::{MAX_DEPTH, MAX_NAME_BYTES};
+use super::steps_for;
+use crate::exact_json::Json;
+use crate::{Budget, SchemaError};
+
+pub(super) const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
+pub(super) const NAMED: [&str; 4] = ["record", "error", "enum", "fixed"];
+/// Memory for a name in the tables of this module (bytes).
+const ENTRY_BYTES: usize = 256;
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct TypeName<'a> {
+    pub(super) namespace: &'a str,
+    pub(super) name: &'a str,
+}
+
+impl<'a> TypeName<'a> {
+    pub(super) fn parse(name: &'a str, enclosing: &'a str) -> Self {
+        let (namespace, name) = name.rsplit_once('.').unwrap_or((enclosing, name));
+        Self { namespace, name }
+    }
+
+    pub(super) fn of(definition: &'a Json<'a>, enclosing: &'a str) -> Result<Self, SchemaError> {
+        let name = definition.text("name").filter(|name| !name.is_empty() && !name.ends_with('.'));
+        let name = name.ok_or_else(|| SchemaError::new("a record, enum or fixed has no \"name\""))?;
+        let name = Self::parse(name, definition.text("namespace").unwrap_or(enclosing));
+        match name.len() > MAX_NAME_BYTES {
+            true => Err(SchemaError::new(format!("a name has more than {MAX_NAME_BYTES} bytes: {name}"))),
+            false => Ok(name),
+        }
+    }
+
+    pub(super) fn len(self) -> usize {
+        self.namespace.len() + self.name.len()
+    }
+}
+
+impl fmt::Display for TypeName<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let dot = if self.namespace.is_empty() { "" } else { "." };
+        write!(formatter, "{}{dot}{}", self.namespace, self.name)
+    }
+}
+
+type ByName<'a> = HashMap<TypeName<'a>, &'a Json<'a>>;
+
+/// The named types of a schema and of its references.
+pub(super) struct Definitions<'a> {
+    own: ByName<'a>,
+    referenced: ByName<'a>,
+}
+
+impl<'a> Definitions<'a> {
+    pub(super) fn collect(own: &'a Json<'a>, referenced: &'a [Json<'a>], budget: &Budget) -> Result<Self, SchemaError> {
+        Ok(Self { own: by_name(std::slice::from_ref(own), budget)?, referenced: by_name(referenced, budget)? })
+    }
+
+    pub(super) fn is_referenced(&self, name: TypeName<'a>) -> bool {
+        self.referenced.contains_key(&name)
+    }
+
+    /// The type that `name` means, and its definition unless that is known already. A type may be used before its definition.
+    pub(super) fn find(
+        &self,
+        name: &'a str,
+        namespace: &'a str,
+        is_defined: impl Fn(TypeName<'a>) -> bool,
+    ) -> Result<(TypeName<'a>, Option<&'a Json<'a>>), SchemaError> {
+        let candidates = [TypeName::parse(name, namespace), TypeName::parse(name, "")];
+        let earlier = |name| match is_defined(name) {
+            true => Some((name, None)),
+            false => self.referenced.get(&name).map(|definition| (name, Some(*definition))),
+        };
+        let later = |name| self.own.get(&name).map(|definition| (name, Some(*definition)));
+        let found = candidates.into_iter().find_map(earlier).or_else(|| candidates.into_iter().find_map(later));
+        found.ok_or_else(|| SchemaError::new(format!("type {name:?} is neither defined nor in a reference")))
+    }
+}
+
+fn by_name<'a>(schemas: &'a [Json<'a>], budget: &Budget) -> Result<ByName<'a>, SchemaError> {
+    let mut found = ByName::new();
+    let mut pending = vec![(schemas, "")];
+    while let Some((siblings, mut namespace)) = pending.pop() {
+        let Some((schema, earlier)) = siblings.split_last() else { continue };
+        budget.spend(2)?;
+        pending.push((earlier, namespace));
+        if schema.text("type").is_some_and(|kind| NAMED.contains(&kind))
+            && let Ok(name) = TypeName::of(schema, namespace)
+        {
+            budget.spend(steps_for(name.len()))?;
+            budget.reserve(ENTRY_BYTES)?;
+            found.insert(name, schema);
+            namespace = name.namespace;
+        }
+        pending.push((schema.items(), namespace));
+        let children = ["fields", "type", "items", "values"].into_iter().filter_map(|key| schema.get(key));
+        pending.extend(children.map(|child| (std::slice::from_ref(child), namespace)));
+    }
+    Ok(found)
+}
+
+/// Counts the work on one type, at this level of nesting.
+pub(super) fn enter(depth: usize, namespace: &str, budget: &Budget) -> Result<(), SchemaError> {
+    match depth > MAX_DEPTH {
+        true => Err(SchemaError::new(format!("types are nested deeper than {MAX_DEPTH} levels"))),
+        false => budget.spend(4 + 2 * steps_for(namespace.len())),
+    }
+}

@@ -1,0 +1,258 @@
+//! Builds the types of a schema from its JSON, and checks its structure.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use super::limits::MAX_NAME_BYTES;
+use super::logical::Logical;
+use super::names::{Definitions, NAMED, TypeName, enter};
+use super::types::{Field, Kind, Name, NamedList, Type, TypeId, Types};
+use super::{described, steps_for};
+use crate::exact_json::Json;
+use crate::{Budget, SchemaError};
+
+/// Memory for a name, apart from its text (bytes).
+const NAME_BYTES: usize = 112;
+
+pub(super) struct Parsed {
+    pub(super) types: Types,
+    pub(super) root: TypeId,
+    pub(super) invalid_name: Option<SchemaError>,
+    /// The memory that the types take.
+    pub(super) bytes: usize,
+}
+
+pub(super) fn parse<'a>(
+    schema: &'a Json<'a>,
+    definitions: &'a Definitions<'a>,
+    budget: &'a Budget,
+) -> Result<Parsed, SchemaError> {
+    let mut parser = Parser {
+        definitions,
+        budget,
+        types: Types::new(),
+        defined: HashMap::new(),
+        namespaces: HashMap::new(),
+        invalid_name: None,
+        bytes: 0,
+        depth: 0,
+    };
+    let root = parser.schema(schema, "")?;
+    parser.types.shrink_to_fit();
+    Ok(Parsed { types: parser.types, root, invalid_name: parser.invalid_name, bytes: parser.bytes })
+}
+
+struct Parser<'a> {
+    definitions: &'a Definitions<'a>,
+    budget: &'a Budget,
+    types: Types,
+    defined: HashMap<TypeName<'a>, (TypeId, &'a Json<'a>)>,
+    namespaces: HashMap<&'a str, Arc<str>>,
+    invalid_name: Option<SchemaError>,
+    bytes: usize,
+    depth: usize,
+}
+
+impl<'a> Parser<'a> {
+    fn reserve(&mut self, bytes: usize) -> Result<(), SchemaError> {
+        self.bytes += bytes;
+        self.budget.reserve(bytes)
+    }
+
+    fn add(&mut self, new: Type) -> Result<TypeId, SchemaError> {
+        self.reserve(size_of::<Type>() + size_of::<TypeId>())?;
+        self.types.push(new);
+        Ok(self.types.len() - 1)
+    }
+
+    fn copy(&mut self, name: &str) -> Result<String, SchemaError> {
+        self.budget.spend(4 * steps_for(name.len()))?;
+        self.reserve(NAME_BYTES + name.len()).map(|()| name.to_owned())
+    }
+
+    fn name(&mut self, name: TypeName<'a>) -> Result<Name, SchemaError> {
+        self.budget.spend(steps_for(name.len()))?;
+        if !self.namespaces.contains_key(name.namespace) {
+            self.reserve(NAME_BYTES + name.namespace.len())?;
+        }
+        let namespace = self.namespaces.entry(name.namespace).or_insert_with(|| name.namespace.into()).clone();
+        Ok(Name { namespace, short: self.copy(name.name)? })
+    }
+
+    fn schema(&mut self, schema: &'a Json<'a>, namespace: &'a str) -> Result<TypeId, SchemaError> {
+        self.depth += 1;
+        enter(self.depth, namespace, self.budget)?;
+        let id = match schema {
+            Json::String(name) => self.by_name(name, schema, namespace),
+            Json::Array(branches) => self.union(branches, namespace),
+            Json::Object(_) => self.object(schema, namespace),
+            other => Err(SchemaError::new(format!("{} is not a valid type", other.to_text()))),
+        };
+        self.depth -= 1;
+        id
+    }
+
+    fn by_name(&mut self, name: &'a str, schema: &Json<'_>, namespace: &'a str) -> Result<TypeId, SchemaError> {
+        use Kind::{Boolean, Bytes, Double, Float, Int, Long, Null, String};
+        let mut primitives = [Null, Boolean, Int, Long, Float, Double, Bytes, String].into_iter();
+        if let Some(kind) = primitives.find(|kind| kind.name() == name) {
+            return self.add(Type { logical: Logical::of(schema, &kind), ..Type::unnamed(kind) });
+        }
+        match self.definitions.find(name, namespace, |name| self.defined.contains_key(&name))? {
+            (name, Some(definition)) => self.named(definition, name),
+            (name, None) => Ok(self.defined[&name].0),
+        }
+    }
+
+    fn union(&mut self, branches: &'a [Json<'a>], namespace: &'a str) -> Result<TypeId, SchemaError> {
+        let (mut ids, mut seen) = (Vec::new(), HashSet::new());
+        for branch in branches {
+            let id = self.schema(branch, namespace)?;
+            let branch = &self.types[id];
+            if branch.name.is_none() && matches!(branch.kind, Kind::Union(_)) {
+                return Err(SchemaError::new("a union contains another union"));
+            }
+            if !seen.insert(if branch.name.is_some() { Ok(id) } else { Err(branch.kind.name()) }) {
+                return Err(SchemaError::new(format!("a union contains {} twice", branch.label())));
+            }
+            ids.push(id);
+        }
+        self.reserve(ids.capacity() * size_of::<TypeId>())?;
+        self.add(Type::unnamed(Kind::Union(ids)))
+    }
+
+    fn object(&mut self, object: &'a Json<'a>, namespace: &'a str) -> Result<TypeId, SchemaError> {
+        let kind = object.text("type").ok_or_else(|| SchemaError::new("an object has no \"type\" that is a name"))?;
+        let mut inner = |key| {
+            let inner = object.get(key).ok_or_else(|| SchemaError::new(format!("type {kind} needs {key:?}")))?;
+            self.schema(inner, namespace)
+        };
+        let kind = match kind {
+            "array" => Kind::Array(inner("items")?),
+            "map" => Kind::Map(inner("values")?),
+            _ if NAMED.contains(&kind) => return self.named(object, TypeName::of(object, namespace)?),
+            _ => return self.by_name(kind, object, namespace),
+        };
+        self.add(Type::unnamed(kind))
+    }
+
+    fn named(&mut self, object: &'a Json<'a>, name: TypeName<'a>) -> Result<TypeId, SchemaError> {
+        if let Some(&(id, first)) = self.defined.get(&name) {
+            if std::ptr::eq(first, object) || self.definitions.is_referenced(name) {
+                return Ok(id);
+            }
+            let again = self.contents(object, name)?;
+            return match self.is_same(&self.types[id], &again) {
+                true => Ok(id),
+                false => Err(SchemaError::new(format!("type {name} is defined twice, in different ways"))),
+            };
+        }
+        // Its fields may refer to it.
+        let placeholder = Type { name: Some(self.name(name)?), ..Type::unnamed(Kind::Null) };
+        let id = self.add(placeholder)?;
+        self.defined.insert(name, (id, object));
+        let contents = self.contents(object, name)?;
+        self.types[id] = Type { name: self.types[id].name.take(), ..contents };
+        Ok(id)
+    }
+
+    /// A named type without its name.
+    fn contents(&mut self, object: &'a Json<'a>, name: TypeName<'a>) -> Result<Type, SchemaError> {
+        let invalid =
+            |reason: &str| SchemaError::new(format!("{} {name} {reason}", object.text("type").unwrap_or_default()));
+        let list = |key| match object.get(key) {
+            Some(Json::Array(items)) => Ok(items),
+            _ => Err(invalid(&format!("has no {key:?}"))),
+        };
+        let mut names = vec![name.name];
+        let mut steps = steps_for(name.len());
+        let kind = match object.text("type") {
+            Some("fixed") => {
+                let size = object.get("size").and_then(Json::integer);
+                Kind::Fixed(size.ok_or_else(|| invalid("needs a \"size\" that is a whole number"))?)
+            }
+            Some("enum") => {
+                let symbols = list("symbols")?.iter().map(Json::as_str).collect::<Option<Vec<_>>>();
+                names.extend(symbols.ok_or_else(|| invalid("has a symbol that is not a string"))?);
+                let symbols = names[1..].iter().map(|symbol| Ok((self.copy(symbol)?, ())));
+                let symbols = NamedList::new(symbols.collect::<Result<_, SchemaError>>()?)
+                    .map_err(|symbol| invalid(&format!("has the symbol {symbol} twice")))?;
+                let default = object.text("default");
+                if let Some(default) = default.filter(|default| symbols.position(default).is_none()) {
+                    return Err(invalid(&format!("has the default {default}, which is not among its symbols")));
+                }
+                Kind::Enum { symbols, has_default: default.is_some() }
+            }
+            _ => {
+                let mut fields = Vec::with_capacity(list("fields")?.len());
+                for field in list("fields")? {
+                    let (field_name, field) = self.field(field, name)?;
+                    steps += field.aliases.iter().map(|alias| steps_for(alias.len())).sum::<usize>();
+                    names.push(field_name);
+                    fields.push((self.copy(field_name)?, field));
+                }
+                Kind::Record(NamedList::new(fields).map_err(|field| invalid(&format!("has the field {field} twice")))?)
+            }
+        };
+        steps += names.iter().map(|name| 2 * steps_for(name.len())).sum::<usize>();
+        if self.invalid_name.is_none() && !self.definitions.is_referenced(name) {
+            self.invalid_name = names.iter().find(|name| !is_valid_name(name)).map(|name| {
+                invalid(&format!(
+                    "has the invalid name {name:?}; a name has only letters, digits and _, and no digit first"
+                ))
+            });
+        }
+        let aliases = aliases(object).map(|alias| TypeName::parse(alias, name.namespace));
+        let aliases = aliases.filter(|alias| alias.len() <= MAX_NAME_BYTES).map(|alias| self.name(alias));
+        let aliases = aliases.collect::<Result<_, _>>()?;
+        Ok(Type { logical: Logical::of(object, &kind), kind, name: None, aliases, steps })
+    }
+
+    fn field(&mut self, field: &'a Json<'a>, record: TypeName<'a>) -> Result<(&'a str, Field), SchemaError> {
+        let (name, kind) = (field.text("name").zip(field.get("type")))
+            .ok_or_else(|| SchemaError::new(format!("a field of {record} lacks \"name\" or \"type\"")))?;
+        let kind = self.schema(kind, record.namespace);
+        let kind = kind.map_err(|error| described(error, |reason| format!("{reason}, in field {name}")))?;
+        let aliases = aliases(field).map(|alias| self.copy(alias)).collect::<Result<_, _>>()?;
+        self.reserve(size_of::<Field>() + field.get("default").map_or(0, Json::detached_bytes))?;
+        Ok((name, Field { kind, aliases, default: field.get("default").map(Json::detached) }))
+    }
+
+    /// Whether two definitions of one name, or two parts of them, agree.
+    fn is_same(&self, first: &Type, second: &Type) -> bool {
+        let is_same = |first: TypeId, second: TypeId| {
+            let pair = [&self.types[first], &self.types[second]];
+            first == second || (pair.iter().all(|part| part.name.is_none()) && self.is_same(pair[0], pair[1]))
+        };
+        first.logical == second.logical
+            && match (&first.kind, &second.kind) {
+                (Kind::Array(first), Kind::Array(second)) | (Kind::Map(first), Kind::Map(second)) => {
+                    is_same(*first, *second)
+                }
+                (Kind::Union(first), Kind::Union(second)) => {
+                    first.len() == second.len() && first.iter().zip(second).all(|pair| is_same(*pair.0, *pair.1))
+                }
+                (Kind::Record(first), Kind::Record(second)) => {
+                    let mut fields = first.entries.iter().zip(&second.entries).map(|pair| (&pair.0.1, &pair.1.1));
+                    first.names().eq(second.names())
+                        && fields
+                            .all(|(first, second)| is_same(first.kind, second.kind) && first.default == second.default)
+                }
+                (Kind::Enum { symbols: first, .. }, Kind::Enum { symbols: second, .. }) => {
+                    first.entries == second.entries
+                }
+                (Kind::Fixed(first), Kind::Fixed(second)) => first == second,
+                (first, second) => first.name() == second.name(),
+            }
+    }
+}
+
+pub(super) fn aliases<'a>(object: &'a Json<'a>) -> impl Iterator<Item = &'a str> {
+    object.get("aliases").into_iter().flat_map(Json::items).filter_map(Json::as_str)
+}
+
+/// Java accepts letters of all scripts. Until 1.11 it did not check namespaces, and connectors write any text there.
+fn is_valid_name(name: &str) -> bool {
+    name.starts_with(|first: char| first.is_alphabetic() || first == '_')
+        && name.chars().all(|letter| letter.is_alphanumeric() || letter == '_')
+}

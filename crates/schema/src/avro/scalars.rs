@@ -1,0 +1,180 @@
+//! Encodes the values that have no parts, and says how exactly their type holds them.
+
+use super::decoder::widened;
+use super::logical::{Logical, parse_duration, parse_uuid};
+use super::types::{Kind, Type};
+use crate::Notation;
+use crate::decimal::{Decimal, MAX_DECIMAL_DIGITS, shortest, sign_byte};
+use crate::exact_json::Json;
+
+/// How a stored value differs from the given one, from least to most.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Loss {
+    #[default]
+    None,
+    NearestDouble,
+    NearestFloat,
+    /// A string is taken for a number.
+    Reinterpreted,
+}
+
+#[derive(Default)]
+pub(super) struct Written {
+    pub(super) loss: Loss,
+    pub(super) warning: Option<&'static str>,
+}
+
+pub(super) fn write_long(out: &mut Vec<u8>, number: i64) {
+    prost::encoding::encode_varint(((number << 1) ^ (number >> 63)) as u64, out);
+}
+
+pub(super) fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    write_long(out, bytes.len() as i64);
+    out.extend(bytes);
+}
+
+/// The error and the warning follow the value's path in a message.
+pub(super) fn write(out: &mut Vec<u8>, scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<Written, String> {
+    let invalid = || format!("is not a valid {}", scalar.label());
+    match (&scalar.kind, json) {
+        (Kind::Null, Json::Null) => {}
+        (Kind::Boolean, Json::Bool(value)) => out.push(u8::from(*value)),
+        (Kind::Int | Kind::Long, _) => {
+            let number = match (scalar.logical, json) {
+                (Some(Logical::Temporal(temporal)), Json::String(text)) => match (notation, temporal.parse(text)) {
+                    (Notation::Logical, Some(number)) => Some(number),
+                    (Notation::Logical, None) => return Err(format!("is not a valid {}", temporal.example())),
+                    (Notation::Underlying, _) => return Err(format!("{}; text needs --logical-types", invalid())),
+                },
+                _ => json.integer(),
+            };
+            let fits = |number: &i64| matches!(scalar.kind, Kind::Long) || i32::try_from(*number).is_ok();
+            write_long(out, number.filter(fits).ok_or_else(invalid)?);
+        }
+        (Kind::Float | Kind::Double, _) => {
+            return write_float(out, matches!(scalar.kind, Kind::Double), json).ok_or_else(invalid);
+        }
+        (Kind::String, Json::String(text)) => write_bytes(out, text.as_bytes()),
+        (Kind::Enum { symbols, .. }, Json::String(symbol)) => {
+            write_long(out, symbols.position(symbol).ok_or_else(invalid)? as i64)
+        }
+        (Kind::Bytes | Kind::Fixed(_), _) => {
+            let (bytes, written) = bytes_of(scalar, json, notation)?.ok_or_else(invalid)?;
+            match scalar.size() {
+                None => write_bytes(out, &bytes),
+                Some(size) if scalar.decimal().is_some() => {
+                    let digits = shortest(&bytes);
+                    let padding =
+                        size.checked_sub(digits.len()).ok_or_else(|| format!("does not fit into {size} bytes"))?;
+                    out.extend(std::iter::repeat_n(sign_byte(digits), padding).chain(digits.iter().copied()));
+                }
+                Some(size) if size == bytes.len() => out.extend(bytes),
+                Some(_) => return Err(invalid()),
+            }
+            return Ok(written);
+        }
+        _ => return Err(invalid()),
+    }
+    Ok(Written::default())
+}
+
+fn write_float(out: &mut Vec<u8>, is_double: bool, json: &Json<'_>) -> Option<Written> {
+    let (Json::Number(text) | Json::String(text)) = json else { return None };
+    let (double, float): (f64, f32) = (text.parse().ok()?, text.parse().ok()?);
+    let (stored, printed) = if is_double { (double, double) } else { (float.into(), widened(float)) };
+    // JSON has no numbers for NaN and infinity, so these, and only these, are strings.
+    let given = Decimal::parse(text).map(|given| given.normalized());
+    let written = match json {
+        Json::String(_) if given.is_none() && !double.is_finite() => {
+            Written { loss: Loss::Reinterpreted, warning: None }
+        }
+        Json::Number(_) if stored.is_finite() => {
+            let equals = |text: String| Decimal::parse(&text).map(|number| number.normalized()) == given;
+            // A double has up to 17 digits that count, and differs from another number within as many again.
+            let loss = if is_double { Loss::NearestDouble } else { Loss::NearestFloat };
+            match equals(format!("{printed:e}")) {
+                true if equals(format!("{stored:.40e}")) => Written::default(),
+                true => Written { loss, warning: None },
+                false if is_double => {
+                    Written { loss, warning: Some("has more digits than a double holds, and is rounded") }
+                }
+                false => Written { loss, warning: Some("has more digits than a float holds, and is rounded") },
+            }
+        }
+        _ => return None,
+    };
+    if is_double {
+        out.extend(double.to_le_bytes())
+    } else {
+        out.extend(float.to_le_bytes())
+    }
+    Some(written)
+}
+
+/// `None` if the JSON has the wrong type.
+fn bytes_of(scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<Option<(Vec<u8>, Written)>, String> {
+    let is_logical = notation == Notation::Logical;
+    let bytes = match (scalar.logical, json) {
+        (Some(Logical::Decimal { .. } | Logical::BigDecimal), Json::Number(text)) => decimal_bytes(scalar, text)?,
+        (Some(Logical::Decimal { .. } | Logical::BigDecimal), Json::String(text)) if is_logical => {
+            decimal_bytes(scalar, text)?
+        }
+        (Some(Logical::Uuid), Json::String(text)) if is_logical => {
+            parse_uuid(text).ok_or("is not a valid UUID, such as \"123e4567-e89b-12d3-a456-426614174000\"")?
+        }
+        (Some(Logical::Duration), Json::String(text)) if is_logical => {
+            parse_duration(text).ok_or("is not a valid duration, such as \"P1M2DT3.500S\"")?
+        }
+        (_, Json::String(text)) => {
+            let bytes = text.chars().map(|point| u8::try_from(point).ok()).collect::<Option<Vec<_>>>();
+            return bytes.map(|bytes| check_decimal(scalar, text, &bytes).map(|written| (bytes, written))).transpose();
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some((bytes, Written::default())))
+}
+
+fn decimal_bytes(scalar: &Type, text: &str) -> Result<Vec<u8>, String> {
+    let number = Decimal::parse(text).ok_or("is not a valid decimal, such as 12.34")?;
+    let too_long = || format!("has more than {MAX_DECIMAL_DIGITS} digits");
+    let Some((precision, scale)) = scalar.decimal() else {
+        let mut bytes = Vec::new();
+        write_bytes(&mut bytes, &number.to_bytes().ok_or_else(too_long)?);
+        write_long(&mut bytes, i32::try_from(number.scale()).map_err(|_| too_long())?.into());
+        return Ok(bytes);
+    };
+    number.rescaled(precision, scale).and_then(|number| number.to_bytes()).ok_or_else(|| {
+        let whole = precision.min(MAX_DECIMAL_DIGITS).saturating_sub(scale);
+        format!(
+            "does not fit decimal({precision}, {scale}), which has {whole} digits before the point and {scale} after it"
+        )
+    })
+}
+
+/// In Avro's JSON encoding, the string for a decimal has its bytes. People write its digits.
+fn check_decimal(scalar: &Type, text: &str, bytes: &[u8]) -> Result<Written, String> {
+    if let Some((precision, scale)) = scalar.decimal() {
+        let fits = match Decimal::from_bytes(bytes, 0) {
+            Some(number) => number.precision() <= precision,
+            None => precision > MAX_DECIMAL_DIGITS && 2 * shortest(bytes).len() <= precision,
+        };
+        if !fits {
+            return Err(format!(
+                "exceeds the precision of decimal({precision}, {scale}): a string has the bytes of a decimal, not its digits; \
+                 write a number without quotes, or use --logical-types"
+            ));
+        }
+    }
+    // One or two bytes are often digits by chance.
+    let is_decimal = matches!(scalar.logical, Some(Logical::Decimal { .. } | Logical::BigDecimal));
+    Ok(match is_decimal && text.len() > 2 && Decimal::parse(text).is_some() {
+        true => Written {
+            loss: Loss::Reinterpreted,
+            warning: Some(
+                "is a string, so it is stored as the bytes of a decimal, not as its digits; write a number without quotes, or \
+                 use --logical-types",
+            ),
+        },
+        false => Written::default(),
+    })
+}

@@ -1,0 +1,179 @@
+//! The types of a parsed schema, with only what matters for records and compatibility.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::logical::Logical;
+use super::names::TypeName;
+use super::steps_for;
+use crate::exact_json::Json;
+
+/// An index into [`Types`].
+pub(super) type TypeId = usize;
+/// A named type is here once, in the order of first use.
+pub(super) type Types = Vec<Type>;
+
+pub(super) struct Type {
+    pub(super) kind: Kind,
+    pub(super) logical: Option<Logical>,
+    /// Of records, enums and fixed types.
+    pub(super) name: Option<Name>,
+    pub(super) aliases: Vec<Name>,
+    /// The work of looking at its name and at those of its fields or symbols.
+    pub(super) steps: usize,
+}
+
+pub(super) enum Kind {
+    Null,
+    Boolean,
+    Int,
+    Long,
+    Float,
+    Double,
+    Bytes,
+    String,
+    Array(TypeId),
+    Map(TypeId),
+    Union(Vec<TypeId>),
+    Record(NamedList<Field>),
+    Enum { symbols: NamedList<()>, has_default: bool },
+    Fixed(usize),
+}
+
+pub(super) struct Field {
+    pub(super) kind: TypeId,
+    pub(super) aliases: Vec<String>,
+    /// It may have the wrong type: registries accept that.
+    pub(super) default: Option<Json<'static>>,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct Name {
+    pub(super) namespace: Arc<str>,
+    pub(super) short: String,
+}
+
+impl Name {
+    pub(super) fn steps(&self) -> usize {
+        steps_for(self.namespace.len() + self.short.len())
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        TypeName { namespace: &self.namespace, name: &self.short }.fmt(formatter)
+    }
+}
+
+/// Fields or symbols, which are found by position and by name.
+pub(super) struct NamedList<T> {
+    pub(super) entries: Vec<(String, T)>,
+    /// Positions in the order of the names.
+    pub(super) sorted: Vec<usize>,
+}
+
+impl<T> NamedList<T> {
+    /// The error is a name that occurs twice.
+    pub(super) fn new(entries: Vec<(String, T)>) -> Result<Self, String> {
+        let mut sorted: Vec<_> = (0..entries.len()).collect();
+        sorted.sort_unstable_by_key(|position| &entries[*position].0);
+        match sorted.windows(2).find(|pair| entries[pair[0]].0 == entries[pair[1]].0) {
+            Some(pair) => Err(entries[pair[0]].0.clone()),
+            None => Ok(Self { entries, sorted }),
+        }
+    }
+
+    pub(super) fn position(&self, name: &str) -> Option<usize> {
+        let found = self.sorted.binary_search_by_key(&name, |position| &self.entries[*position].0);
+        found.ok().map(|index| self.sorted[index])
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&T> {
+        self.position(name).map(|position| &self.entries[position].1)
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.entries.iter().map(|(name, _)| name.as_str())
+    }
+}
+
+impl Kind {
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::Null => "null",
+            Self::Boolean => "boolean",
+            Self::Int => "int",
+            Self::Long => "long",
+            Self::Float => "float",
+            Self::Double => "double",
+            Self::Bytes => "bytes",
+            Self::String => "string",
+            Self::Array(_) => "array",
+            Self::Map(_) => "map",
+            Self::Union(_) => "union",
+            Self::Record(_) => "record",
+            Self::Enum { .. } => "enum",
+            Self::Fixed(_) => "fixed",
+        }
+    }
+
+    /// Whether this is the writer's kind, with the same size, or one to which the writer's is promoted.
+    pub(super) fn reads(&self, writer: &Self) -> bool {
+        match (self, writer) {
+            (Self::Fixed(own), Self::Fixed(written)) => own == written,
+            (Self::Long, Self::Int)
+            | (Self::Float, Self::Int | Self::Long)
+            | (Self::Double, Self::Int | Self::Long | Self::Float)
+            | (Self::Bytes, Self::String)
+            | (Self::String, Self::Bytes) => true,
+            _ => self.name() == writer.name(),
+        }
+    }
+}
+
+impl Type {
+    pub(super) fn unnamed(kind: Kind) -> Self {
+        Self { kind, logical: None, name: None, aliases: Vec::new(), steps: 1 }
+    }
+
+    /// Its name in messages, and as a union's branch in Avro's JSON encoding.
+    pub(super) fn label(&self) -> String {
+        self.name.as_ref().map_or_else(|| self.kind.name().to_owned(), Name::to_string)
+    }
+
+    pub(super) fn short_name(&self) -> Option<&str> {
+        self.name.as_ref().map(|name| name.short.as_str())
+    }
+
+    pub(super) fn fields(&self) -> &[(String, Field)] {
+        if let Kind::Record(fields) = &self.kind { &fields.entries } else { &[] }
+    }
+
+    pub(super) fn field(&self, name: &str) -> Option<&Field> {
+        if let Kind::Record(fields) = &self.kind { fields.get(name) } else { None }
+    }
+
+    pub(super) fn branches(&self) -> &[TypeId] {
+        if let Kind::Union(branches) = &self.kind { branches } else { &[] }
+    }
+
+    pub(super) fn size(&self) -> Option<usize> {
+        if let Kind::Fixed(size) = self.kind { Some(size) } else { None }
+    }
+
+    /// Precision and scale.
+    pub(super) fn decimal(&self) -> Option<(usize, usize)> {
+        if let Some(Logical::Decimal { precision, scale }) = self.logical { Some((precision, scale)) } else { None }
+    }
+
+    pub(super) fn describe(&self) -> String {
+        match (&self.kind, self.decimal()) {
+            (Kind::Fixed(size), Some((precision, scale))) => {
+                format!("decimal({precision}, {scale}) in {} of {size} bytes", self.label())
+            }
+            (Kind::Fixed(size), None) => format!("{} of {size} bytes", self.label()),
+            (_, Some((precision, scale))) => format!("decimal({precision}, {scale})"),
+            (_, None) => self.label(),
+        }
+    }
+}

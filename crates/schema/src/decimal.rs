@@ -1,0 +1,166 @@
+//! Decimal numbers of any length: their text, and the two's complement that Avro stores.
+
+use std::fmt;
+
+/// Digits of a decimal that is converted to or from bytes, and of its scale. The conversion takes quadratic time.
+pub(crate) const MAX_DECIMAL_DIGITS: usize = 1_000;
+
+/// `digits` times ten to the power of `exponent`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Decimal {
+    is_negative: bool,
+    /// Without leading zeros, so empty for 0.
+    digits: String,
+    exponent: i64,
+}
+
+impl Decimal {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+        let unsigned = mantissa.strip_prefix(['-', '+']).unwrap_or(mantissa);
+        let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+        let digits = [whole, fraction].concat();
+        if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+        let exponent = i64::from(exponent.parse::<i32>().ok()?) - fraction.len() as i64;
+        Some(Self::new(mantissa.starts_with('-'), &digits, exponent))
+    }
+
+    fn new(is_negative: bool, digits: &str, exponent: i64) -> Self {
+        let digits = digits.trim_start_matches('0').to_owned();
+        Self { is_negative: is_negative && !digits.is_empty(), digits, exponent }
+    }
+
+    /// From the big-endian two's complement of the digits. `None` beyond [`MAX_DECIMAL_DIGITS`].
+    pub(crate) fn from_bytes(bytes: &[u8], scale: i64) -> Option<Self> {
+        let mut magnitude = shortest(bytes).to_vec();
+        if magnitude.len() > MAX_DECIMAL_DIGITS / 2 || scale.unsigned_abs() > MAX_DECIMAL_DIGITS as u64 {
+            return None;
+        }
+        let is_negative = sign_byte(bytes) != 0;
+        if is_negative {
+            negate(&mut magnitude);
+        }
+        let mut groups = Vec::new();
+        while magnitude.iter().any(|byte| *byte != 0) {
+            let mut rest = 0u64;
+            for byte in &mut magnitude {
+                let value = rest << 8 | u64::from(*byte);
+                (*byte, rest) = ((value / 10u64.pow(16)) as u8, value % 10u64.pow(16));
+            }
+            groups.push(format!("{rest:016}"));
+        }
+        groups.reverse();
+        Some(Self::new(is_negative, &groups.concat(), -scale)).filter(|number| number.precision() <= MAX_DECIMAL_DIGITS)
+    }
+
+    /// The shortest big-endian two's complement of the digits. `None` beyond [`MAX_DECIMAL_DIGITS`].
+    pub(crate) fn to_bytes(&self) -> Option<Vec<u8>> {
+        if self.precision() > MAX_DECIMAL_DIGITS {
+            return None;
+        }
+        let mut bytes = vec![0u8; self.precision() / 2 + 1];
+        for digit in self.digits.bytes() {
+            let mut carry = u16::from(digit - b'0');
+            for byte in bytes.iter_mut().rev() {
+                let value = u16::from(*byte) * 10 + carry;
+                (*byte, carry) = (value as u8, value >> 8);
+            }
+        }
+        if self.is_negative {
+            negate(&mut bytes);
+        }
+        Some(shortest(&bytes).to_vec())
+    }
+
+    pub(crate) fn precision(&self) -> usize {
+        self.digits.len()
+    }
+
+    pub(crate) fn scale(&self) -> i64 {
+        -self.exponent
+    }
+
+    /// Without trailing zeros, so that equal numbers are equal.
+    pub(crate) fn normalized(&self) -> Self {
+        let digits = self.digits.trim_end_matches('0');
+        let exponent = if digits.is_empty() { 0 } else { self.exponent + (self.digits.len() - digits.len()) as i64 };
+        Self::new(self.is_negative, digits, exponent)
+    }
+
+    /// The same number with `scale` digits after the point. `None` if it needs more, or more than `precision` in all.
+    pub(crate) fn rescaled(&self, precision: usize, scale: usize) -> Option<Self> {
+        let (short, scale) = (self.normalized(), i64::try_from(scale).ok()?);
+        let zeros =
+            if short.digits.is_empty() { 0 } else { usize::try_from(short.exponent.checked_add(scale)?).ok()? };
+        let fits = short.precision().saturating_add(zeros) <= precision.min(MAX_DECIMAL_DIGITS);
+        fits.then(|| Self::new(short.is_negative, &(short.digits + &"0".repeat(zeros)), -scale))
+    }
+}
+
+/// A JSON number.
+impl fmt::Display for Decimal {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sign = if self.is_negative { "-" } else { "" };
+        let scale = usize::try_from(self.scale()).unwrap_or(0);
+        let digits = "0".repeat((scale + 1).saturating_sub(self.digits.len())) + &self.digits;
+        let (whole, fraction) = digits.split_at(digits.len() - scale);
+        match self.exponent {
+            0 => write!(formatter, "{sign}{whole}"),
+            1.. => write!(formatter, "{sign}{whole}e{}", self.exponent),
+            _ => write!(formatter, "{sign}{whole}.{fraction}"),
+        }
+    }
+}
+
+/// The byte that extends a two's complement to the left.
+pub(crate) fn sign_byte(bytes: &[u8]) -> u8 {
+    if bytes.first().is_some_and(|first| *first >= 0x80) { 0xff } else { 0 }
+}
+
+/// A two's complement without the bytes that only repeat its sign.
+pub(crate) fn shortest(mut bytes: &[u8]) -> &[u8] {
+    while bytes.len() > 1 && bytes[0] == sign_byte(&bytes[1..]) {
+        bytes = &bytes[1..];
+    }
+    bytes
+}
+
+fn negate(bytes: &mut [u8]) {
+    let mut carry = true;
+    for byte in bytes.iter_mut().rev() {
+        (*byte, carry) = (!*byte).overflowing_add(u8::from(carry));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn bytes_are_those_of_integers() {
+        let mut random = StdRng::seed_from_u64(1);
+        let edges = [0, 9, 99, 127, 128, -128, -129, 255, 256, 999, i128::MIN, i128::MAX];
+        for number in (0..2_000).map(|index| random.random::<i128>() >> (index % 128)).chain(edges) {
+            let (text, bytes) = (number.to_string(), number.to_be_bytes());
+            assert_eq!(Decimal::parse(&text).and_then(|number| number.to_bytes()), Some(shortest(&bytes).to_vec()));
+            assert_eq!(Decimal::from_bytes(&bytes, 0).map(|number| number.to_string()), Some(text));
+        }
+    }
+
+    #[test]
+    fn rescaling_keeps_the_value() {
+        let rescaled = |text| Some(Decimal::parse(text)?.rescaled(4, 2)?.to_string());
+        for (text, expected) in
+            [("1.5", "1.50"), ("-.0500", "-0.05"), ("-0", "0.00"), ("+9999e-2", "99.99"), ("0e9", "0.00")]
+        {
+            assert_eq!(rescaled(text).as_deref(), Some(expected));
+        }
+        for text in ["1.234", "100", "1e2147483647", "1e-2147483648", "", ".", "-", "1,5", "1e", "--1"] {
+            assert_eq!(rescaled(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,341 @@
+//! JSON whose numbers keep their digits. It also takes a fraction of the memory of a [`Value`].
+
+use std::borrow::Cow;
+use std::fmt::{self, Write};
+
+use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::{Number, Value};
+
+use crate::{Budget, SchemaError};
+
+/// Memory for a value or a key, with the allocator's share (bytes).
+const NODE_BYTES: usize = 48;
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Json<'a> {
+    Null,
+    Bool(bool),
+    /// As it was written.
+    Number(Cow<'a, str>),
+    String(Cow<'a, str>),
+    Array(Vec<Self>),
+    /// Sorted by key. Of equal keys the last one counts.
+    Object(Vec<(Cow<'a, str>, Self)>),
+}
+
+impl<'a> Json<'a> {
+    pub(crate) fn parse(text: &'a str) -> Result<Self, SchemaError> {
+        let mut parser = serde_json::Deserializer::from_str(text);
+        let parsed = JsonVisitor(&mut NumberTokens(text)).deserialize(&mut parser);
+        let parsed = parsed.and_then(|json| parser.end().map(|()| json));
+        parsed.map_err(|error| SchemaError::new(format!("invalid JSON: {error}")))
+    }
+
+    pub(crate) fn parse_within(text: &'a str, budget: &Budget) -> Result<Self, SchemaError> {
+        let nodes = 1 + text.bytes().filter(|byte| b"[{,:".contains(byte)).count();
+        budget.spend(2 * nodes + text.len() / 16)?;
+        budget.reserve(nodes * NODE_BYTES + text.len())?;
+        Self::parse(text)
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&Self> {
+        let entries = self.entries();
+        entries.binary_search_by(|(other, _)| other.as_ref().cmp(key)).ok().map(|index| &entries[index].1)
+    }
+
+    pub(crate) fn as_str(&self) -> Option<&str> {
+        if let Self::String(text) = self { Some(text) } else { None }
+    }
+
+    pub(crate) fn text(&self, key: &str) -> Option<&str> {
+        self.get(key)?.as_str()
+    }
+
+    /// A number without a fraction or an exponent, if `T` can hold it.
+    pub(crate) fn integer<T: std::str::FromStr>(&self) -> Option<T> {
+        if let Self::Number(text) = self { text.parse().ok() } else { None }
+    }
+
+    /// Empty unless this is an array.
+    pub(crate) fn items(&self) -> &[Self] {
+        if let Self::Array(items) = self { items } else { &[] }
+    }
+
+    /// Empty unless this is an object.
+    pub(crate) fn entries(&self) -> &[(Cow<'a, str>, Self)] {
+        if let Self::Object(entries) = self { entries } else { &[] }
+    }
+
+    /// A copy that outlives the text.
+    pub(crate) fn detached(&self) -> Json<'static> {
+        let copy = |text: &str| Cow::Owned(text.to_owned());
+        match self {
+            Self::Null => Json::Null,
+            Self::Bool(value) => Json::Bool(*value),
+            Self::Number(text) => Json::Number(copy(text)),
+            Self::String(text) => Json::String(copy(text)),
+            Self::Array(items) => Json::Array(items.iter().map(Self::detached).collect()),
+            Self::Object(entries) => {
+                Json::Object(entries.iter().map(|(key, value)| (copy(key), value.detached())).collect())
+            }
+        }
+    }
+
+    pub(crate) fn detached_bytes(&self) -> usize {
+        let entry = |(key, value): &(Cow<'_, str>, Self)| NODE_BYTES + key.len() + value.detached_bytes();
+        NODE_BYTES
+            + match self {
+                Self::Null | Self::Bool(_) => 0,
+                Self::Number(text) | Self::String(text) => text.len(),
+                Self::Array(items) => items.iter().map(Self::detached_bytes).sum(),
+                Self::Object(entries) => entries.iter().map(entry).sum(),
+            }
+    }
+
+    fn shrink(&mut self) {
+        match self {
+            Self::Array(items) => items.shrink_to_fit(),
+            Self::Object(entries) => entries.shrink_to_fit(),
+            Self::Null | Self::Bool(_) | Self::Number(_) | Self::String(_) => {}
+        }
+    }
+
+    pub(crate) fn to_value(&self, number: &mut impl FnMut(&str) -> Value) -> Value {
+        match self {
+            Self::Null => Value::Null,
+            Self::Bool(value) => Value::Bool(*value),
+            Self::Number(text) => number(text),
+            Self::String(text) => text.as_ref().into(),
+            Self::Array(items) => items.iter().map(|item| item.to_value(number)).collect(),
+            Self::Object(entries) => {
+                entries.iter().map(|(key, value)| (key.as_ref(), value.to_value(number))).collect()
+            }
+        }
+    }
+
+    /// Without whitespace.
+    pub(crate) fn to_text(&self) -> String {
+        let mut out = String::new();
+        self.write(&mut out, String::push_str);
+        out
+    }
+
+    /// Writes what a [`Value`] would: equal numbers have one spelling.
+    pub(crate) fn write_normalized(&self, out: &mut String) {
+        self.write(out, |out, text| push(out, nearest_number(text)));
+    }
+
+    fn write(&self, out: &mut String, number: fn(&mut String, &str)) {
+        match self {
+            Self::Null => out.push_str("null"),
+            Self::Bool(value) => push(out, value),
+            Self::Number(text) => number(out, text),
+            Self::String(text) => push_string(out, text),
+            Self::Array(items) => {
+                out.push('[');
+                for item in items {
+                    push_comma(out);
+                    item.write(out, number);
+                }
+                out.push(']');
+            }
+            Self::Object(entries) => {
+                out.push('{');
+                for (key, value) in entries {
+                    push_key(out, key);
+                    value.write(out, number);
+                }
+                out.push('}');
+            }
+        }
+    }
+}
+
+/// The integer of 64 bits or the double that is nearest to the text of a [`Json::Number`].
+pub(crate) fn nearest_number(text: &str) -> Value {
+    text.parse::<Number>().map_or(Value::Null, Value::Number)
+}
+
+pub(crate) fn push(out: &mut String, value: impl fmt::Display) {
+    write!(out, "{value}").expect("writing to a string does not fail");
+}
+
+pub(crate) fn push_string(out: &mut String, text: &str) {
+    push(out, Value::from(text));
+}
+
+/// Starts an item of an array or an entry of an object.
+pub(crate) fn push_comma(out: &mut String) {
+    if !out.ends_with(['[', '{']) {
+        out.push(',');
+    }
+}
+
+pub(crate) fn push_key(out: &mut String, key: &str) {
+    push_comma(out);
+    push_string(out, key);
+    out.push(':');
+}
+
+/// Replaces `//` and `/* */` comments by spaces, so that errors name the same lines and columns.
+pub(crate) fn without_comments(text: &str) -> Cow<'_, str> {
+    let (mut out, mut copied, mut at) = (String::new(), 0, 0);
+    while let Some(found) = text[at..].find(['"', '/']) {
+        at += found;
+        let rest = &text[at..];
+        let comment = match rest.as_bytes() {
+            [b'/', b'/', ..] => Some(rest.find(['\n', '\r']).unwrap_or(rest.len())),
+            [b'/', b'*', ..] => rest[2..].find("*/").map(|length| length + 4),
+            [b'/', ..] => None,
+            _ => {
+                at += string_length(rest);
+                continue;
+            }
+        };
+        // The parser reports a slash that starts no comment.
+        let Some(length) = comment else { break };
+        out.push_str(&text[copied..at]);
+        out.extend(rest[..length].bytes().map(|byte| if byte == b'\n' { '\n' } else { ' ' }));
+        at += length;
+        copied = at;
+    }
+    if copied == 0 { Cow::Borrowed(text) } else { Cow::Owned(out + &text[copied..]) }
+}
+
+/// The length of the string at the start of `text`, with its quotes.
+fn string_length(text: &str) -> usize {
+    let mut is_escaped = false;
+    let end = text.bytes().skip(1).position(|byte| {
+        let is_end = byte == b'"' && !is_escaped;
+        is_escaped = byte == b'\\' && !is_escaped;
+        is_end
+    });
+    end.map_or(text.len(), |end| end + 2)
+}
+
+/// The rest of a text. serde_json gives a visitor only the rounded value of a number, but in the order of the text.
+struct NumberTokens<'a>(&'a str);
+
+impl<'a> NumberTokens<'a> {
+    fn take(&mut self) -> Json<'a> {
+        while let Some(start) = self.0.find(|letter| matches!(letter, '"' | '-' | '0'..='9')) {
+            self.0 = &self.0[start..];
+            if !self.0.starts_with('"') {
+                break;
+            }
+            self.0 = &self.0[string_length(self.0)..];
+        }
+        let length = self.0.find(|letter| !matches!(letter, '0'..='9' | '-' | '+' | '.' | 'e' | 'E'));
+        let (token, rest) = self.0.split_at(length.unwrap_or(self.0.len()));
+        self.0 = rest;
+        Json::Number(token.into())
+    }
+}
+
+struct JsonVisitor<'t, 'a>(&'t mut NumberTokens<'a>);
+
+impl<'a> DeserializeSeed<'a> for JsonVisitor<'_, 'a> {
+    type Value = Json<'a>;
+
+    fn deserialize<D: Deserializer<'a>>(self, parser: D) -> Result<Json<'a>, D::Error> {
+        let mut json = parser.deserialize_any(self)?;
+        json.shrink();
+        Ok(json)
+    }
+}
+
+impl<'a> Visitor<'a> for JsonVisitor<'_, 'a> {
+    type Value = Json<'a>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("JSON")
+    }
+
+    fn visit_unit<E>(self) -> Result<Json<'a>, E> {
+        Ok(Json::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Json<'a>, E> {
+        Ok(Json::Bool(value))
+    }
+
+    fn visit_i64<E>(self, _: i64) -> Result<Json<'a>, E> {
+        Ok(self.0.take())
+    }
+
+    fn visit_u64<E>(self, _: u64) -> Result<Json<'a>, E> {
+        Ok(self.0.take())
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<Json<'a>, E> {
+        Ok(self.0.take())
+    }
+
+    fn visit_borrowed_str<E>(self, text: &'a str) -> Result<Json<'a>, E> {
+        Ok(Json::String(text.into()))
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Json<'a>, E> {
+        Ok(Json::String(text.to_owned().into()))
+    }
+
+    fn visit_seq<A: SeqAccess<'a>>(self, mut access: A) -> Result<Json<'a>, A::Error> {
+        let mut items = Vec::new();
+        while let Some(item) = access.next_element_seed(JsonVisitor(self.0))? {
+            items.push(item);
+        }
+        Ok(Json::Array(items))
+    }
+
+    fn visit_map<A: MapAccess<'a>>(self, mut access: A) -> Result<Json<'a>, A::Error> {
+        let mut entries = Vec::new();
+        while let Some(Json::String(key)) = access.next_key_seed(JsonVisitor(self.0))? {
+            entries.push((key, access.next_value_seed(JsonVisitor(self.0))?));
+        }
+        entries.reverse();
+        entries.sort_by(|(left, _), (right, _)| left.cmp(right));
+        entries.dedup_by(|(left, _), (right, _)| left == right);
+        Ok(Json::Object(entries))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn numbers_keep_their_digits() {
+        let text = r#"{"b":"1 \" 2\\","3":[1.10,true,-0,1E+2],"a":7,"a":12345678901234567.89}"#;
+        let printed = Json::parse(text).expect("valid").to_text();
+        assert_eq!(printed, r#"{"3":[1.10,true,-0,1E+2],"a":12345678901234567.89,"b":"1 \" 2\\"}"#);
+    }
+
+    #[test]
+    fn comments_become_spaces() {
+        assert_eq!(without_comments("[1,// \"ä\r\n\"//\"/* a\n*/]//"), "[1,      \r\n\"//\"    \n  ]  ");
+        assert_eq!(without_comments("1 /*/ 2"), "1 /*/ 2");
+    }
+
+    #[test]
+    fn random_texts_are_read_as_serde_json_reads_them() {
+        let parts =
+            ["[", "]", "{", "}", ",", "\"a\":", "\"1\":", "\"\\\"2ä\"", "-1", "0.50", "e3", "false", " ", "/", "\""];
+        let (mut random, mut valid) = (StdRng::seed_from_u64(1), 0);
+        for _ in 0..50_000 {
+            let text: String =
+                (0..random.random_range(1..7)).filter_map(|_| parts.choose(&mut random).copied()).collect();
+            let text = format!("[{text},2]");
+            let text = without_comments(&text);
+            let normalized = Json::parse(&text).ok().map(|json| {
+                let mut out = String::new();
+                json.write_normalized(&mut out);
+                out
+            });
+            valid += usize::from(normalized.is_some());
+            assert_eq!(normalized, serde_json::from_str::<Value>(&text).ok().map(|value| value.to_string()), "{text}");
+        }
+        assert!(valid > 1_000, "only {valid} texts");
+    }
+}

@@ -1,0 +1,149 @@
+//! Converts records between JSON text and the format of their schema. Numbers keep their digits.
+
+use serde_json::Value;
+
+use crate::decimal::Decimal;
+use crate::exact_json::{Json, nearest_number};
+use crate::{Format, Schema, SchemaError};
+
+/// Larger doubles have no fraction.
+const LARGEST_WITH_FRACTION: f64 = (1u64 << 52) as f64 - 0.5;
+
+/// How JSON shows the logical types of Avro.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Notation {
+    /// Like their underlying types, as in Avro's JSON encoding. The input may also have a number for a decimal.
+    Underlying,
+    /// As people write them: `19.99`, `"2024-01-31"`.
+    Logical,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct EncodedRecord {
+    /// Without the schema's id.
+    pub bytes: Vec<u8>,
+    /// About the first value that may not be stored as it was meant.
+    pub warning: Option<String>,
+}
+
+impl Schema {
+    /// `message`: for Protobuf, the name of another message than the first.
+    pub fn encode_text(
+        &self,
+        text: &str,
+        message: Option<&str>,
+        notation: Notation,
+    ) -> Result<EncodedRecord, SchemaError> {
+        let record = Json::parse(text)?;
+        let bytes = match &self.0 {
+            Format::Avro(schema) => return schema.encode(&record, text.len(), notation),
+            Format::Json(schema) => {
+                schema.check_record(&record.to_value(&mut nearest_number))?;
+                if let Some(probe) = with_fractions(&record, |text| has_fraction(text).unwrap_or(false)) {
+                    schema.check_record(&probe)?;
+                }
+                record.to_text().into_bytes()
+            }
+            Format::Protobuf(schema) => {
+                let mut number = |text: &str| exact_integer(text).unwrap_or_else(|| nearest_number(text));
+                let bytes = schema.encode(&record.to_value(&mut number), message)?;
+                if let Some(probe) = with_fractions(&record, |text| exact_integer(text).is_none()) {
+                    let reason = "an integer field has a number with a fraction, or beyond 64 bits";
+                    schema.encode(&probe, message).map_err(|_| SchemaError::new(reason))?;
+                }
+                bytes
+            }
+        };
+        Ok(EncodedRecord { bytes, warning: None })
+    }
+
+    /// Decodes the bytes that follow a schema's id. The text has no whitespace, and its keys are sorted.
+    pub fn decode_text(&self, bytes: &[u8], notation: Notation) -> Result<String, SchemaError> {
+        match &self.0 {
+            Format::Avro(schema) => schema.decode(bytes, notation),
+            Format::Json(_) => Ok(Json::parse(str::from_utf8(bytes).map_err(SchemaError::new)?)?.to_text()),
+            Format::Protobuf(schema) => Ok(Json::parse(&schema.decode(bytes)?)?.to_text()),
+        }
+    }
+}
+
+fn has_fraction(text: &str) -> Option<bool> {
+    Some(Decimal::parse(text)?.normalized().scale() > 0)
+}
+
+/// An integer of 64 bits in any spelling, such as `9007199254740993.0`. Zero keeps its sign.
+fn exact_integer(text: &str) -> Option<Value> {
+    let number = Decimal::parse(text)?.rescaled(20, 0)?;
+    let digits = number.to_string();
+    match number.precision() {
+        0 => Some(nearest_number(text)),
+        _ => digits.parse::<i64>().map(Value::from).or_else(|_| digits.parse::<u64>().map(Value::from)).ok(),
+    }
+}
+
+/// Libraries see doubles, in which 12345678901234567.89 is an integer. In this copy of a record, such numbers have a fraction, so
+/// that it is refused where they need an integer. `None` if there are none.
+fn with_fractions(record: &Json<'_>, is_no_integer: impl Fn(&str) -> bool) -> Option<Value> {
+    let mut replaced = 0u32;
+    let probe = record.to_value(&mut |text| {
+        let nearest = nearest_number(text);
+        let Some(number) = nearest.as_f64().filter(|number| number.fract() == 0.0 && is_no_integer(text)) else {
+            return nearest;
+        };
+        // Different numbers stay different, for `uniqueItems`.
+        let largest = LARGEST_WITH_FRACTION - f64::from(replaced);
+        replaced += 1;
+        let magnitude = if number == 0.0 { f64::MIN_POSITIVE } else { number.abs().next_down().min(largest) };
+        magnitude.copysign(number).into()
+    });
+    (replaced > 0).then_some(probe)
+}
+
+#[cfg(test)]
+impl Schema {
+    pub(crate) fn encode(&self, record: &Value, message: Option<&str>) -> Result<Vec<u8>, SchemaError> {
+        Ok(self.encode_text(&record.to_string(), message, Notation::Underlying)?.bytes)
+    }
+
+    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Value, SchemaError> {
+        serde_json::from_str(&self.decode_text(bytes, Notation::Underlying)?).map_err(SchemaError::new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Budget, SchemaType};
+
+    fn stored(kind: SchemaType, schema: &str, record: &str) -> Result<String, SchemaError> {
+        let schema = Schema::parse(kind, schema, &[], &Budget::for_request())?;
+        schema.decode_text(&schema.encode_text(record, None, Notation::Underlying)?.bytes, Notation::Underlying)
+    }
+
+    #[test]
+    fn json_numbers_keep_their_digits() {
+        let numbers = r#"{"items":{"type":"number","minimum":0},"uniqueItems":true}"#;
+        let record = "[12345678901234567.89,22345678901234567.89,1.10,123456789012345678901234567890]";
+        assert_eq!(stored(SchemaType::Json, numbers, record).as_deref(), Ok(record));
+        let integer = |record| stored(SchemaType::Json, r#"{"type":"integer"}"#, record);
+        assert_eq!(integer("18446744073709551617").as_deref(), Ok("18446744073709551617"));
+        for record in ["12345678901234567.89", "1.00000000000000000001", "1e-400"] {
+            assert!(integer(record).is_err(), "{record}");
+        }
+    }
+
+    #[test]
+    fn protobuf_numbers_keep_their_digits() {
+        let schema = "syntax = \"proto3\"; message M { int64 i = 1; uint64 u = 2; float f = 3; double d = 4; }";
+        let stored = |record| stored(SchemaType::Protobuf, schema, record);
+        let printed = stored(r#"{"i":9007199254740993.0,"u":18446744073709551615,"f":0.1,"d":1e300}"#).expect("valid");
+        let expected =
+            format!(r#"{{"d":{},"f":0.1,"i":"9007199254740993","u":"18446744073709551615"}}"#, Value::from(1e300));
+        assert_eq!(printed, expected);
+        for record in
+            [r#"{"i":12345678901234567.89}"#, r#"{"u":18446744073709551616}"#, r#"{"i":-9223372036854775809}"#]
+        {
+            assert!(stored(record).is_err(), "{record}");
+        }
+    }
+}
