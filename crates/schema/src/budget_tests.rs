@@ -1,6 +1,7 @@
 //! The most expensive inputs, against the budget and against what is really allocated.
 //!
-//! Sizes are a fraction of the largest permitted ones, unless `LOCKGATE_FULL_SCHEMAS` is set.
+//! Sizes are a fraction of the largest permitted ones, unless `LOCKGATE_FULL_SCHEMAS` is set: to a part of the inputs' names, or
+//! to nothing for all.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::process::Command;
@@ -10,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
-use crate::SchemaType::{Json, Protobuf};
+use crate::SchemaType::{Avro, Json, Protobuf};
 use crate::{Budget, MAX_REQUEST_MEMORY_BYTES, MAX_SCHEMA_BYTES, ReferencedText, Schema, SchemaError, SchemaType};
 
 /// Set in the process that runs one test alone.
@@ -91,7 +92,18 @@ fn expensive_inputs(bytes: usize) -> Vec<Input> {
             repeated(bytes, |number| format!(r#""{number}":{{"type":"string"}},"#))
         )
     };
+    let record = |index, members: String| format!(r#"{{"type":"record","name":"R{index}",{members}}}"#);
+    let int_fields = |bytes| {
+        let fields = repeated(bytes, |number| format!(r#"{{"name":"f{number}","type":"int"}},"#));
+        format!(r#""fields":[{fields}{{"name":"z","type":"int"}}]"#)
+    };
+    let union = format!("{:?}", (0..9).map(|index| format!("R{index}")).collect::<Vec<_>>());
+    let aliases = repeated(half, |number| format!(r#""a{number}","#));
+    let objects = repeated(bytes, |_| r#"{"a":0},"#.into());
     vec![
+        with_nine_references("nine Avro references", Avro, union, |index| record(index, int_fields(bytes * 5 / 6))),
+        Input::new("aliases", Avro, record(0, format!(r#""aliases":[{aliases}"z"],{}"#, int_fields(half)))),
+        Input::new("properties of a record", Avro, record(0, format!(r#""x":[{objects}0],"fields":[]"#))),
         message("fields", fields(bytes, "M", "")),
         message("undefined types", fields(bytes, "U", "")),
         message("duplicate fields", repeated(bytes, |_| "M a=1;".into())),
@@ -119,7 +131,7 @@ fn expensive_inputs(bytes: usize) -> Vec<Input> {
         proto("long scope", format!("message {long} {{ {} }}", fields(bytes / 8, "bool", ""))),
         proto("long type", format!("package {long}; message M {{ {} }}", fields(bytes / 8, "M", ""))),
         Input::new("descriptor", Protobuf, BASE64_STANDARD.encode([0x22, 0].repeat(bytes / 8))),
-        with_nine_references("imports", Protobuf, imports, |index| {
+        with_nine_references("nine Protobuf references", Protobuf, imports, |index| {
             format!("syntax = \"proto3\"; message M{index} {{ {} }}", fields(bytes * 5 / 6, "int32", ""))
         }),
         json("properties", properties(bytes)),
@@ -140,7 +152,7 @@ fn expensive_inputs(bytes: usize) -> Vec<Input> {
                 repeated(half / 64, |number| format!(r#""\\p{{L}}{number}":{{}},"#))
             ),
         ),
-        with_nine_references("references", Json, r#"{"$ref":"0"}"#.into(), |_| properties(bytes * 5 / 6)),
+        with_nine_references("nine JSON references", Json, r#"{"$ref":"0"}"#.into(), |_| properties(bytes * 5 / 6)),
     ]
 }
 
@@ -158,21 +170,25 @@ fn expensive_schemas_need_no_more_memory_than_they_reserve() {
         test.args(["expensive_schemas_need_no_more_memory", "--nocapture"]).env(ALONE, "1");
         return assert!(test.status().expect("it starts").success());
     }
-    let fraction = if std::env::var_os("LOCKGATE_FULL_SCHEMAS").is_some() { 1 } else { 64 };
-    let inputs = expensive_inputs(MAX_SCHEMA_BYTES / fraction);
+    let selected = std::env::var("LOCKGATE_FULL_SCHEMAS");
+    let mut inputs = expensive_inputs(MAX_SCHEMA_BYTES / if selected.is_ok() { 1 } else { 64 });
+    inputs.retain(|input| input.name.contains(selected.as_deref().unwrap_or_default()));
     // Libraries build their tables at the first use.
     for warm_up in [Input::new("", Json, r#"{"type":1}"#.into()), Input::new("", Protobuf, "option a = 1;".into())] {
         warm_up.register(&Budget::for_request()).expect_err("invalid");
     }
     LIMIT.store(ALLOCATED.load(Relaxed) + MAX_REQUEST_MEMORY_BYTES, Relaxed);
+    let mut underestimated = Vec::new();
     for input in inputs {
         let (result, peak) = peak_of(|| input.register(&Budget::for_request()));
-        println!("{}: {} KiB, {result:.100?}", input.name, peak >> 10);
+        let outcome = result.as_ref().map_or_else(ToString::to_string, |()| "accepted".to_owned());
+        println!("{}: {} KiB, {outcome:.80}", input.name, peak >> 10);
         if !matches!(result, Err(SchemaError::TooMuchMemory { .. } | SchemaError::TooMuchWork { .. })) {
             let with_less = input.register(&Budget::with_limits(usize::MAX, peak));
-            assert_eq!(with_less, Err(SchemaError::TooMuchMemory { bytes: peak }), "{}", input.name);
+            underestimated.extend((with_less != Err(SchemaError::TooMuchMemory { bytes: peak })).then_some(input.name));
         }
     }
+    assert!(underestimated.is_empty(), "{underestimated:?}");
 }
 
 #[test]

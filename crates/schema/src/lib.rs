@@ -6,11 +6,14 @@ mod avro;
 mod budget;
 #[cfg(test)]
 mod budget_tests;
+mod decimal;
+mod exact_json;
 pub mod framing;
 mod json;
 mod level;
 mod limits;
 mod protobuf;
+mod records;
 #[cfg(test)]
 mod tests;
 
@@ -19,13 +22,13 @@ use std::str::FromStr;
 
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use thiserror::Error;
 
 pub use budget::Budget;
 pub use level::CompatibilityLevel;
 use limits::{MAX_INCOMPATIBILITIES, STACK_BYTES};
 pub use limits::{MAX_REFERENCES, MAX_REQUEST_MEMORY_BYTES, MAX_REQUEST_STEPS, MAX_SCHEMA_BYTES};
+pub use records::{EncodedRecord, Notation};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -176,9 +179,9 @@ impl Schema {
     pub fn validate(&self, budget: &Budget) -> Result<(), SchemaError> {
         budget.spend(1)?;
         match &self.0 {
+            Format::Avro(schema) => schema.validate(),
             Format::Json(schema) => with_large_stack(|| schema.validate(budget))?,
             Format::Protobuf(schema) => schema.defect.clone().map_or(Ok(()), Err),
-            Format::Avro(_) => Ok(()),
         }
     }
 
@@ -242,24 +245,6 @@ impl Schema {
         problems.truncate(MAX_INCOMPATIBILITIES);
         Ok(problems)
     }
-
-    /// Encodes a record, without the schema's id. `message`: for Protobuf, the name of another message than the first.
-    pub fn encode(&self, record: &Value, message: Option<&str>) -> Result<Vec<u8>, SchemaError> {
-        match &self.0 {
-            Format::Avro(schema) => schema.encode(record),
-            Format::Json(schema) => schema.encode(record),
-            Format::Protobuf(schema) => schema.encode(record, message),
-        }
-    }
-
-    /// Decodes the bytes that follow a schema's id.
-    pub fn decode(&self, bytes: &[u8]) -> Result<Value, SchemaError> {
-        match &self.0 {
-            Format::Avro(schema) => schema.decode(bytes),
-            Format::Json(_) => parse_json(bytes),
-            Format::Protobuf(schema) => schema.decode(bytes),
-        }
-    }
 }
 
 /// The GUID of a schema, as Confluent's registry computes it for one without `annotations` (metadata and rules).
@@ -273,14 +258,6 @@ pub fn guid_of(text: &str, references: &[SchemaReference], annotations: &str) ->
     }
     hash.update(annotations);
     hash.finalize().into()
-}
-
-fn parse_json(text: impl AsRef<[u8]>) -> Result<Value, SchemaError> {
-    serde_json::from_slice(text.as_ref()).map_err(|error| SchemaError::new(format!("invalid JSON: {error}")))
-}
-
-fn parse_referenced_json(reference: &ReferencedText) -> Result<Value, SchemaError> {
-    parse_json(&reference.text).map_err(|error| SchemaError::new(format!("reference {}: {error}", reference.name)))
 }
 
 fn with_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, SchemaError> {

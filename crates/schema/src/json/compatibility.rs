@@ -3,6 +3,7 @@
 //! A schema is a list of constraints that all hold: its own keywords, those of `$ref` and `allOf`, and the choices of `anyOf` and
 //! `oneOf`. Each constraint of the reader has to follow from one of the writer. What cannot be shown this way is incompatible.
 
+use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
 use indexmap::IndexSet;
@@ -354,9 +355,11 @@ pub(super) fn all_of(checks: impl Iterator<Item = Checked>) -> Checked {
     Ok(problems)
 }
 
-/// No problems if one attempt has none. Otherwise those of the attempt that got deepest. There must be an attempt.
+/// No problems if one attempt has none. Otherwise those of the attempt that got deepest, with the fewest. There must be an attempt.
 pub(super) fn any_of(attempts: impl Iterator<Item = Checked>) -> Checked {
-    let depth = |problems: &Problems| problems.iter().map(|problem| problem.path.matches('/').count()).min();
+    let depth = |problems: &Problems| {
+        (problems.iter().map(|problem| problem.path.matches('/').count()).min(), Reverse(problems.len()))
+    };
     let mut best = None;
     for attempt in attempts {
         let problems = attempt?;

@@ -52,7 +52,7 @@ impl JsonSchema {
         validity::check(self.documents.root(Dialect::Draft7), self.dialect(), budget)
     }
 
-    pub(crate) fn encode(&self, record: &Value) -> Result<Vec<u8>, SchemaError> {
+    pub(crate) fn check_record(&self, record: &Value) -> Result<(), SchemaError> {
         let validator = self.validator.get_or_init(|| {
             let options =
                 jsonschema::options().with_draft(self.dialect().draft()).with_base_uri("registry://subjects/");
@@ -60,8 +60,7 @@ impl JsonSchema {
             options.build(&self.documents.values[0]).map_err(SchemaError::new)
         });
         let checked = validator.as_ref().map_err(Clone::clone)?.validate(record);
-        checked.map_err(|error| SchemaError::new(format!("#{}: {}", error.instance_path(), error.masked())))?;
-        Ok(record.to_string().into_bytes())
+        checked.map_err(|error| SchemaError::new(format!("#{}: {}", error.instance_path(), error.masked())))
     }
 }
 

@@ -112,7 +112,7 @@ impl<'a> Comparison<'a> {
         let mut names_it = evaluator.is_open
             || is_nested && node.get(member.unevaluated_keyword()).is_some()
             || self.applying(node, member)?.is_total();
-        if let (false, Member::Item(_), Some(contained)) = (names_it, member, node.child("contains")) {
+        if let (false, Member::Item(_), Some(contained)) = (names_it, member, node.evaluating_contains()) {
             names_it = self.case(contained, case, "#")?.is_empty();
         }
         if !names_it || evaluator.guards.is_empty() {
@@ -175,7 +175,7 @@ impl<'a> Comparison<'a> {
                 certain.extend(&applying.certain);
                 is_total |= applying.is_total();
             }
-            let contained = node.child("contains").filter(|_| matches!(member, Member::Item(_)));
+            let contained = node.evaluating_contains().filter(|_| matches!(member, Member::Item(_)));
             let nested = node.child(member.unevaluated_keyword()).filter(|_| index > 0);
             let others = [contained, nested, is_open.then(|| node.anything())].into_iter().flatten();
             let others =

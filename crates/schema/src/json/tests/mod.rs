@@ -168,8 +168,8 @@ fn dynamic_references_are_followed() {
 fn keywords_count_only_where_their_draft_has_them() {
     let beside = json!({"$ref": "#/definitions/text", "maxLength": 1, "definitions": {"text": of_type("string")}});
     let inline = json!({"type": "string", "maxLength": 1});
-    breaks(DRAFT_7, beside.clone(), inline.clone(), json!("ab"), "#/maxLength");
-    passes(DRAFT_2020, beside, inline);
+    breaks(DRAFT_7, beside.clone(), inline, json!("ab"), "#/maxLength");
+    passes(DRAFT_2020, beside, json!({"maxLength": 1}));
     breaks("http://json-schema.org/draft-04/schema#", json!({"const": 1}), json!({"enum": [1]}), json!(2), "#");
 }
 

@@ -126,7 +126,9 @@ impl<'a> Parser<'a> {
             "proto3" => true,
             "editions" => return Err(self.lexer.error_at(start, NO_EDITIONS)),
             _ => {
-                return Err(self.lexer.error_at(start, format!("unknown syntax {syntax:?}; expected proto2 or proto3")));
+                return Err(self
+                    .lexer
+                    .error_at(start, format!("unknown syntax {syntax:?}; expected proto2 or proto3")));
             }
         };
         self.expect(";")?;
