@@ -6,7 +6,7 @@ pub const MAX_SCHEMA_BYTES: usize = 2 << 20;
 pub const MAX_REFERENCES: usize = 1_000;
 /// Work for one request (steps of up to about 100 ns).
 pub const MAX_REQUEST_STEPS: usize = 100_000_000;
-/// Memory for the parsing and comparing of one request (bytes, estimated from above).
+/// Memory for the parsing and comparing of one request (bytes, estimated).
 pub const MAX_REQUEST_MEMORY_BYTES: usize = 512 << 20;
 /// Nested messages of a Protobuf schema, brackets in an option, and parts of a name. `protoc` allows 32 levels of messages.
 pub(crate) const MAX_PROTOBUF_DEPTH: usize = 48;

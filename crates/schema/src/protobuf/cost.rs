@@ -11,8 +11,8 @@ use crate::{Budget, SchemaError};
 
 /// For a message, field, enum value or other definition: work (steps), memory that stays, and memory for copies and errors (bytes).
 const DEFINITION_STEPS: usize = 50;
-const DEFINITION_BYTES: usize = 1_300;
-const DEFINITION_PEAK_BYTES: usize = 1_500;
+const DEFINITION_BYTES: usize = 1_000;
+const DEFINITION_PEAK_BYTES: usize = 800;
 const ERROR_BYTES: usize = 600;
 const OPTION_TOKEN_STEPS: usize = 10;
 const OPTION_TOKEN_BYTES: usize = 256;

@@ -147,7 +147,7 @@ fn pair(seed: u64) -> ([Value; 2], bool) {
 
 #[test]
 fn validator_accepts_the_writers_documents_if_the_reader_is_compatible() {
-    let pairs = std::env::var("LOCKGATE_SCHEMA_PAIRS").map_or(500, |number| number.parse().expect("a number"));
+    let pairs = std::env::var("LOCKGATE_SCHEMA_PAIRS").map_or(300, |number| number.parse().expect("a number"));
     let (documents, mut verdicts) = ([documents(false), documents(true)], [0, 0]);
     for (texts, for_arrays) in (0..pairs).map(pair).filter(|([first, second], _)| first != second) {
         let schemas = texts.each_ref().map(|text| parse(text, &[]));

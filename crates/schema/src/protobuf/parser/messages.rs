@@ -82,7 +82,7 @@ impl Parser<'_> {
 
     fn extension_ranges(&mut self, list: &mut Vec<ExtensionRange>) -> Parsed<()> {
         self.lexer.advance()?;
-        let ranges = self.ranges(1, MAX_MESSAGE_SET_NUMBER)?;
+        let ranges = self.separated(|parser| parser.range(1, MAX_MESSAGE_SET_NUMBER))?;
         let (count, start) = (self.lexer.count, self.lexer.start);
         let options = Some(self.option_list()?).filter(|options| !options.is_empty());
         let options = options.map(|uninterpreted_option| ExtensionRangeOptions { uninterpreted_option });

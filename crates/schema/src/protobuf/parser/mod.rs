@@ -212,28 +212,34 @@ impl<'a> Parser<'a> {
         Ok(parsed)
     }
 
-    /// Adds the names of a `reserved` statement to `names`, or returns its ranges.
+    /// Adds the names of a `reserved` statement to `names`, and returns its ranges.
     fn reserved(&mut self, names: &mut Vec<String>, min: i32, max: i32) -> Parsed<Vec<(i32, i32)>> {
+        let (start, names_before, mut ranges) = (self.lexer.start, names.len(), Vec::new());
         self.lexer.advance()?;
-        let mut ranges = Vec::new();
-        match self.lexer.token {
-            Token::Quoted(_) => names.extend(self.separated(Self::text)?),
-            _ => ranges = self.ranges(min, max)?,
+        self.separated(|parser| match parser.lexer.token {
+            Token::Quoted(_) => parser.text().map(|name| names.push(name)),
+            _ => parser.range(min, max).map(|range| ranges.push(range)),
+        })?;
+        if names.len() > names_before && !ranges.is_empty() {
+            self.tolerate(start, "reserved names and numbers need separate statements");
         }
         self.expect(";")?;
         Ok(ranges)
     }
 
-    /// The first and the last number of each range.
-    fn ranges(&mut self, min: i32, max: i32) -> Parsed<Vec<(i32, i32)>> {
-        self.separated(|parser| {
-            let start = parser.integer(min, max)?;
-            match parser.take("to")? {
-                false => Ok((start, start)),
-                true if parser.take("max")? => Ok((start, max)),
-                true => Ok((start, parser.integer(min, max)?)),
-            }
-        })
+    /// Its first and its last number.
+    fn range(&mut self, min: i32, max: i32) -> Parsed<(i32, i32)> {
+        let start = self.integer(min, max)?;
+        match self.take("to")? {
+            false => Ok((start, start)),
+            true if self.take("max")? => Ok((start, max)),
+            true => Ok((start, self.integer(min, max)?)),
+        }
+    }
+
+    /// Notes what `protoc` refuses and Confluent's registry stores.
+    fn tolerate(&mut self, offset: usize, reason: &str) {
+        self.defect.get_or_insert_with(|| self.lexer.error_at(offset, reason));
     }
 
     /// Parses the next item of a list that has the number `tag` in its descriptor.

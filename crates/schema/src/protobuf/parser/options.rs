@@ -96,11 +96,7 @@ impl Parser<'_> {
             (Token::Quoted(_), _) => value.string_value = Some(self.bytes()?),
             (_, "{") => value.aggregate_value = Some(self.text_format("{", "}")?),
             (_, "[") => {
-                // Confluent's registry stores such lists.
-                if self.defect.is_none() {
-                    self.defect =
-                        Some(self.lexer.error("an option cannot be a list; repeat the option for each value"));
-                }
+                self.tolerate(self.lexer.start, "an option cannot be a list; repeat the option for each value");
                 value.aggregate_value = Some(format!("[{}]", self.text_format("[", "]")?));
             }
             (Token::Word, word) => {

@@ -103,6 +103,7 @@ fn files_that_only_other_registries_accept_are_usable() {
     let cases = [
         ("import \"unused.proto\";", "import \"unused.proto\" was not found; add it to the schema's references"),
         ("enum A { NONE = 0; } enum B { NONE = 0; }", "line 1:80: name 'NONE' is defined twice"),
+        ("message N { reserved 1, \"a\"; }", "line 1:62: reserved names and numbers need separate statements"),
         ("option unknown = 1;", "line 1:50: option field 'unknown' is not defined"),
         ("option (list) = [1, 2];", "line 1:66: an option cannot be a list; repeat the option for each value"),
     ];
