@@ -114,7 +114,7 @@ fn files_that_only_other_registries_accept_are_usable() {
         assert_eq!(stored.decode(&[0, 8, 1]), Ok(json!({"n": 1})));
         let changed = load(&text.replace("int32", "string"), &[]).expect("usable");
         assert_eq!(changed.reading_problems(&stored, &Budget::for_request()).map(|problems| problems.len()), Ok(1));
-        accept("import \"stored\"; message N { optional M m = 1; }", &[("stored", &text)])
+        accept("import \"stored\"; message O { optional M m = 1; }", &[("stored", &text)])
             .expect("usable as a reference");
     }
 }
