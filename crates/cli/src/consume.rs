@@ -61,6 +61,9 @@ pub struct ConsumeArgs {
     /// Print keys and values that have a schema of the registry as JSON
     #[arg(long)]
     decode: bool,
+    /// Print Avro's logical types as people write them, such as 19.99 and "2024-01-31", and not as in Avro's JSON encoding
+    #[arg(long, requires = "decode")]
+    logical_types: bool,
 }
 
 /// Isolation levels with Kafka's names.
@@ -237,7 +240,7 @@ struct ConsumeSession {
 impl ConsumeSession {
     async fn read(&self, args: &ConsumeArgs, mut read_check: ReadCheck) -> CliResult {
         let mut left = args.max_messages.unwrap_or(u64::MAX);
-        let mut decoder = args.decode.then(|| RecordDecoder::new(self.admin.schema_registry()));
+        let mut decoder = args.decode.then(|| RecordDecoder::new(self.admin.schema_registry(), args.logical_types));
         let interrupt = tokio::signal::ctrl_c();
         tokio::pin!(interrupt);
         while left > 0 {

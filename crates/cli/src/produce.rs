@@ -48,7 +48,8 @@ pub struct ProduceArgs {
     /// Treat a key or value with this text as null; a null value deletes the key from a compacted topic
     #[arg(long, value_name = "TEXT", value_parser = unescape, conflicts_with = "json_lines")]
     null_marker: Option<String>,
-    /// Lines are JSON objects as consume --json prints them; key, value, headers and timestamp are used
+    /// Lines are JSON objects as consume --json prints them; key, value, headers and timestamp are used. Headers may also
+    /// be an object, and empty lines are skipped
     #[arg(long)]
     json_lines: bool,
     /// Header for every record, repeatable
@@ -222,7 +223,11 @@ async fn send_all(
             };
             let Some(line) = line else { return Ok(()) };
             let line = line?;
-            let content = format.parse(&line).and_then(|content| encoder.encode(content));
+            if format.skips(&line, args.encoding.has_value_schema()) {
+                progress.advance(line.len() as u64 + 1);
+                continue;
+            }
+            let content = format.parse(&line).and_then(|content| encoder.encode(content, number));
             let content = content.map_err(|reason| CliError::Text(format!("Line {number}: {reason}.")))?;
             if args.require_key && content.key.is_none() {
                 return Err(CliError::Text(format!("Line {number} has no key, but --require-key is set.")));

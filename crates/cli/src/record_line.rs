@@ -1,8 +1,12 @@
 //! Parses input lines of `lockgate produce`: the reverse of [`super::record_format`].
 
+use std::fmt;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use serde::Deserialize;
+use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::{Map, Value};
 
 /// The parts of a record in a line.
@@ -30,6 +34,19 @@ pub(super) enum LineFormat {
 }
 
 impl LineFormat {
+    /// Whether the line is empty where JSON is needed. Otherwise an empty line is a record.
+    pub(super) fn skips(&self, line: &[u8], values_are_json: bool) -> bool {
+        let is_blank = || json_text(line).is_ok_and(|text| text.trim_ascii().is_empty());
+        match self {
+            Self::Json => is_blank(),
+            Self::Text { .. } => {
+                values_are_json
+                    && is_blank()
+                    && self.parse(&Bytes::copy_from_slice(line)).is_ok_and(|content| content.value.is_some())
+            }
+        }
+    }
+
     pub(super) fn parse(&self, line: &Bytes) -> Result<RecordContent, String> {
         match self {
             Self::Json => parse_json(line),
@@ -56,10 +73,24 @@ fn split(line: &Bytes, separator: Option<&str>) -> (Option<Bytes>, Bytes) {
     }
 }
 
+/// JSON in a line, without the byte order mark that joined files have in the middle.
+pub(super) fn json_text(bytes: &[u8]) -> Result<&str, String> {
+    let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    Ok(text.ok_or("it is not UTF-8; save the file as UTF-8")?.trim_start_matches('\u{feff}'))
+}
+
+pub(super) fn describe_syntax_error(error: &serde_json::Error) -> String {
+    let reason = error.to_string().replace("at line 1 column", "at column");
+    match error.is_eof() || error.is_data() || reason.starts_with("trailing characters") {
+        true => format!("{reason}; each record needs one line of its own, as `jq -c` prints it"),
+        false => reason,
+    }
+}
+
 fn parse_json(line: &Bytes) -> Result<RecordContent, String> {
-    let mut fields: Map<String, Value> = serde_json::from_slice(line).map_err(|error| {
-        format!("it is not a JSON object: {}", error.to_string().replace("at line 1 column", "at column"))
-    })?;
+    let line = json_text(line)?;
+    let mut fields: Map<String, Value> = serde_json::from_str(line)
+        .map_err(|error| format!("it is not a JSON object: {}", describe_syntax_error(&error)))?;
     // The record's former position does not matter.
     for place in ["topic", "partition", "offset"] {
         fields.remove(place);
@@ -71,7 +102,8 @@ fn parse_json(line: &Bytes) -> Result<RecordContent, String> {
     let headers = match fields.remove("headers") {
         None | Some(Value::Null) => Vec::new(),
         Some(Value::Array(headers)) => headers.into_iter().map(parse_header).collect::<Result<_, _>>()?,
-        Some(_) => return Err("headers must be an array".to_owned()),
+        Some(Value::Object(_)) => parse_header_object(line)?,
+        Some(_) => return Err("headers must be an array or an object".to_owned()),
     };
     let timestamp = match fields.remove("timestamp") {
         None | Some(Value::Null) => None,
@@ -91,6 +123,39 @@ fn parse_header(header: Value) -> Result<(String, Option<Bytes>), String> {
     let value = take_bytes(&mut fields, "value")?.flatten();
     refuse_unknown_fields(&fields)?;
     Ok((key, value))
+}
+
+/// Reads the line again, because a [`Map`] loses the order of headers, and those with the same key.
+fn parse_header_object(line: &str) -> Result<Vec<(String, Option<Bytes>)>, String> {
+    #[derive(Deserialize)]
+    struct Line {
+        #[serde(deserialize_with = "entries")]
+        headers: Vec<(String, Value)>,
+    }
+    fn entries<'a, D: Deserializer<'a>>(parser: D) -> Result<Vec<(String, Value)>, D::Error> {
+        parser.deserialize_map(EntriesVisitor)
+    }
+    let Line { headers } = serde_json::from_str(line).map_err(|error| error.to_string())?;
+    let headers = headers.into_iter().map(|(key, value)| match value {
+        Value::Null => Ok((key, None)),
+        Value::String(text) => Ok((key, Some(text.into()))),
+        _ => Err(format!("the header {key:?} must be a string or null; put quotes around its value")),
+    });
+    headers.collect()
+}
+
+struct EntriesVisitor;
+
+impl<'a> Visitor<'a> for EntriesVisitor {
+    type Value = Vec<(String, Value)>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'a>>(self, mut access: A) -> Result<Self::Value, A::Error> {
+        std::iter::from_fn(|| access.next_entry().transpose()).collect()
+    }
 }
 
 fn refuse_unknown_fields(fields: &Map<String, Value>) -> Result<(), String> {
@@ -200,6 +265,23 @@ mod tests {
     }
 
     #[test]
+    fn headers_may_be_an_object() {
+        let line = "\u{feff}{\"value\":\"v\",\"headers\":{\"b\":\"1\",\"a\":null,\"b\":\"2\"}} ";
+        let headers = [("b", Some("1")), ("a", None), ("b", Some("2"))];
+        let headers = headers.map(|(key, value)| (key.to_owned(), value.map(Bytes::from)));
+        assert_eq!(LineFormat::Json.parse(&line.into()).expect("a record").headers, headers);
+    }
+
+    #[test]
+    fn empty_lines_are_skipped_only_where_json_is_needed() {
+        for line in ["", " \t", "\r", "\u{feff}"].map(str::as_bytes) {
+            assert!(LineFormat::Json.skips(line, false) && text(Some("\t"), None).skips(line, true));
+            assert!(!text(None, None).skips(line, false));
+        }
+        assert!(!LineFormat::Json.skips(b"{}", false) && !text(None, Some("")).skips(b"", true));
+    }
+
+    #[test]
     fn parse_refuses_invalid_json_lines() {
         for (line, reason) in [
             ("plain", "not a JSON object"),
@@ -211,7 +293,11 @@ mod tests {
             (r#"{"value_base64":"?"}"#, "not base64"),
             (r#"{"value":"a","tiemstamp":5}"#, "tiemstamp"),
             (r#"{"value":"a","timestamp":"now"}"#, "must be an integer"),
-            (r#"{"value":"a","headers":{"a":"b"}}"#, "must be an array"),
+            (r#"{"value":"a","headers":"a=b"}"#, "must be an array"),
+            (r#"{"value":"a","headers":{"a":1}}"#, "header \"a\" must be a string"),
+            ("{", "one line of its own"),
+            ("{\"value\":null}\r{\"value\":null}", "one line of its own"),
+            ("{\0\"\0", "save the file as UTF-8"),
             (r#"{"value":"a","headers":[{"value":"b"}]}"#, "has no key"),
         ] {
             let error = LineFormat::Json.parse(&line.into()).expect_err(line);
