@@ -81,7 +81,10 @@ pub(super) fn json_text(bytes: &[u8]) -> Result<&str, String> {
 
 pub(super) fn describe_syntax_error(error: &serde_json::Error) -> String {
     let reason = error.to_string().replace("at line 1 column", "at column");
-    match error.is_eof() || error.is_data() || reason.starts_with("trailing characters") {
+    if error.is_data() {
+        return format!("{reason}; `jq -c '.[]'` turns an array into lines");
+    }
+    match error.is_eof() || reason.starts_with("trailing characters") {
         true => format!("{reason}; each record needs one line of its own, as `jq -c` prints it"),
         false => reason,
     }

@@ -33,6 +33,7 @@ pub(super) fn parse<'a>(
         types: Types::new(),
         defined: HashMap::new(),
         namespaces: HashMap::new(),
+        primitives: HashMap::new(),
         invalid_name: None,
         bytes: 0,
         depth: 0,
@@ -48,6 +49,8 @@ struct Parser<'a> {
     types: Types,
     defined: HashMap<TypeName<'a>, (TypeId, &'a Json<'a>)>,
     namespaces: HashMap<&'a str, Arc<str>>,
+    /// Those without a logical type, which all their uses share.
+    primitives: HashMap<&'a str, TypeId>,
     invalid_name: Option<SchemaError>,
     bytes: usize,
     depth: usize,
@@ -61,6 +64,8 @@ impl<'a> Parser<'a> {
 
     fn add(&mut self, new: Type) -> Result<TypeId, SchemaError> {
         self.reserve(size_of::<Type>() + size_of::<TypeId>())?;
+        // While the list grows, it needs its old place and one of twice the size.
+        self.budget.reserve(2 * size_of::<Type>())?;
         self.types.push(new);
         Ok(self.types.len() - 1)
     }
@@ -96,7 +101,13 @@ impl<'a> Parser<'a> {
         use Kind::{Boolean, Bytes, Double, Float, Int, Long, Null, String};
         let mut primitives = [Null, Boolean, Int, Long, Float, Double, Bytes, String].into_iter();
         if let Some(kind) = primitives.find(|kind| kind.name() == name) {
-            return self.add(Type { logical: Logical::of(schema, &kind), ..Type::unnamed(kind) });
+            let logical = Logical::of(schema, &kind);
+            if let Some(shared) = self.primitives.get(name).filter(|_| logical.is_none()) {
+                return Ok(*shared);
+            }
+            let id = self.add(Type { logical, ..Type::unnamed(kind) })?;
+            self.primitives.extend(logical.is_none().then_some((name, id)));
+            return Ok(id);
         }
         match self.definitions.find(name, namespace, |name| self.defined.contains_key(&name))? {
             (name, Some(definition)) => self.named(definition, name),

@@ -90,8 +90,8 @@ fn write_float(out: &mut Vec<u8>, is_double: bool, json: &Json<'_>) -> Option<Wr
         }
         Json::Number(_) if stored.is_finite() => {
             let equals = |text: String| Decimal::parse(&text).map(|number| number.normalized()) == given;
-            // A double has up to 17 digits that count, and differs from another number within as many again.
             let loss = if is_double { Loss::NearestDouble } else { Loss::NearestFloat };
+            // The value is exact if both the printed and the stored number are the given one.
             match equals(format!("{printed:e}")) {
                 true if equals(format!("{stored:.40e}")) => Written::default(),
                 true => Written { loss, warning: None },
