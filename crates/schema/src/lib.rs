@@ -3,10 +3,17 @@
 //! Nothing here does I/O. A schema comes with the texts of all schemas that it refers to.
 
 mod avro;
+mod budget;
+#[cfg(test)]
+mod budget_tests;
+mod decimal;
+mod exact_json;
 pub mod framing;
 mod json;
 mod level;
+mod limits;
 mod protobuf;
+mod records;
 #[cfg(test)]
 mod tests;
 
@@ -15,19 +22,13 @@ use std::str::FromStr;
 
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use thiserror::Error;
 
+pub use budget::Budget;
 pub use level::CompatibilityLevel;
-
-/// Largest schema (bytes). Confluent's registry stores 1 MB.
-pub const MAX_SCHEMA_BYTES: usize = 2 << 20;
-/// Schemas that one schema refers to, directly or not.
-pub const MAX_REFERENCES: usize = 1_000;
-/// A comparison ends after this number of findings.
-const MAX_INCOMPATIBILITIES: usize = 20;
-/// Parsers and comparisons are recursive. Their limits of depth fit this stack, of which only used pages take memory.
-const STACK_BYTES: usize = 64 << 20;
+use limits::{MAX_INCOMPATIBILITIES, STACK_BYTES};
+pub use limits::{MAX_REFERENCES, MAX_REQUEST_MEMORY_BYTES, MAX_REQUEST_STEPS, MAX_SCHEMA_BYTES};
+pub use records::{EncodedRecord, Notation};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -85,15 +86,30 @@ pub struct ReferencedText {
     pub text: String,
 }
 
-/// Why a schema or a record is invalid.
+/// Why a schema or a record is invalid, or why the work on it ended without an answer.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{0}")]
-pub struct SchemaError(String);
+pub enum SchemaError {
+    #[error("{0}")]
+    Invalid(String),
+    #[error(
+        "the schema is too complex: parsing and comparing it takes more than {steps} steps; simplify or split it, or use a \
+         compatibility level that compares fewer versions"
+    )]
+    TooMuchWork { steps: usize },
+    #[error(
+        "the schema is too large: with its references it needs more than {} MiB of memory; split it, or refer to fewer or \
+         smaller schemas",
+        .bytes >> 20
+    )]
+    TooMuchMemory { bytes: usize },
+    #[error("the request was cancelled")]
+    Cancelled,
+}
 
 impl SchemaError {
     /// Libraries quote their input, which may be megabytes.
     fn new(reason: impl fmt::Display) -> Self {
-        Self(shortened(reason.to_string()))
+        Self::Invalid(shortened(reason.to_string()))
     }
 }
 
@@ -136,28 +152,36 @@ enum Format {
 
 impl Schema {
     /// A Protobuf schema may also be a `FileDescriptorProto` in base64, as most serializers send it.
-    pub fn parse(kind: SchemaType, text: &str, references: &[ReferencedText]) -> Result<Self, SchemaError> {
+    pub fn parse(
+        kind: SchemaType,
+        text: &str,
+        references: &[ReferencedText],
+        budget: &Budget,
+    ) -> Result<Self, SchemaError> {
+        budget.spend(1)?;
         let text = text.trim_start_matches('\u{feff}');
         if text.trim().is_empty() {
             return Err(SchemaError::new("the schema is empty"));
         }
-        if text.len() > MAX_SCHEMA_BYTES {
+        if text.len() > MAX_SCHEMA_BYTES && budget.has_limits() {
             return Err(SchemaError::new(format!("the schema has more than {MAX_SCHEMA_BYTES} bytes")));
         }
         with_large_stack(|| {
             Ok(Self(match kind {
-                SchemaType::Avro => Format::Avro(Box::new(avro::AvroSchema::parse(text, references)?)),
-                SchemaType::Json => Format::Json(Box::new(json::JsonSchema::parse(text, references)?)),
-                SchemaType::Protobuf => Format::Protobuf(protobuf::ProtobufSchema::parse(text, references)?),
+                SchemaType::Avro => Format::Avro(Box::new(avro::AvroSchema::parse(text, references, budget)?)),
+                SchemaType::Json => Format::Json(Box::new(json::JsonSchema::parse(text, references, budget)?)),
+                SchemaType::Protobuf => Format::Protobuf(protobuf::ProtobufSchema::parse(text, references, budget)?),
             }))
         })?
     }
 
     /// Further checks for new schemas. Those that another registry has accepted stay usable without them.
-    pub fn validate(&self) -> Result<(), SchemaError> {
+    pub fn validate(&self, budget: &Budget) -> Result<(), SchemaError> {
+        budget.spend(1)?;
         match &self.0 {
-            Format::Json(schema) => with_large_stack(|| schema.validate())?,
-            Format::Avro(_) | Format::Protobuf(_) => Ok(()),
+            Format::Avro(schema) => schema.validate(),
+            Format::Json(schema) => with_large_stack(|| schema.validate(budget))?,
+            Format::Protobuf(schema) => schema.defect.clone().map_or(Ok(()), Err),
         }
     }
 
@@ -187,6 +211,15 @@ impl Schema {
         }
     }
 
+    /// For a serialized descriptor that has Confluent's options without their import: the normalized text without them, which is what
+    /// earlier releases stored.
+    pub fn normalized_without_meta(&self) -> Option<&str> {
+        match &self.0 {
+            Format::Protobuf(schema) => schema.normalized_without_meta.as_deref(),
+            Format::Avro(_) | Format::Json(_) => None,
+        }
+    }
+
     /// The text for the `format` parameter: `resolved` for Avro, `serialized` for Protobuf. `None` for all others.
     pub fn formatted(&self, format: &str) -> Option<String> {
         match (&self.0, format) {
@@ -197,37 +230,20 @@ impl Schema {
     }
 
     /// Why this schema cannot read all records that were written with `writer`. Empty if it can.
-    pub fn reading_problems(&self, writer: &Self) -> Vec<Incompatibility> {
-        let compared = with_large_stack(|| match (&self.0, &writer.0) {
-            (Format::Avro(reader), Format::Avro(writer)) => avro::compare(reader, writer),
-            (Format::Json(reader), Format::Json(writer)) => json::compare(reader, writer),
-            (Format::Protobuf(reader), Format::Protobuf(writer)) => protobuf::compare(reader, writer),
+    pub fn reading_problems(&self, writer: &Self, budget: &Budget) -> Result<Vec<Incompatibility>, SchemaError> {
+        let compare = || match (&self.0, &writer.0) {
+            (Format::Avro(reader), Format::Avro(writer)) => avro::compare(reader, writer, budget),
+            (Format::Json(reader), Format::Json(writer)) => json::compare(reader, writer, budget),
+            (Format::Protobuf(reader), Format::Protobuf(writer)) => protobuf::compare(reader, writer, budget),
             _ => {
                 let (reader, writer) = (self.kind().name(), writer.kind().name());
-                vec![Incompatibility::new("schemaType", format!("the writer has {writer}, the reader {reader}"))]
+                Ok(vec![Incompatibility::new("schemaType", format!("the writer has {writer}, the reader {reader}"))])
             }
-        });
-        let mut problems = compared.unwrap_or_else(|error| vec![Incompatibility::new("schema", error.0)]);
+        };
+        budget.spend(1)?;
+        let mut problems = budget.temporarily(|| with_large_stack(compare))??;
         problems.truncate(MAX_INCOMPATIBILITIES);
-        problems
-    }
-
-    /// Encodes a record, without the schema's id. `message`: for Protobuf, the name of another message than the first.
-    pub fn encode(&self, record: &Value, message: Option<&str>) -> Result<Vec<u8>, SchemaError> {
-        match &self.0 {
-            Format::Avro(schema) => schema.encode(record),
-            Format::Json(schema) => schema.encode(record),
-            Format::Protobuf(schema) => schema.encode(record, message),
-        }
-    }
-
-    /// Decodes the bytes that follow a schema's id.
-    pub fn decode(&self, bytes: &[u8]) -> Result<Value, SchemaError> {
-        match &self.0 {
-            Format::Avro(schema) => schema.decode(bytes),
-            Format::Json(_) => parse_json(bytes),
-            Format::Protobuf(schema) => schema.decode(bytes),
-        }
+        Ok(problems)
     }
 }
 
@@ -242,14 +258,6 @@ pub fn guid_of(text: &str, references: &[SchemaReference], annotations: &str) ->
     }
     hash.update(annotations);
     hash.finalize().into()
-}
-
-fn parse_json(text: impl AsRef<[u8]>) -> Result<Value, SchemaError> {
-    serde_json::from_slice(text.as_ref()).map_err(|error| SchemaError::new(format!("invalid JSON: {error}")))
-}
-
-fn parse_referenced_json(reference: &ReferencedText) -> Result<Value, SchemaError> {
-    parse_json(&reference.text).map_err(|error| SchemaError::new(format!("reference {}: {error}", reference.name)))
 }
 
 fn with_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, SchemaError> {
