@@ -10,6 +10,7 @@ use super::TopicName;
 use super::acl::AclBinding;
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue, QuotaValues};
 use super::record::CatalogRecord;
+use super::schema_ids::{self, SchemaIds};
 use crate::limits;
 
 /// A topic as it was created and changed.
@@ -86,6 +87,7 @@ pub struct CatalogImage {
     pub quotas: Arc<BTreeMap<QuotaEntity, QuotaValues>>,
     /// The first producer id that is not allocated yet.
     pub next_producer_id: i64,
+    pub schema_ids: SchemaIds,
 }
 
 impl CatalogImage {
@@ -122,6 +124,9 @@ impl CatalogImage {
                         users.remove(user);
                     }
                 }
+            }
+            CatalogRecord::BrokerConfig { name, value } if name == schema_ids::CONFIG_NAME => {
+                self.schema_ids.apply(value.as_deref());
             }
             CatalogRecord::BrokerConfig { name, value } => {
                 let configs = Arc::make_mut(&mut self.broker_configs);
@@ -192,6 +197,7 @@ impl CatalogImage {
         let mut records = vec![CatalogRecord::SnapshotStart];
         records.push(CatalogRecord::ProducerIds { next: self.next_producer_id });
         records.extend((self.data_shards > 0).then_some(CatalogRecord::DataShards { count: self.data_shards }));
+        records.extend((self.schema_ids != SchemaIds::default()).then(|| self.schema_ids.record()));
         records.extend(self.deleted_topics.iter().map(|id| CatalogRecord::TopicDeleted { id: *id }));
         records.extend(self.topics.values().map(|topic| CatalogRecord::Topic(Topic::clone(topic))));
         records.extend(self.acls.iter().map(|binding| CatalogRecord::Acl(AclBinding::clone(binding))));

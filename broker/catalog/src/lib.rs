@@ -21,6 +21,7 @@ mod partition_log;
 pub mod quota;
 pub mod record;
 pub mod replication;
+mod schema_ids;
 pub mod scram;
 mod shards;
 #[cfg(test)]
@@ -42,6 +43,7 @@ pub use image::{Acls, CatalogImage, ScramCredential, ScramMechanism, Topic, User
 pub use lockgate_common::names::{InvalidTopicName, TopicName};
 pub use partition_log::{CATALOG_PARTITION, PartitionCatalogLog};
 pub use record::CatalogRecord;
+pub use schema_ids::SchemaIds;
 
 use leader::CatalogLeader;
 use replication::{ControllerClient, NoFollowers};

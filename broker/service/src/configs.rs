@@ -12,7 +12,7 @@ use lockgate_config::Config;
 use lockgate_config::kafka_configs;
 use lockgate_coordinator::group::limits::MAX_NAME_BYTES;
 
-use super::{Services, topics};
+use super::{Services, schemas, topics};
 
 /// Kafka's codes of the resource types that have configs.
 pub(super) const TOPIC: i8 = 2;
@@ -96,6 +96,11 @@ pub(super) async fn alter(
     validate_only: bool,
 ) -> Vec<Result<(), ConfigsError>> {
     refuse_duplicates(&mut alterations);
+    for alteration in alterations.iter_mut().filter(|one| one.resource_type == TOPIC && one.edits.is_ok()) {
+        if let Err(message) = schemas::update_protection(services, &alteration.resource_name).await {
+            alteration.edits = Err((ResponseError::PolicyViolation, message));
+        }
+    }
     let changed = services.cluster.catalog.change(|image| {
         let mut records = Vec::new();
         let decide_change = |alteration: &ConfigAlteration| {
@@ -168,6 +173,8 @@ fn decide_change(
             };
             let configs = apply_edits(current, edits, known, in_effect, ResponseError::InvalidConfig)?;
             topic_config::validate_together(&configs, &defaults).map_err(invalid)?;
+            schemas::check_configs(config, image, &topic, &configs)
+                .map_err(|message| (ResponseError::PolicyViolation, message))?;
             let changed = configs != topic.configs;
             Ok(changed.then(|| CatalogRecord::Topic(Topic { configs, ..Topic::clone(&topic) })).into_iter().collect())
         }
@@ -176,9 +183,11 @@ fn decide_change(
             Err((ResponseError::InvalidRequest, message))
         }
         Resource::BrokerDefaults => {
-            let current = if alteration.replace { &BTreeMap::new() } else { &*image.broker_configs };
+            let mut current = BTreeMap::clone(&image.broker_configs);
+            // Values that the broker stores for itself are no configs of clients, and survive a replacement.
+            current.retain(|name, _| !alteration.replace || topic_config::find_by_broker_name(name).is_none());
             let in_effect = |config: &ConfigDefinition| defaults.value_of(config);
-            let configs = apply_edits(current, edits, dynamic, in_effect, ResponseError::InvalidRequest)?;
+            let configs = apply_edits(&current, edits, dynamic, in_effect, ResponseError::InvalidRequest)?;
             let next = TopicDefaults { dynamic: &configs, ..defaults };
             topic_config::validate_together(&BTreeMap::new(), &next).map_err(invalid)?;
             let record = |name, value| CatalogRecord::BrokerConfig { name, value };
@@ -208,7 +217,11 @@ fn invalid(message: String) -> ConfigsError {
 /// The topic config for which a broker config is the default.
 fn dynamic(name: &str) -> Result<(&'static ConfigDefinition, &'static str), ConfigsError> {
     if kafka_configs::is_fixed(name) {
-        return Err((ResponseError::InvalidRequest, format!("Cannot update these configs dynamically: {name}")));
+        let advice = "change its setting, which the config's documentation names, in the broker's config file";
+        return Err((
+            ResponseError::InvalidRequest,
+            format!("Cannot update these configs dynamically: {name}; {advice}"),
+        ));
     }
     let config = topic_config::find_by_broker_name(name);
     config

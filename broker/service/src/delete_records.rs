@@ -8,7 +8,7 @@ use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::CatalogImage;
 use lockgate_storage::store::Offset;
 
-use super::{RequestContext, RequestHandler, Services, topics};
+use super::{RequestContext, RequestHandler, Services, schemas, topics};
 
 impl RequestHandler for DeleteRecordsRequest {
     async fn handle(
@@ -52,6 +52,14 @@ async fn delete_partition_records(
         return Err(ResponseError::PolicyViolation);
     }
     let topic = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
+    let checked = schemas::update_protection(services, topic.name.as_str()).await.and_then(|()| {
+        schemas::check_unprotected(&services.config, &services.cluster.catalog.image(), topic, "delete records of")
+    });
+    if let Err(reason) = checked {
+        // The response has no field for a message.
+        tracing::warn!(reason, "records not deleted");
+        return Err(ResponseError::PolicyViolation);
+    }
     let partition = services.cluster.partition(topic, index).map_err(|error| error.code())?;
     partition.delete_records(before).await.map_err(|error| error.code())
 }

@@ -1,18 +1,29 @@
-//! What request handlers need from the schema registry, which is a layer above them.
+//! What request handlers need from the schema registry, which is a layer above them, and the protection of its topic.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use lockgate_auth::Session;
-use lockgate_catalog::Topic;
-use lockgate_catalog::topic_config::SubjectNameStrategy;
+use lockgate_catalog::topic_config::{SubjectNameStrategy, list_items};
+use lockgate_catalog::{CatalogImage, Topic};
+use lockgate_config::Config;
 use lockgate_storage::log::LogError;
 use lockgate_storage::store::Offset;
 use uuid::Uuid;
 
 use crate::Services;
+
+/// The topic with all schemas, configs and modes.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
+pub const CLEANUP_POLICY: &str = "cleanup.policy";
+pub const COMPACT: &str = "compact";
+/// How long a change of the topic waits for the registry to read it.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+const READ_RETRY_PAUSE: Duration = Duration::from_millis(100);
+const HOW_TO_OVERRIDE: &str = "To do it on purpose, first restart the brokers with `schema_registry.enabled = false`";
 
 pub trait SchemaService: Send + Sync {
     /// Answers the request in [`lockgate_common::extensions::REGISTRY_TAG`].
@@ -26,12 +37,72 @@ pub trait SchemaService: Send + Sync {
     /// Checks that the records have registered schemas.
     fn validate<'a>(&'a self, services: &'a Services, batches: Vec<SchemaBatch>) -> BoxFuture<'a, SchemaRefusals>;
 
+    /// Stores in the catalog whether the registry has written to its topic. One without a topic has nothing to store.
+    fn update_catalog<'a>(&'a self, _: &'a Services) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Answers another broker as the leader of the registry's topic.
     fn answer_as_leader<'a>(
         &'a self,
         services: &'a Services,
         request: SchemaLogRequest,
     ) -> BoxFuture<'a, Result<SchemaLogResponse, LogError>>;
+}
+
+fn is_protected(config: &Config, image: &CatalogImage, topic: &Topic) -> bool {
+    config.schema_registry.enabled && image.schema_ids.topic == Some(topic.id)
+}
+
+/// Comes before the checks below. The catalog does not know yet of a topic that an earlier release has written.
+pub(super) async fn update_protection(services: &Services, name: &str) -> Result<(), String> {
+    let image = services.cluster.catalog.image();
+    let is_unknown = |topic: &Arc<Topic>| !is_protected(&services.config, &image, topic);
+    if name != SCHEMAS_TOPIC || !services.config.schema_registry.enabled || !image.topic(name).is_some_and(is_unknown) {
+        return Ok(());
+    }
+    let mut reason = "timed out".to_owned();
+    let updated = tokio::time::timeout(READ_TIMEOUT, async {
+        while let Err(error) = services.schemas.update_catalog(services).await {
+            reason = error;
+            tokio::time::sleep(READ_RETRY_PAUSE).await;
+        }
+    });
+    let updated = updated.await;
+    updated.map_err(|_| {
+        format!("cannot change topic '{name}' before the schema registry has read it ({reason}); try again. {HOW_TO_OVERRIDE}")
+    })
+}
+
+/// Refuses an `action` that would lose schemas, such as "delete".
+pub(super) fn check_unprotected(
+    config: &Config,
+    image: &CatalogImage,
+    topic: &Topic,
+    action: &str,
+) -> Result<(), String> {
+    match is_protected(config, image, topic) {
+        false => Ok(()),
+        true => Err(format!(
+            "cannot {action} topic '{}': the schema registry stores its schemas there, and records cannot be decoded without \
+             them. {HOW_TO_OVERRIDE}",
+            topic.name
+        )),
+    }
+}
+
+/// Checks the configs that a topic is to get.
+pub(super) fn check_configs(
+    config: &Config,
+    image: &CatalogImage,
+    topic: &Topic,
+    configs: &BTreeMap<String, String>,
+) -> Result<(), String> {
+    let mut policies = list_items(configs.get(CLEANUP_POLICY).map_or("", String::as_str)).peekable();
+    match policies.peek().is_some() && policies.all(|policy| policy == COMPACT) {
+        true => Ok(()),
+        false => check_unprotected(config, image, topic, "use another cleanup.policy than compact for"),
+    }
 }
 
 /// A produced batch of a topic with schema validation.

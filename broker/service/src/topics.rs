@@ -24,7 +24,7 @@ use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::Services;
+use super::{Services, schemas};
 
 /// How long the creation of a topic waits until partitions of this broker are open, and how often it checks.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -60,6 +60,9 @@ pub enum TopicError {
     Unknown,
     #[error("{0}")]
     Reserved(String),
+    /// The schema registry needs the topic as it is.
+    #[error("{0}")]
+    Protected(String),
     #[error("the catalog could not be changed: {0}")]
     Catalog(CatalogError),
     #[error(transparent)]
@@ -72,6 +75,7 @@ impl TopicError {
             TopicError::Name(_) | TopicError::Collides(..) | TopicError::Reserved(_) => {
                 ResponseError::InvalidTopicException
             }
+            TopicError::Protected(_) => ResponseError::PolicyViolation,
             TopicError::Exists(_) => ResponseError::TopicAlreadyExists,
             TopicError::Partitions(_) => ResponseError::InvalidPartitions,
             TopicError::ReplicationFactor(_) => ResponseError::InvalidReplicationFactor,
@@ -362,6 +366,7 @@ pub(super) async fn add_partitions(
     count: i32,
     validate_only: bool,
 ) -> Result<(), TopicError> {
+    schemas::update_protection(services, name).await.map_err(TopicError::Protected)?;
     let _lock = lock_topic_changes(services).await;
     let image = services.cluster.catalog.image();
     let topic = image.topic(name).cloned().ok_or(TopicError::Unknown)?;
@@ -402,6 +407,7 @@ fn topic_with_partitions(
     count: i32,
 ) -> Result<Topic, TopicError> {
     let partitions = check_partition_count(topic, count)?;
+    schemas::check_unprotected(&services.config, image, topic, "add partitions to").map_err(TopicError::Protected)?;
     let mut shards = topic.shards.clone();
     shards.extend(assign_shards(services, image, &topic.shards, partitions - topic.partitions)?);
     Ok(Topic { partitions, shards, ..Topic::clone(topic) })
@@ -423,12 +429,17 @@ fn check_partition_count(topic: &Topic, count: i32) -> Result<i32, TopicError> {
 
 /// Deletes a topic. A single broker also deletes its partitions.
 pub(super) async fn delete_topic(services: &Services, id: Uuid) -> Result<(), TopicError> {
+    let topic = services.cluster.catalog.image().topic_by_id(id).cloned();
+    if let Some(topic) = topic {
+        schemas::update_protection(services, topic.name.as_str()).await.map_err(TopicError::Protected)?;
+    }
     let _lock = lock_topic_changes(services).await;
     let changed = services.cluster.catalog.change(|image| {
         let topic = image.topic_by_id(id).ok_or(TopicError::Unknown)?;
         if is_internal(topic.name.as_str()) {
             return Err(TopicError::Reserved(format!("cannot change or delete internal topic '{}'", topic.name)));
         }
+        schemas::check_unprotected(&services.config, image, topic, "delete").map_err(TopicError::Protected)?;
         Ok((vec![CatalogRecord::TopicDeleted { id }], topic.clone()))
     });
     let topic = changed.await?;

@@ -12,6 +12,8 @@ use super::page::{ExportFile, ExportedResource};
 
 pub(super) const FILE: &str = "topics.tf";
 const KIND: &str = "lockgate_topic";
+/// A schema registry creates it, and Terraform must not delete or replace it.
+const SCHEMAS_TOPIC: &str = "_schemas";
 
 /// Topics per DescribeConfigs request. The response has about 3 KiB per topic.
 const DESCRIBE_BATCH_SIZE: usize = 200;
@@ -24,10 +26,14 @@ pub(super) async fn export_topics(admin: &Admin) -> CliResult<ExportFile> {
         ExportFile::new(FILE, "the topics that the user may describe, with the configs that are set on them");
     let listed = admin.list_topics().await;
     let Some(topics) = page.value_or_note("the topics", listed)? else { return Ok(page) };
-    let (internal, topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| topic.internal);
+    let (internal, mut topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| topic.internal);
     if !internal.is_empty() {
         let names: Vec<_> = internal.into_iter().map(|topic| topic.name).collect();
         page.left_out.push(format!("internal topics, which every cluster creates itself: {}.", names.join(", ")));
+    }
+    if let Some(index) = topics.iter().position(|topic| topic.name == SCHEMAS_TOPIC) {
+        topics.remove(index);
+        page.left_out.push(format!("topic {SCHEMAS_TOPIC}, which belongs to the schema registry."));
     }
     let configs = describe_configs(admin, &topics, &mut page).await?;
     fill(&mut page, topics, configs);

@@ -1,0 +1,53 @@
+//! What the catalog keeps of the schema registry, because it has to outlive the registry's topic.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::CatalogRecord;
+
+/// It is stored as a broker config that no request shows. Release 0.1.0 keeps such a config, but stops at a new kind of record.
+pub(crate) const CONFIG_NAME: &str = "lockgate.schema.ids";
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SchemaIds {
+    /// The highest schema id that was ever used. It never decreases.
+    pub max_id: i32,
+    /// The last topic that the registry has written to.
+    pub topic: Option<Uuid>,
+}
+
+impl SchemaIds {
+    pub fn record(self) -> CatalogRecord {
+        CatalogRecord::BrokerConfig { name: CONFIG_NAME.to_owned(), value: Some(serde_json::json!(self).to_string()) }
+    }
+
+    /// A removal is ignored: release 0.1.0 writes one when AlterConfigs replaces all broker configs.
+    pub(crate) fn apply(&mut self, value: Option<&str>) {
+        if let Some(stored) = value.and_then(|value| serde_json::from_str::<Self>(value).ok()) {
+            *self = Self { max_id: self.max_id.max(stored.max_id), ..stored };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::CatalogImage;
+
+    #[test]
+    fn highest_id_is_a_hidden_broker_config_that_never_decreases() {
+        let ids = SchemaIds { max_id: 7, topic: Some(Uuid::from_u128(1)) };
+        let value = r#"{"max_id":7,"topic":"00000000-0000-0000-0000-000000000001"}"#;
+        let stored = serde_json::json!({"type": "broker-config", "name": "lockgate.schema.ids", "value": value});
+        assert_eq!(serde_json::json!(ids.record()), stored);
+
+        let mut image = CatalogImage::default();
+        image.apply(&ids.record());
+        image.apply(&SchemaIds { max_id: 3, ..ids }.record());
+        image.apply(&CatalogRecord::BrokerConfig { name: CONFIG_NAME.to_owned(), value: None });
+        assert!(image.broker_configs.is_empty());
+        let mut restored = CatalogImage::default();
+        image.snapshot().iter().for_each(|record| restored.apply(record));
+        assert_eq!(restored.schema_ids, ids);
+    }
+}
