@@ -5,9 +5,13 @@
 
 mod access;
 pub mod http;
+mod ids;
+mod limits;
 mod log;
+mod record_schemas;
 mod replica;
 mod validation;
+mod workers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,36 +20,30 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lockgate_auth::Session;
-use lockgate_registry::{ApiError, OwnerMark, RegistryRecord, Request, Response, SCHEMAS_TOPIC};
+use lockgate_registry::{ApiError, CheckedSchema, Context, OwnerMark, RegistryRecord, Request, Response, Work};
 use lockgate_service::Services;
-use lockgate_service::schemas::{SchemaBatch, SchemaLogRequest, SchemaLogResponse, SchemaRefusals, SchemaService};
+use lockgate_service::schemas::{
+    SCHEMAS_TOPIC, SchemaBatch, SchemaLogRequest, SchemaLogResponse, SchemaRefusals, SchemaService,
+};
 use lockgate_storage::log::LogError;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 
 pub use access::SubjectAccess;
+pub use record_schemas::RecordSchemas;
 pub use replica::{Position, Replica};
 
-/// How long a request waits for the topic's leader: longer than a failover.
+/// How long a request may take: longer than a failover of the topic's leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// After this time without the leader, known schemas are served from the replica as it is.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Requests that are decided at the same time. Parsing must leave processors for records.
-const CONCURRENT_DECISIONS: usize = 4;
 
+#[derive(Default)]
 pub struct SchemaRegistry {
     pub replica: Arc<Replica>,
     /// Changes at one broker wait for each other, instead of being decided again and again.
     changing: Mutex<()>,
-    deciding: Arc<Semaphore>,
-}
-
-impl Default for SchemaRegistry {
-    fn default() -> Self {
-        let deciding = Arc::new(Semaphore::new(CONCURRENT_DECISIONS));
-        Self { replica: Arc::default(), changing: Mutex::default(), deciding }
-    }
 }
 
 impl SchemaService for SchemaRegistry {
@@ -60,6 +58,10 @@ impl SchemaService for SchemaRegistry {
 
     fn validate<'a>(&'a self, services: &'a Services, batches: Vec<SchemaBatch>) -> BoxFuture<'a, SchemaRefusals> {
         validation::refusals(&self.replica, services, batches).boxed()
+    }
+
+    fn update_catalog<'a>(&'a self, services: &'a Services) -> BoxFuture<'a, Result<(), String>> {
+        self.replica.update_catalog(services).boxed()
     }
 
     fn answer_as_leader<'a>(
@@ -85,11 +87,11 @@ async fn respond(
             session,
             request: Arc::new(request?),
             retry_reason: "the request timed out".to_owned(),
+            is_large: false,
+            checked: None,
         };
         let answer = services.stopping.run_until_cancelled(timeout(REQUEST_TIMEOUT, exchange.answer())).await;
-        answer
-            .ok_or_else(|| ApiError::store("the broker is stopping"))?
-            .map_err(|_| ApiError::store(&exchange.retry_reason))?
+        answer.ok_or_else(|| ApiError::store("the broker is stopping"))?.map_err(|_| exchange.timeout_error())?
     };
     finish(services, answer.await)
 }
@@ -122,6 +124,9 @@ async fn respond_to_field(
     [&status.to_be_bytes(), body.as_bytes()].concat().into()
 }
 
+/// The lock on changes, if a request holds it.
+type Turn<'a> = Option<MutexGuard<'a, ()>>;
+
 /// One request on its way to a response.
 struct Exchange<'a> {
     registry: &'a SchemaRegistry,
@@ -130,6 +135,9 @@ struct Exchange<'a> {
     request: Arc<Request>,
     /// Why the last attempt failed; reported if the request times out.
     retry_reason: String,
+    /// Large work is queued or running.
+    is_large: bool,
+    checked: Option<Arc<CheckedSchema>>,
 }
 
 impl Exchange<'_> {
@@ -144,16 +152,17 @@ impl Exchange<'_> {
                 false => registry.replica.catch_up(self.services).await,
             };
             if let Err(retry_reason) = caught_up {
-                if let Some(body) = self.answer_without_leader().await {
+                if let Some(body) = self.answer_without_leader(&mut turn).await {
                     return Ok(body);
                 }
                 self.pause(retry_reason).await;
                 continue;
             }
-            let (response, position) = self.decide().await?;
+            let (response, position) = self.decide(&mut turn).await?;
             if response.records.is_empty() && (position.is_own() || !self.request.is_take_over()) {
                 return Ok(response.body);
             }
+            self.checked = response.checked;
             if turn.is_none() {
                 turn = Some(registry.changing.lock().await);
             }
@@ -163,9 +172,21 @@ impl Exchange<'_> {
                     self.request.method(),
                     self.request.target(),
                 );
+                drop(turn);
+                while let Err(retry_reason) = ids::store(self.services, registry.replica.position()).await {
+                    self.pause(retry_reason).await;
+                }
                 return Ok(response.body);
             }
         }
+    }
+
+    fn timeout_error(&self) -> ApiError {
+        if !self.is_large {
+            return ApiError::store(&self.retry_reason);
+        }
+        let advice = "Large schemas are checked one at a time; try again, or use a compatibility level that compares fewer versions.";
+        ApiError::new(50002, format!("Timed out after {} s of checking schemas. {advice}", REQUEST_TIMEOUT.as_secs()))
     }
 
     async fn pause(&mut self, retry_reason: String) {
@@ -173,25 +194,42 @@ impl Exchange<'_> {
         sleep(RETRY_PAUSE).await;
     }
 
-    async fn answer_without_leader(&self) -> Option<String> {
+    async fn answer_without_leader(&mut self, turn: &mut Turn<'_>) -> Option<String> {
         // With an old catalog, the user may have lost its rights.
         let is_usable = self.services.cluster.membership.has_current_catalog() && self.registry.replica.is_loaded();
         if !is_usable || !self.request.has_lasting_answer() {
             return None;
         }
-        let (response, _) = self.decide().await.ok()?;
+        let (response, _) = self.decide(turn).await.ok()?;
         response.records.is_empty().then_some(response.body)
     }
 
-    async fn decide(&self) -> Result<(Response, Position), ApiError> {
-        let permit = self.registry.deciding.clone().acquire_owned().await;
-        let (replica, request) = (self.registry.replica.clone(), self.request.clone());
-        let (access, cluster) = (self.services.access(self.session), self.services.cluster.id.clone());
-        let decided = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            replica.read(|state, position| Ok((state.answer(&request, &SubjectAccess(&access), &cluster)?, position)))
-        });
-        decided.await.unwrap_or_else(|_| Err(ApiError::new(500, "The request cannot be processed.")))
+    /// Gives up the turn before large work.
+    async fn decide(&mut self, turn: &mut Turn<'_>) -> Result<(Response, Position), ApiError> {
+        let workers = &self.registry.replica.workers;
+        if let Some(decided) = workers.run_small(self.decision()).await? {
+            return decided;
+        }
+        *turn = None;
+        self.is_large = true;
+        let decided = workers.run_large(&self.session.principal, self.decision()).await;
+        self.is_large = false;
+        decided?.0
+    }
+
+    fn decision(&self) -> impl FnOnce(&Work) -> Result<(Response, Position), ApiError> + Send + use<> {
+        let (replica, request, checked) = (self.registry.replica.clone(), self.request.clone(), self.checked.clone());
+        let (access, cluster_id) = (self.services.access(self.session), self.services.cluster.id.clone());
+        move |work| {
+            let context = Context {
+                permissions: &SubjectAccess(&access),
+                cluster_id: &cluster_id,
+                max_id: access.image().schema_ids.max_id,
+                work,
+                checked: checked.as_deref(),
+            };
+            replica.read(|state, position| Ok((state.answer(&request, &context)?, position)))
+        }
     }
 
     /// Appends the records at `position`. False if the request has to be decided again.

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lockgate_catalog::topic_config::log_config;
-use lockgate_registry::{ApiError, SCHEMAS_TOPIC};
-use lockgate_service::schemas::{SchemaLogRequest, SchemaLogResponse};
+use lockgate_registry::ApiError;
+use lockgate_service::schemas::{CLEANUP_POLICY, COMPACT, SCHEMAS_TOPIC, SchemaLogRequest, SchemaLogResponse};
 use lockgate_service::{LeaderLocation, NewTopic, Services, create_topics};
 use lockgate_storage::log::records::NewRecord;
 use lockgate_storage::log::{IsolationLevel, LogError, Partition, read_slice};
@@ -103,7 +103,7 @@ impl SchemaLog {
 
 /// The topic is created with the first change, so that until then MirrorMaker or another registry can create it.
 pub(super) async fn create_topic(services: &Services) -> Result<(), String> {
-    let configs = [("cleanup.policy", "compact".to_owned()), ("max.message.bytes", MAX_BATCH_BYTES.to_string())];
+    let configs = [(CLEANUP_POLICY, COMPACT.to_owned()), ("max.message.bytes", MAX_BATCH_BYTES.to_string())];
     let configs = configs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     let topic = NewTopic { name: SCHEMAS_TOPIC.to_owned(), partitions: 1, replication_factor: -1, configs };
     create_topics(services, vec![topic], false)

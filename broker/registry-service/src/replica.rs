@@ -4,16 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use lockgate_registry::{RegistryRecord, RegistryState, SCHEMAS_TOPIC};
+use lockgate_registry::{RegistryRecord, RegistryState};
 use lockgate_service::Services;
-use lockgate_service::schemas::{SchemaLogRequest, SchemaLogResponse};
+use lockgate_service::schemas::{SCHEMAS_TOPIC, SchemaLogRequest, SchemaLogResponse};
 use lockgate_storage::log::records::{Record, read_records};
 use lockgate_storage::store::Offset;
 use parking_lot::RwLock;
 use tokio::sync::{Mutex, Notify};
 use uuid::Uuid;
 
+use super::ids;
 use super::log::SchemaLog;
+use super::workers::Workers;
 
 /// How often the replica catches up without requests, for metrics and the validation of records.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,12 +38,19 @@ impl Position {
     pub(crate) fn is_own(&self) -> bool {
         self.own_end == self.next_offset
     }
+
+    /// Whether Lockgate has ever written to the topic.
+    pub(crate) fn has_written(&self) -> bool {
+        self.own_end > 0
+    }
 }
 
 #[derive(Default)]
 pub struct Replica {
     pub(crate) log: SchemaLog,
-    content: RwLock<(RegistryState, Position)>,
+    pub(crate) workers: Workers,
+    /// Readers keep a version without the lock. A change copies the parts that they share with it.
+    content: RwLock<Arc<(RegistryState, Position)>>,
     /// When the last complete catch-up began. Locked during one.
     current_at: Mutex<Option<Instant>>,
     is_loaded: AtomicBool,
@@ -57,13 +66,12 @@ pub(super) struct ExchangeOutcome {
 
 impl Replica {
     pub fn read<T>(&self, read: impl FnOnce(&RegistryState, Position) -> T) -> T {
-        // Does not queue behind a writer, which may wait for a long comparison of schemas.
-        let content = self.content.read_recursive();
+        let content = self.content.read().clone();
         read(&content.0, content.1)
     }
 
     pub(super) fn position(&self) -> Position {
-        self.read(|_, position| position)
+        self.content.read().1
     }
 
     /// Whether the replica has been at the topic's end.
@@ -77,10 +85,19 @@ impl Replica {
             self.first_use.notified().await;
         }
         loop {
-            if let Err(reason) = self.catch_up(&services).await {
+            if let Err(reason) = self.update_catalog(&services).await {
                 tracing::debug!(reason, "schemas not read");
             }
             tokio::time::sleep(FOLLOW_INTERVAL).await;
+        }
+    }
+
+    /// Catches up, and stores in the catalog what an earlier release or another registry has not.
+    pub(super) async fn update_catalog(self: &Arc<Self>, services: &Services) -> Result<(), String> {
+        self.catch_up(services).await?;
+        match services.config.schema_registry.enabled {
+            true => ids::store(services, self.position()).await,
+            false => Ok(()),
         }
     }
 
@@ -112,7 +129,7 @@ impl Replica {
 
     fn reset(&self, topic: Option<Uuid>) {
         self.is_loaded.store(false, Ordering::Release);
-        *self.content.write() = (RegistryState::default(), Position { topic, ..Position::default() });
+        *self.content.write() = Arc::new((RegistryState::default(), Position { topic, ..Position::default() }));
     }
 
     /// Sends a request to the topic's leader, and applies what it returns.
@@ -149,7 +166,8 @@ impl Replica {
         let is_stored = found.eq((request.offset..).zip(request.records.iter().map(|(key, value)| (Some(key), value))));
         let decoded: Vec<_> = records.iter().filter_map(|record| Some((record.offset, decode(record)?))).collect();
 
-        let (state, position) = &mut *self.content.write();
+        let mut content = self.content.write();
+        let (state, position) = Arc::make_mut(&mut content);
         // Another request may have applied some of the records, or reset the replica.
         if position.topic != Some(request.topic) || position.next_offset < request.offset {
             return Err("it is being read again".to_owned());

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use lockgate_schema::SchemaError;
 use serde::Serialize;
 
 /// The body of an error response.
@@ -10,6 +11,12 @@ pub struct ApiError {
     /// The HTTP status, which two more digits may follow.
     pub error_code: u32,
     pub message: String,
+}
+
+impl From<SchemaError> for ApiError {
+    fn from(error: SchemaError) -> Self {
+        Self::invalid_schema(error)
+    }
 }
 
 impl ApiError {

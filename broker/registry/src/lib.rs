@@ -5,17 +5,18 @@
 
 mod api;
 mod error;
+mod limits;
 mod record;
+mod shared_map;
 mod state;
 mod stored_schema;
 mod subject;
 #[cfg(test)]
 mod tests;
+mod work;
 
-pub use api::{Action, Permissions, Request, Response};
+pub use api::{Action, CheckedSchema, Context, Permissions, Request, Response};
 pub use error::ApiError;
 pub use record::{OwnerMark, RegistryRecord};
 pub use state::RegistryState;
-
-/// The topic with all schemas, configs and modes.
-pub const SCHEMAS_TOPIC: &str = "_schemas";
+pub use work::Work;

@@ -1,31 +1,31 @@
 //! All subjects, schemas, configs and modes in memory, with indexes by id, GUID and reference.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use lockgate_schema::framing::SchemaId;
-use lockgate_schema::{Budget, MAX_REFERENCES, ReferencedText, Schema, SchemaReference};
+use lockgate_schema::{ReferencedText, Schema, SchemaReference};
 
 use crate::record::{Mode, RegistryRecord, SubjectConfig, SubjectVersion};
-use crate::{ApiError, subject};
-
-/// Texts of all references of one schema (bytes).
-const MAX_REFERENCED_BYTES: usize = 16 << 20;
+use crate::shared_map::SharedMap;
+use crate::stored_schema::StoredSchema;
+use crate::{ApiError, Work, subject, work};
 
 /// A subject and one of its versions.
 type VersionKey = (Arc<str>, i32);
 
-#[derive(Debug, Default, PartialEq)]
+/// A copy is cheap, and shares nearly all its memory with the original.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct RegistryState {
     /// No subject is without versions.
-    subjects: BTreeMap<Arc<str>, BTreeMap<i32, SubjectVersion>>,
+    subjects: SharedMap<Arc<str>, Arc<BTreeMap<i32, SubjectVersion>>>,
     /// Other registries count ids in each context, so one id may have several schemas.
-    ids: BTreeSet<(i32, VersionKey)>,
-    guids: BTreeSet<([u8; 16], i32)>,
+    ids: SharedMap<(i32, VersionKey), ()>,
+    guids: SharedMap<([u8; 16], i32), ()>,
     /// A version, and one that refers to it.
-    references: BTreeSet<(VersionKey, VersionKey)>,
-    pub(crate) configs: BTreeMap<String, SubjectConfig>,
-    pub(crate) modes: BTreeMap<String, Mode>,
+    references: SharedMap<(VersionKey, VersionKey), ()>,
+    pub(crate) configs: SharedMap<String, SubjectConfig>,
+    pub(crate) modes: SharedMap<String, Mode>,
     max_id: i32,
 }
 
@@ -35,6 +35,19 @@ pub(crate) struct Entry<'a> {
     pub(crate) subject: &'a str,
     pub(crate) version: i32,
     pub(crate) value: &'a SubjectVersion,
+}
+
+/// A schema that another one refers to, directly or not.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Referenced {
+    name: String,
+    pub(crate) schema: Arc<StoredSchema>,
+}
+
+impl Referenced {
+    pub(crate) fn text(&self) -> ReferencedText {
+        ReferencedText { name: self.name.clone(), text: self.schema.text() }
+    }
 }
 
 fn first_key() -> VersionKey {
@@ -59,7 +72,7 @@ impl RegistryState {
                     .subjects
                     .get_mut(subject.as_str())
                     .into_iter()
-                    .flat_map(|versions| versions.range_mut(..=version));
+                    .flat_map(|versions| Arc::make_mut(versions).range_mut(..=version));
                 versions.for_each(|(_, value)| value.deleted = true);
             }
             RegistryRecord::ClearSubject { subject } => {
@@ -67,10 +80,10 @@ impl RegistryState {
                 let deleted: Vec<_> = deleted.map(|entry| (entry.subject.to_owned(), entry.version)).collect();
                 deleted.iter().for_each(|(subject, version)| self.remove(subject, *version));
             }
-            RegistryRecord::Config { subject, value: Some(config) } => _ = self.configs.insert(subject, config),
-            RegistryRecord::Config { subject, value: None } => _ = self.configs.remove(&subject),
-            RegistryRecord::Mode { subject, value: Some(mode) } => _ = self.modes.insert(subject, mode),
-            RegistryRecord::Mode { subject, value: None } => _ = self.modes.remove(&subject),
+            RegistryRecord::Config { subject, value: Some(config) } => self.configs.insert(subject, config),
+            RegistryRecord::Config { subject, value: None } => self.configs.remove(&subject),
+            RegistryRecord::Mode { subject, value: Some(mode) } => self.modes.insert(subject, mode),
+            RegistryRecord::Mode { subject, value: None } => self.modes.remove(&subject),
             RegistryRecord::Owner(mark) => self.max_id = self.max_id.max(mark.max_id),
         }
     }
@@ -81,22 +94,24 @@ impl RegistryState {
         }
         let name = self.subjects.get_key_value(subject).map_or_else(|| subject.into(), |(name, _)| name.clone());
         self.max_id = self.max_id.max(value.id);
-        self.ids.insert((value.id, (name.clone(), version)));
-        self.guids.insert((value.schema.guid, value.id));
-        self.references
-            .extend(referenced_keys(subject, &value.schema.references).map(|key| (key, (name.clone(), version))));
-        self.subjects.entry(name).or_default().insert(version, value);
+        self.ids.insert((value.id, (name.clone(), version)), ());
+        self.guids.insert((value.schema.guid, value.id), ());
+        referenced_keys(subject, &value.schema.references)
+            .for_each(|key| self.references.insert((key, (name.clone(), version)), ()));
+        match self.subjects.get_mut(subject) {
+            Some(versions) => _ = Arc::make_mut(versions).insert(version, value),
+            None => self.subjects.insert(name, Arc::new(BTreeMap::from([(version, value)]))),
+        }
     }
 
     fn remove(&mut self, subject: &str, version: i32) {
-        let Some(versions) = self.subjects.get_mut(subject) else { return };
+        let Some(versions) = self.subjects.get_mut(subject).map(Arc::make_mut) else { return };
         let Some(value) = versions.remove(&version) else { return };
         if versions.is_empty() {
             self.subjects.remove(subject);
         }
         let own: VersionKey = (subject.into(), version);
-        referenced_keys(subject, &value.schema.references)
-            .for_each(|key| _ = self.references.remove(&(key, own.clone())));
+        referenced_keys(subject, &value.schema.references).for_each(|key| self.references.remove(&(key, own.clone())));
         self.ids.remove(&(value.id, own));
         if !self.with_id(value.id).any(|other| other.value.schema.guid == value.schema.guid) {
             self.guids.remove(&(value.schema.guid, value.id));
@@ -152,7 +167,7 @@ impl RegistryState {
     }
 
     pub(crate) fn with_id(&self, id: i32) -> impl Iterator<Item = Entry<'_>> {
-        let keys = self.ids.range((id, first_key())..).take_while(move |(other, _)| *other == id);
+        let keys = self.ids.keys_from(&(id, first_key())).take_while(move |(other, _)| *other == id);
         keys.filter_map(|(_, (subject, version))| self.entry(subject, *version))
     }
 
@@ -160,7 +175,7 @@ impl RegistryState {
         match id {
             SchemaId::Id(id) => Box::new(self.with_id(id)),
             SchemaId::Guid(guid) => {
-                let ids = self.guids.range((guid, i32::MIN)..=(guid, i32::MAX));
+                let ids = self.guids.keys_from(&(guid, i32::MIN)).take_while(move |(other, _)| *other == guid);
                 Box::new(ids.flat_map(|(_, id)| self.with_id(*id)).filter(move |entry| entry.value.schema.guid == guid))
             }
         }
@@ -169,7 +184,7 @@ impl RegistryState {
     /// The versions that refer to this one.
     pub(crate) fn referrers<'a>(&'a self, entry: Entry<'_>) -> impl Iterator<Item = Entry<'a>> + use<'a> {
         let key: VersionKey = (entry.subject.into(), entry.version);
-        let pairs = self.references.range((key.clone(), first_key())..).take_while(move |(other, _)| *other == key);
+        let pairs = self.references.keys_from(&(key.clone(), first_key())).take_while(move |(other, _)| *other == key);
         pairs.filter_map(|(_, (subject, version))| self.entry(subject, *version))
     }
 
@@ -189,14 +204,14 @@ impl RegistryState {
         modes.min_by_key(|mode| *mode != Mode::ReadOnlyOverride).unwrap_or_default()
     }
 
-    /// The texts of references and of their references. Of two with the same name, the nearer one counts.
-    pub(crate) fn referenced_texts(
+    /// The schemas of references and of their references. Of two with the same name, the nearer one counts.
+    pub(crate) fn referenced(
         &self,
         subject: &str,
         references: &[SchemaReference],
-    ) -> Result<Vec<ReferencedText>, ApiError> {
+    ) -> Result<Vec<Referenced>, ApiError> {
         let mut pending: VecDeque<_> = references.iter().zip(referenced_keys(subject, references)).collect();
-        let (mut texts, mut names, mut bytes) = (Vec::new(), HashSet::new(), 0);
+        let (mut found, mut names) = (Vec::new(), HashSet::new());
         while let Some((reference, (subject, version))) = pending.pop_front() {
             if !names.insert(&reference.name) {
                 continue;
@@ -204,28 +219,17 @@ impl RegistryState {
             let missing =
                 || ApiError::invalid_schema(format!("the referenced subject '{subject}' has no version {version}"));
             let entry = self.entry(&subject, version).ok_or_else(missing)?;
-            let (text, further) = (entry.value.schema.text(), &entry.value.schema.references);
-            bytes += text.len();
-            if names.len() > MAX_REFERENCES || bytes > MAX_REFERENCED_BYTES {
-                return Err(ApiError::too_large(format!(
-                    "it may refer to {MAX_REFERENCES} schemas with {MAX_REFERENCED_BYTES} bytes"
-                )));
-            }
-            texts.push(ReferencedText { name: reference.name.clone(), text });
-            pending.extend(further.iter().zip(referenced_keys(entry.subject, further)));
+            let schema = &entry.value.schema;
+            found.push(Referenced { name: reference.name.clone(), schema: schema.clone() });
+            pending.extend(schema.references.iter().zip(referenced_keys(entry.subject, &schema.references)));
         }
-        Ok(texts)
+        Ok(found)
     }
 
-    pub(crate) fn parse(&self, entry: Entry<'_>) -> Result<Schema, ApiError> {
+    pub(crate) fn parse(&self, entry: Entry<'_>, work: &Work) -> Result<Schema, ApiError> {
         let schema = &entry.value.schema;
-        Schema::parse(
-            schema.kind,
-            &schema.text(),
-            &self.referenced_texts(entry.subject, &schema.references)?,
-            &Budget::for_stored(),
-        )
-        .map_err(|error| {
+        let referenced = self.referenced(entry.subject, &schema.references)?;
+        work.run_on_stored(|budget| work::parse(schema.kind, &schema.text(), &referenced, budget)).map_err(|error| {
             ApiError::invalid_schema(format!(
                 "version {} of subject '{}' cannot be read: {error}",
                 entry.version, entry.subject

@@ -23,8 +23,8 @@ pub(crate) struct StoredSchema {
     pub(crate) references: Box<[SchemaReference]>,
     pub(crate) annotations: Annotations,
     pub(crate) guid: [u8; 16],
-    /// Hash of the normalized text, once a search has needed it.
-    pub(crate) normalized_hash: OnceLock<[u8; 16]>,
+    /// Hash of the normalized text, once a search has needed it. `None` if the text cannot be parsed.
+    pub(crate) normalized_hash: OnceLock<Option<[u8; 16]>>,
 }
 
 impl StoredSchema {
@@ -50,6 +50,10 @@ impl StoredSchema {
     pub(crate) fn text(&self) -> String {
         let bytes = lz4_flex::decompress_size_prepended(&self.compressed).ok();
         bytes.and_then(|bytes| String::from_utf8(bytes).ok()).expect("`new` has compressed a string")
+    }
+
+    pub(crate) fn text_len(&self) -> usize {
+        lz4_flex::block::uncompressed_size(&self.compressed).map_or(0, |(len, _)| len)
     }
 
     /// A property of the metadata.

@@ -1,5 +1,6 @@
 use std::collections::HashMap;
 
+use lockgate_schema::Budget;
 use rand::prelude::*;
 use serde_json::{Value, json};
 
@@ -23,9 +24,32 @@ struct Registry {
     state: RegistryState,
     topic: Vec<(String, Option<String>)>,
     allowed: &'static str,
+    /// As the catalog knows it.
+    max_id: i32,
 }
 
 impl Registry {
+    fn answer(
+        &self,
+        line: &str,
+        body: &Value,
+        work: &Work,
+        checked: Option<&CheckedSchema>,
+    ) -> Result<Response, ApiError> {
+        let (method, target) = line.split_once(' ').expect("a method");
+        let request = Request::new(method, target, body.to_string().into()).expect("a path");
+        let permissions = &Prefix(self.allowed);
+        self.state.answer(&request, &Context { permissions, cluster_id: "cluster", max_id: self.max_id, work, checked })
+    }
+
+    /// Stores a version without checks, as another registry may have.
+    fn store(&mut self, subject: &str, version: i32, id: i32, schema: &Value) {
+        let mut value = schema.clone();
+        value["id"] = id.into();
+        let key = json!({"keytype": "SCHEMA", "subject": subject, "version": version});
+        self.append((key.to_string(), Some(value.to_string())));
+    }
+
     fn append(&mut self, (key, value): (String, Option<String>)) {
         let record =
             RegistryRecord::decode(key.as_bytes(), value.as_deref().map(str::as_bytes)).expect("a valid record");
@@ -35,9 +59,7 @@ impl Registry {
 
     /// The response's body, or its error code.
     fn send(&mut self, line: &str, body: &Value) -> Value {
-        let (method, target) = line.split_once(' ').expect("a method");
-        let request = Request::new(method, target, body.to_string().into()).expect("a path");
-        match self.state.answer(&request, &Prefix(self.allowed), "cluster") {
+        match self.answer(line, body, &Work::large(), None) {
             Ok(response) => {
                 response.records.iter().for_each(|record| self.append(record.encode()));
                 serde_json::from_str(&response.body).unwrap_or(response.body.into())
@@ -180,7 +202,8 @@ fn references_stay_and_are_readable_with_their_referrer() {
         ["GET /schemas/ids/2/schema?format=resolved", ["null", {"type": "record", "name": "R", "fields": []}]],
         ["GET /subjects/shared/versions/1/referencedby", [2]],
         ["DELETE /subjects/shared", 42206],
-        ["DELETE /subjects/shared/versions/1", 42206]
+        ["DELETE /subjects/shared/versions/1", 42206],
+        ["PUT /config/own3", {"alias": "secret"}, {"alias": "secret"}]
     ]));
     registry.allowed = "own";
     registry.expect(json!([
@@ -191,7 +214,6 @@ fn references_stay_and_are_readable_with_their_referrer() {
         ["GET /schemas/ids/3", 40301],
         ["GET /schemas?subjectPrefix=se", []],
         ["POST /subjects/own2/versions", referring("secret", 1), 40301],
-        ["PUT /config/own3", {"alias": "secret"}, {"alias": "secret"}],
         ["GET /subjects/own3/versions/1", 40301],
         ["DELETE /subjects/secret", 40301],
         ["PUT /config", {"compatibility": "NONE"}, 40301],
@@ -222,6 +244,119 @@ fn imports_keep_ids_and_contexts_are_separate() {
         ["PUT /mode/a", {"mode": "READWRITE"}, {"mode": "READWRITE"}],
         ["POST /subjects/a/versions", avro("long"), {"id": 71, "version": 6}]
     ]));
+}
+
+#[test]
+fn alias_needs_rights_on_its_target_and_deletion_does_not_follow_it() {
+    let mut registry = Registry::default();
+    registry.expect(json!([
+        ["POST /subjects/pay/versions", avro("int"), {"id": 1}],
+        ["POST /subjects/orders/versions", avro("long"), {"id": 2}],
+        ["PUT /config/orders", {"alias": "pay"}, {"alias": "pay"}],
+        ["PUT /config/orders-old", {"alias": "pay"}, {"alias": "pay"}],
+        ["DELETE /subjects/orders-old", 40401],
+        ["DELETE /subjects/orders-old/versions/1", 40401],
+        ["DELETE /subjects/orders", [1]],
+        ["GET /subjects", ["pay"]]
+    ]));
+    registry.allowed = "orders";
+    registry.expect(json!([
+        ["PUT /config/orders", {"alias": "pay"}, 40301],
+        ["PUT /config/orders", {"alias": ":.team:orders"}, 40301],
+        ["PUT /config/orders", {"alias": "orders-new"}, {"alias": "orders-new"}],
+        ["PUT /config/orders-old", {"alias": "pay", "normalize": true}, {"normalize": true}],
+        ["PUT /config/orders-old", {"alias": ""}, {"alias": ""}]
+    ]));
+}
+
+#[test]
+fn import_mode_ends_for_users_and_leaves_ids() {
+    let imported = |id: i32| json!({"schema": "\"int\"", "id": id});
+    let mut registry = Registry::default();
+    registry.expect(json!([["PUT /mode", {"mode": "IMPORT"}, {"mode": "IMPORT"}]]));
+    registry.allowed = "own";
+    registry.expect(json!([
+        ["PUT /mode/own", {"mode": "IMPORT"}, 40301],
+        ["POST /subjects/own/versions", imported(i32::MAX), 42205],
+        ["POST /subjects/own/versions", imported(2_000_000_001), 42205],
+        ["POST /subjects/own/versions", imported(2_000_000_000), {"id": 2_000_000_000}]
+    ]));
+    registry.allowed = "";
+    registry.expect(json!([
+        ["PUT /mode", {"mode": "READWRITE"}, {"mode": "READWRITE"}],
+        ["GET /mode/own?defaultToGlobal=true", {"mode": "READWRITE"}],
+        ["POST /subjects/other/versions", avro("long"), {"id": 2_000_000_001}]
+    ]));
+}
+
+#[test]
+fn ids_follow_those_of_a_deleted_topic() {
+    for (max_id, next) in [(41, 42), (i32::MAX, 2_146_483_648)] {
+        Registry { max_id, ..Registry::default() }
+            .expect(json!([["POST /subjects/a/versions", avro("int"), {"id": next}]]));
+    }
+}
+
+#[test]
+fn stored_versions_are_not_checked_again_and_can_evolve() {
+    let json_schema = |text: &str| json!({"schemaType": "JSON", "schema": text});
+    let invalid = json_schema(r#"{"title":7,"type":"integer"}"#);
+    let mut registry = Registry::default();
+    registry.expect(json!([["POST /subjects/a/versions", invalid, 42201]]));
+    registry.store("a", 1, 1, &invalid);
+    registry.store("unreadable", 1, 2, &json!({"schema": r#"{"type":"other"}"#}));
+    registry.expect(json!([
+        ["POST /subjects/a/versions", invalid, {"id": 1}],
+        ["POST /compatibility/subjects/a/versions", invalid, {"is_compatible": true}],
+        ["POST /subjects/b/versions", invalid, {"id": 1}],
+        ["POST /subjects/a/versions", json_schema(r#"{"title":7,"type":"string"}"#), 409],
+        ["POST /subjects/a/versions", json_schema(r#"{"title":7,"type":"number"}"#), {"id": 3}],
+        ["POST /subjects/unreadable", {"schema": r#"{"type":"other"}"#}, {"id": 2}],
+        ["POST /subjects/unreadable/versions?normalize=true", {"schema": r#"{ "type": "other" }"#}, {"id": 2}],
+        ["POST /subjects/unreadable/versions", {"schema": r#"{"type":"third"}"#}, 42201],
+        ["PUT /config/unreadable", {"compatibility": "NONE"}, {"compatibility": "NONE"}],
+        ["POST /subjects/unreadable/versions", avro("int"), {"id": 4}]
+    ]));
+}
+
+#[test]
+fn stored_versions_are_found_and_loaded_beyond_the_budget() {
+    let no_budget = || Work::new(Budget::with_limits(0, 0), false);
+    let mut registry = Registry::default();
+    registry.expect(json!([["POST /subjects/a/versions", avro("int"), {"id": 1}]]));
+    let error =
+        |line, body: Value| registry.answer(line, &body, &no_budget(), None).err().map(|error| error.error_code);
+    assert_eq!(error("POST /subjects/a/versions", avro("long")), Some(42201));
+    assert_eq!(error("POST /subjects/a/versions", avro("int")), None);
+    assert_eq!(error("POST /subjects/a", json!({"schema": " \"int\"\n"})), None);
+    assert_eq!(error("GET /schemas/ids/1?format=resolved", Value::Null), None);
+}
+
+#[test]
+fn work_that_ends_early_leaves_no_wrong_result() {
+    let mut registry = Registry::default();
+    registry.store("a", 1, 1, &json!({"schema": r#"{"type": "int"}"#}));
+    let mut limits = (0..).map(|power| 1 << power);
+    let answer = limits.find_map(|limit| {
+        let work = Work::new(Budget::with_limits(limit, usize::MAX), true);
+        Some(registry.answer("POST /subjects/a", &avro("int"), &work, None)).filter(|_| !work.is_exceeded())
+    });
+    assert!(answer.is_some_and(|answer| answer.is_ok()));
+}
+
+#[test]
+fn checks_are_repeated_only_after_changes_that_concern_them() {
+    let (line, mut registry) = ("POST /subjects/a/versions", Registry::default());
+    registry.expect(json!([[line, avro("int"), {"id": 1}]]));
+    let checked = registry.answer(line, &avro("long"), &Work::large(), None).expect("compatible").checked;
+    registry.expect(json!([["POST /subjects/b/versions", avro("string"), {"id": 2}]]));
+    let no_budget = Work::new(Budget::with_limits(0, 0), true);
+    let again = registry.answer(line, &avro("long"), &no_budget, checked.as_deref()).expect("no work");
+    assert_eq!(serde_json::from_str::<Value>(&again.body).expect("JSON")["id"], 3);
+
+    registry.expect(json!([[line, avro("double"), {"id": 3}]]));
+    let refused = registry.answer(line, &avro("long"), &Work::large(), checked.as_deref());
+    assert_eq!(refused.err().map(|error| error.error_code), Some(409));
 }
 
 #[test]

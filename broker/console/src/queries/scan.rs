@@ -1,14 +1,13 @@
 //! Searches a partition for records, forwards or backwards, within limits of bytes and time.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lockgate_auth::Access;
 use lockgate_catalog::acl::Operation;
-use lockgate_registry_service::{Replica, SubjectAccess};
+use lockgate_registry_service::{RecordSchemas, Replica};
 use lockgate_schema::Schema;
 use lockgate_schema::framing::{self, KEY_HEADER, SchemaId, VALUE_HEADER};
 use lockgate_service::Services;
@@ -30,9 +29,8 @@ const FETCH_BYTES: usize = 128 << 10;
 const VALUE_BYTES: usize = 16 << 10;
 const KEY_BYTES: usize = 1 << 10;
 const MAX_HEADERS: usize = 32;
-/// Larger keys and values are not decoded, and no more schemas are parsed.
+/// Larger keys and values are not decoded.
 const MAX_DECODED_BYTES: usize = 1 << 20;
-const MAX_SCHEMAS: usize = 100;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) enum ScanStart {
@@ -89,7 +87,8 @@ impl Scan {
         let replica = console.schemas.clone();
         let scanned = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            let decoder = Decoder { services: shared, replica, access, schemas: HashMap::new() };
+            let schemas = RecordSchemas::new(replica.clone(), access);
+            let decoder = Decoder { services: shared, replica, has_caught_up: false, schemas };
             let (bytes_left, deadline) = (PAGE_BYTES / usize::from(shares), began + PAGE_TIME);
             Handle::current()
                 .block_on(Scanner { scan: self, partition, decoder, bytes_left, deadline, found: Vec::new() }.run())
@@ -246,8 +245,8 @@ impl Decoded<'_> {
 struct Decoder {
     services: Arc<Services>,
     replica: Arc<Replica>,
-    access: Access,
-    schemas: HashMap<SchemaId, Option<Schema>>,
+    has_caught_up: bool,
+    schemas: RecordSchemas,
 }
 
 impl Decoder {
@@ -273,16 +272,10 @@ impl Decoder {
     }
 
     async fn schema(&mut self, id: SchemaId, subject: &str) -> Option<&Schema> {
-        let replica = &self.replica;
-        if self.schemas.is_empty() {
+        if !std::mem::replace(&mut self.has_caught_up, true) {
             // Without the newest schemas, their records are shown as bytes.
-            let _ = tokio::time::timeout(PAGE_TIME / 4, replica.catch_up(&self.services)).await;
+            let _ = tokio::time::timeout(PAGE_TIME / 4, self.replica.catch_up(&self.services)).await;
         }
-        if self.schemas.len() < MAX_SCHEMAS {
-            self.schemas.entry(id).or_insert_with(|| {
-                replica.read(|state, _| state.schema_of_record(id, subject, &SubjectAccess(&self.access)))
-            });
-        }
-        self.schemas.get(&id)?.as_ref()
+        self.schemas.get(id, subject).await
     }
 }

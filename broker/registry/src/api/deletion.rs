@@ -10,8 +10,21 @@ use crate::state::Entry;
 use crate::{ApiError, RegistryRecord, subject};
 
 impl Handler<'_> {
-    pub(super) fn delete_version(&self, subject: &str, version: &str) -> Answer {
+    fn authorize_deletion(&self, subject: &str) -> Result<(), ApiError> {
         self.require(Action::Delete, subject)?;
+        match self.alias_target(subject).filter(|_| self.state.versions(subject, true).next().is_none()) {
+            None => Ok(()),
+            Some(target) => {
+                let error = ApiError::no_subject(subject);
+                let advice = "delete that subject by its own name, or remove the alias with DELETE /config";
+                let message = format!("{} It is an alias of '{target}': {advice}/{subject}.", error.message);
+                Err(ApiError { message, ..error })
+            }
+        }
+    }
+
+    pub(super) fn delete_version(&self, subject: &str, version: &str) -> Answer {
+        self.authorize_deletion(subject)?;
         let (version, permanent) = (parse_version(version)?, self.request.flag("permanent"));
         let entry = self.find_version(subject, version, permanent || version.is_some())?;
         let version = entry.version;
@@ -27,7 +40,7 @@ impl Handler<'_> {
     }
 
     pub(super) fn delete_subject(&self, subject: &str) -> Answer {
-        self.require(Action::Delete, subject)?;
+        self.authorize_deletion(subject)?;
         let (latest, permanent) = (self.find_version(subject, None, true)?.version, self.request.flag("permanent"));
         check_order(
             &format!("Subject '{subject}'"),
@@ -58,7 +71,7 @@ impl Handler<'_> {
                 42211,
                 format!("Context '{context}' is not empty; delete its subjects permanently first."),
             )),
-            None => Ok(Response { body: String::new(), records: self.settings_removal(&scope) }),
+            None => Ok(Response { body: String::new(), records: self.settings_removal(&scope), checked: None }),
         }
     }
 

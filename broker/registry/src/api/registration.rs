@@ -1,128 +1,47 @@
 //! Requests with a schema in their body: registration, lookup, and tests of compatibility.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lockgate_schema::framing::SchemaId;
-use lockgate_schema::{Budget, CompatibilityLevel, MAX_REFERENCES, Schema, SchemaReference, guid_of};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use lockgate_schema::{CompatibilityLevel, Schema, SchemaError};
+use serde_json::json;
 
+use super::new_schema::{NewSchema, Search};
 use super::subjects::parse_version;
 use super::{Action, Answer, Handler, Response};
-use crate::record::{Mode, SubjectVersion};
-use crate::state::Entry;
-use crate::stored_schema::{StoredSchema, annotations};
+use crate::limits::{MAX_IMPORTED_ID, MAX_VERSIONS};
+use crate::record::{Mode, SubjectConfig, SubjectVersion};
+use crate::state::{Entry, Referenced};
+use crate::stored_schema::StoredSchema;
 use crate::{ApiError, RegistryRecord, subject};
 
-/// Versions in the whole registry. Each broker has all of them in memory.
-const MAX_VERSIONS: usize = 1_000_000;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct SchemaBody {
-    schema: Option<String>,
-    schema_type: Option<String>,
-    references: Option<Vec<SchemaReference>>,
-    metadata: Option<Value>,
-    rule_set: Option<Value>,
-    id: Option<i32>,
-    version: Option<i32>,
+/// A schema that has passed the checks of a registration. They are not repeated after changes of other subjects, because a long
+/// check would then never be the first to be stored.
+#[derive(Debug)]
+pub struct CheckedSchema {
+    new: NewSchema,
+    inputs: CheckInputs,
 }
 
-/// The schema of a request.
-struct NewSchema {
-    parsed: Schema,
-    stored: Arc<StoredSchema>,
-    /// Without metadata and rules of its own, a schema gets those of the latest version, and matches versions with any.
-    has_annotations: bool,
-    id: Option<i32>,
-    version: Option<i32>,
+/// All that the checks of a registration depend on.
+#[derive(Debug, PartialEq)]
+struct CheckInputs {
+    subject: String,
+    sent: Arc<StoredSchema>,
+    referenced: Vec<Referenced>,
+    versions: Vec<SubjectVersion>,
+    config: SubjectConfig,
+    mode: Mode,
 }
 
 impl Handler<'_> {
-    fn new_schema(&self, subject: &str) -> Result<NewSchema, ApiError> {
-        let body: SchemaBody = self.request.json()?;
-        let kind = body.schema_type.filter(|kind| !kind.is_empty()).map(|kind| kind.parse()).transpose();
-        let kind = kind.map_err(ApiError::invalid_schema)?.unwrap_or_default();
-        let mut references = self.checked_references(subject, body.references.unwrap_or_default())?;
-        let parsed = Schema::parse(
-            kind,
-            &body.schema.unwrap_or_default(),
-            &self.state.referenced_texts(subject, &references)?,
-            &Budget::for_request(),
-        );
-        let parsed = parsed.map_err(ApiError::invalid_schema)?;
-        let normalizes = self.request.flag("normalize") || self.state.effective_config(subject).normalize == Some(true);
-        if normalizes {
-            references.sort();
-        }
-        let (given, id) = (annotations(body.metadata, body.rule_set), body.id.filter(|id| *id > 0));
-        let has_annotations = !given.is_empty();
-        let latest = self.state.versions(subject, false).next_back().filter(|_| id.is_none());
-        let all = latest.into_iter().flat_map(|latest| latest.value.schema.annotations.clone()).chain(given).collect();
-        let stored = Arc::new(StoredSchema::new(
-            kind,
-            if normalizes { parsed.normalized() } else { parsed.text() },
-            references,
-            all,
-        ));
-        Ok(NewSchema { parsed, stored, has_annotations, id, version: body.version.filter(|version| *version > 0) })
-    }
-
-    /// Checks that the client may read the references, and replaces version -1 by the latest one.
-    fn checked_references(
-        &self,
-        subject: &str,
-        references: Vec<SchemaReference>,
-    ) -> Result<Vec<SchemaReference>, ApiError> {
-        if references.len() > MAX_REFERENCES {
-            return Err(ApiError::too_large(format!("it has more than {MAX_REFERENCES} references")));
-        }
-        let check = |reference: SchemaReference| {
-            let target = subject::qualified(&reference.subject, subject::context_of(subject));
-            let version = Some(reference.version).filter(|version| *version != -1);
-            let found = self.find_version(&target, version, self.request.flag("deleted"));
-            let found = found.map_err(|error| {
-                ApiError::invalid_schema(format!("reference '{}': {}", reference.name, error.message))
-            });
-            Ok(SchemaReference { version: self.readable(&target, found)?.version, ..reference })
-        };
-        references.into_iter().map(check).collect()
-    }
-
-    fn is_equivalent(&self, entry: Entry<'_>, new: &NewSchema) -> bool {
-        let (known, wanted) = (&entry.value.schema, &new.stored);
-        let hash = |schema: &Schema| guid_of(schema.normalized(), &[], "");
-        let has_text = || {
-            let known = known
-                .normalized_hash
-                .get_or_init(|| self.state.parse(entry).map(|schema| hash(&schema)).unwrap_or_default());
-            known == wanted.normalized_hash.get_or_init(|| hash(&new.parsed))
-        };
-        known == wanted
-            || known.kind == wanted.kind
-                && BTreeSet::from_iter(&known.references) == BTreeSet::from_iter(&wanted.references)
-                && (!new.has_annotations || known.annotations == wanted.annotations)
-                && has_text()
-    }
-
-    /// Another registry may have given several ids to equivalent texts, so the same text comes first.
-    fn find_equivalent(&self, subject: &str, new: &NewSchema, with_deleted: bool) -> Option<Entry<'_>> {
-        let fits = |entry: &Entry<'_>| {
-            new.id.is_none_or(|id| id == entry.value.id) && new.version.is_none_or(|version| version == entry.version)
-        };
-        let candidates = || self.state.versions(subject, with_deleted).filter(fits);
-        candidates()
-            .rfind(|entry| entry.value.schema == new.stored)
-            .or_else(|| candidates().rfind(|entry| self.is_equivalent(*entry, new)))
-    }
-
     pub(super) fn look_up(&self, subject: &str) -> Answer {
         let deleted = self.request.flag("deleted");
         let found = self.find_version(subject, None, deleted).and_then(|_| {
-            let new = NewSchema { id: None, version: None, ..self.new_schema(subject)? };
-            self.find_equivalent(subject, &new, deleted).ok_or_else(ApiError::no_schema)
+            match self.search(subject, &self.new_schema(subject)?.at_any_place(), deleted)? {
+                Search::Found(entry) => Ok(entry),
+                Search::Missing(..) => Err(ApiError::no_schema()),
+            }
         });
         self.formatted(self.readable(subject, found)?).map(Into::into)
     }
@@ -130,10 +49,16 @@ impl Handler<'_> {
     pub(super) fn register(&self, subject: &str) -> Answer {
         self.require(Action::Register, subject)?;
         subject::check(subject)?;
-        let new = self.new_schema(subject)?;
-        if let Some(known) = self.find_equivalent(subject, &new, false) {
-            return self.formatted(known).map(Into::into);
-        }
+        let sent = self.new_schema(subject)?;
+        let is_current =
+            |checked: &&CheckedSchema| self.check_inputs(subject, &sent).is_ok_and(|inputs| inputs == checked.inputs);
+        let (new, unchecked) = match self.checked.filter(is_current) {
+            Some(checked) => (checked.new.clone(), None),
+            None => match self.search(subject, &sent, false)? {
+                Search::Found(known) => return self.formatted(known).map(Into::into),
+                Search::Missing(new, parsed) => (new, Some(parsed)),
+            },
+        };
         self.require_writable(subject)?;
         if self.state.counts().1 >= MAX_VERSIONS {
             return Err(ApiError::not_permitted(format!(
@@ -153,29 +78,68 @@ impl Handler<'_> {
             _ if Ok(version) != next => {
                 return Err(ApiError::invalid_schema(format!("version {version} does not follow version {latest}")));
             }
-            _ => self.checked_version(subject, &new)?,
+            _ => {
+                unchecked.map_or(Ok(()), |parsed| self.check(subject, &new, &parsed))?;
+                self.with_id(subject, &new)?
+            }
         };
         let body = self.formatted(Entry { subject, version, value: &value })?;
-        Ok(Response::changing(
-            body,
-            vec![RegistryRecord::Version { subject: subject.to_owned(), version, value: Some(value) }],
-        ))
+        let record = RegistryRecord::Version { subject: subject.to_owned(), version, value: Some(value) };
+        let checked = CheckedSchema { new, inputs: self.check_inputs(subject, &sent)? };
+        Ok(Response { checked: Some(Arc::new(checked)), ..Response::changing(body, vec![record]) })
     }
 
-    /// A schema has the same id in all subjects of a context.
-    fn checked_version(&self, subject: &str, new: &NewSchema) -> Result<SubjectVersion, ApiError> {
-        new.parsed.validate(&Budget::for_request()).map_err(ApiError::invalid_schema)?;
-        let problems = self.incompatibilities(subject, new, None, self.state.versions(subject, false))?;
+    fn check_inputs(&self, subject: &str, sent: &NewSchema) -> Result<CheckInputs, ApiError> {
+        Ok(CheckInputs {
+            subject: subject.to_owned(),
+            sent: sent.stored.clone(),
+            referenced: self.state.referenced(subject, &sent.stored.references)?,
+            versions: self.state.versions(subject, false).map(|entry| entry.value.clone()).collect(),
+            config: self.state.effective_config(subject),
+            mode: self.state.effective_mode(subject),
+        })
+    }
+
+    fn check(&self, subject: &str, new: &NewSchema, parsed: &Schema) -> Result<(), ApiError> {
+        self.validate(subject, new, parsed)?;
+        let problems =
+            self.incompatibilities(subject, (&new.stored, parsed), None, self.state.versions(subject, false))?;
         if !problems.is_empty() {
             let message =
                 format!("Schema being registered is incompatible with an earlier schema for subject \"{subject}\"");
             return Err(ApiError::new(409, format!("{message}, details: [{}]", problems.join("; "))));
         }
-        let mut same_text = self.state.with_schema_id(SchemaId::Guid(new.stored.guid));
-        let same = same_text.find(|other| {
+        Ok(())
+    }
+
+    /// The rules for new schemas. What an earlier release or another registry has accepted stays usable in other subjects, and
+    /// can get further versions.
+    fn validate(&self, subject: &str, new: &NewSchema, parsed: &Schema) -> Result<(), ApiError> {
+        let is_invalid = |entry: Entry<'_>| {
+            let Ok(latest) = self.state.parse(entry, self.work) else { return false };
+            matches!(self.work.run(|budget| latest.validate(budget)), Err(SchemaError::Invalid(_)))
+        };
+        if self.same_schema(subject, new).is_some() {
+            return Ok(());
+        }
+        match self.work.run(|budget| parsed.validate(budget)) {
+            Err(SchemaError::Invalid(_)) if self.state.versions(subject, false).next_back().is_some_and(is_invalid) => {
+                Ok(())
+            }
+            result => Ok(result?),
+        }
+    }
+
+    /// A version with this schema in the subject's context.
+    fn same_schema(&self, subject: &str, new: &NewSchema) -> Option<Entry<'_>> {
+        self.state.with_schema_id(SchemaId::Guid(new.stored.guid)).find(|other| {
             other.value.schema == new.stored && subject::context_of(other.subject) == subject::context_of(subject)
-        });
-        let id = same.map(|same| same.value.id).or(self.state.max_id().checked_add(1));
+        })
+    }
+
+    /// A schema has the same id in all subjects of a context.
+    fn with_id(&self, subject: &str, new: &NewSchema) -> Result<SubjectVersion, ApiError> {
+        let id = self.same_schema(subject, new).map(|same| same.value.id).or(self.max_id.checked_add(1));
         let id = id.ok_or_else(|| ApiError::not_permitted("The registry has run out of schema ids."))?;
         Ok(SubjectVersion { id, deleted: false, schema: new.stored.clone() })
     }
@@ -183,6 +147,11 @@ impl Handler<'_> {
     fn imported(&self, subject: &str, version: i32, id: i32, new: &NewSchema) -> Result<SubjectVersion, ApiError> {
         if self.state.entry(subject, version).is_some_and(|known| known.value.id != id) {
             return Err(ApiError::not_permitted(format!("Version {version} of subject {subject} has another schema")));
+        }
+        if id > self.max_id.max(MAX_IMPORTED_ID) {
+            return Err(ApiError::not_permitted(format!(
+                "Cannot import id {id}: new ids follow the highest one, so too few would be left. The limit is {MAX_IMPORTED_ID}."
+            )));
         }
         let schema = match self
             .state
@@ -202,19 +171,21 @@ impl Handler<'_> {
     fn incompatibilities<'a>(
         &self,
         subject: &str,
-        new: &NewSchema,
+        (new, parsed): (&StoredSchema, &Schema),
         level: Option<CompatibilityLevel>,
         versions: impl DoubleEndedIterator<Item = Entry<'a>>,
     ) -> Result<Vec<String>, ApiError> {
         let config = self.state.effective_config(subject);
         let level = level.or(config.compatibility_level).unwrap_or_default();
         let is_in_group = |entry: &Entry<'_>| {
-            config.compatibility_group.iter().all(|key| entry.value.schema.property(key) == new.stored.property(key))
+            config.compatibility_group.iter().all(|key| entry.value.schema.property(key) == new.property(key))
         };
         for entry in versions.rev().filter(is_in_group).take(level.compared_versions()) {
-            let mut problems = level
-                .check(&new.parsed, &self.state.parse(entry)?, entry.version, &Budget::for_request())
-                .map_err(ApiError::invalid_schema)?;
+            let old = self.state.parse(entry, self.work).map_err(|error| {
+                let advice = "To register without comparing, delete that version or set the compatibility level NONE.";
+                ApiError { message: format!("{}. {advice}", error.message), ..error }
+            })?;
+            let mut problems = self.work.run(|budget| level.check(parsed, &old, entry.version, budget))?;
             if !problems.is_empty() {
                 problems.push(format!("compatibility level: {}", level.name()));
                 return Ok(problems);
@@ -233,8 +204,8 @@ impl Handler<'_> {
                 vec![self.find_version(subject, Some(version), false).map_err(|_| ApiError::no_version(version))?]
             }
         };
-        let new = self.new_schema(subject)?;
-        new.parsed.validate(&Budget::for_request()).map_err(ApiError::invalid_schema)?;
+        let (new, parsed) = self.parse_new(subject, &self.new_schema(subject)?)?;
+        self.validate(subject, &new, &parsed)?;
         // Lockgate's own parameter, for plans that change a schema and its level together.
         let level = self
             .request
@@ -242,7 +213,7 @@ impl Handler<'_> {
             .map(str::parse)
             .transpose()
             .map_err(|reason: String| ApiError::new(42203, reason))?;
-        let problems = self.incompatibilities(subject, &new, level, versions.into_iter())?;
+        let problems = self.incompatibilities(subject, (&new.stored, &parsed), level, versions.into_iter())?;
         let mut body = json!({"is_compatible": problems.is_empty()});
         if self.request.flag("verbose") {
             body["messages"] = problems.into();

@@ -121,7 +121,7 @@ pub(super) fn json_list(items: impl Iterator<Item = impl Serialize>) -> Response
     for item in items {
         body.extend([if body.len() > 1 { "," } else { "" }, &json!(item).to_string()]);
     }
-    Response { body: body + "]", records: Vec::new() }
+    Response { body: body + "]", ..Response::default() }
 }
 
 /// `.team` for `team`, `.team` and `:.team:`.

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::request::json_list;
 use super::{Action, Answer, Handler, Permissions, Response};
 use crate::state::Entry;
-use crate::{ApiError, RegistryState, subject};
+use crate::{ApiError, RegistryState, Work, subject};
 
 impl Entry<'_> {
     pub(super) fn to_json(self) -> Value {
@@ -41,8 +41,14 @@ impl RegistryState {
     }
 
     /// The schema of a record that may belong to the subject `hint`, if the client may read it.
-    pub fn schema_of_record(&self, id: SchemaId, hint: &str, permissions: &dyn Permissions) -> Option<Schema> {
-        self.parse(self.find(id, hint).into_iter().find(|entry| self.is_readable(*entry, permissions))?).ok()
+    pub fn schema_of_record(
+        &self,
+        id: SchemaId,
+        hint: &str,
+        permissions: &dyn Permissions,
+        work: &Work,
+    ) -> Option<Schema> {
+        self.parse(self.find(id, hint).into_iter().find(|entry| self.is_readable(*entry, permissions))?, work).ok()
     }
 }
 
@@ -80,7 +86,7 @@ impl Handler<'_> {
             [] => {
                 let mut json = self.formatted(entries[0])?;
                 if self.request.flag("fetchMaxId") {
-                    json["maxId"] = self.state.max_id().into();
+                    json["maxId"] = self.max_id.into();
                 }
                 Ok(json.into())
             }
@@ -111,7 +117,7 @@ impl Handler<'_> {
     pub(super) fn formatted(&self, entry: Entry<'_>) -> Result<Value, ApiError> {
         let mut json = entry.to_json();
         if let Some(format) = self.request.parameter("format").filter(|format| !format.is_empty())
-            && let Some(text) = self.state.parse(entry)?.formatted(&format.to_ascii_lowercase())
+            && let Some(text) = self.state.parse(entry, self.work)?.formatted(&format.to_ascii_lowercase())
         {
             json["schema"] = text.into();
         }
@@ -121,7 +127,7 @@ impl Handler<'_> {
     pub(super) fn only_text(&self, entry: Entry<'_>) -> Answer {
         Ok(Response {
             body: self.formatted(entry)?["schema"].as_str().unwrap_or_default().to_owned(),
-            records: Vec::new(),
+            ..Response::default()
         })
     }
 }

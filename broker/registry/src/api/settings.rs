@@ -36,6 +36,7 @@ impl Handler<'_> {
             }
             "PUT" => {
                 let (body, change) = self.config_change()?;
+                self.authorize_alias(&scope, &change)?;
                 (body, Some(change.or(own.unwrap_or(&SubjectConfig::default()))))
             }
             _ => (json!(shown.ok_or_else(|| ApiError::no_subject(&scope))?), None),
@@ -43,6 +44,16 @@ impl Handler<'_> {
         self.require_writable(&scope)?;
         let record = (own != value.as_ref()).then_some(RegistryRecord::Config { subject: scope, value });
         Ok(Response::changing(body, record.into_iter().collect()))
+    }
+
+    /// An alias leads the requests of all users to its target, so it is a setting of the target too.
+    fn authorize_alias(&self, scope: &str, change: &SubjectConfig) -> Result<(), ApiError> {
+        let alias = change.alias.as_deref().filter(|alias| !alias.is_empty());
+        let target = alias.map(|alias| subject::qualified(alias, subject::context_of(scope)));
+        match target.filter(|target| self.alias_target(scope).as_ref() != Some(target)) {
+            Some(target) => self.require(Action::Configure, &target),
+            None => Ok(()),
+        }
     }
 
     /// The response, in which the level is named `compatibility` as in the request, and the change.
@@ -92,10 +103,11 @@ impl Handler<'_> {
             ApiError::new(42204, "Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT.")
         };
         let mode = Mode::deserialize(json!(name)).map_err(invalid)?;
-        if mode == Mode::Import && self.state.effective_mode(scope) != Mode::Import {
-            // An import chooses ids, which all subjects share.
+        if mode == Mode::Import && self.state.modes.get(scope) != Some(&Mode::Import) {
+            // An import chooses ids, which all subjects share. A subject's own mode also outlasts that of the registry.
             self.require(Action::Configure, "")?;
-            if !self.request.flag("force") && self.state.entries_in(scope).any(|entry| !entry.value.deleted) {
+            let is_allowed = self.request.flag("force") || self.state.effective_mode(scope) == Mode::Import;
+            if !is_allowed && self.state.entries_in(scope).any(|entry| !entry.value.deleted) {
                 return Err(ApiError::not_permitted(
                     "Cannot import since found existing subjects; force=true allows it.",
                 ));

@@ -1,0 +1,75 @@
+//! The parsed schemas of the records that one reader decodes, within a bound of memory.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use lockgate_auth::Access;
+use lockgate_registry::Work;
+use lockgate_schema::Schema;
+use lockgate_schema::framing::SchemaId;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+
+use crate::limits::RECORD_SCHEMA_TIMEOUT;
+use crate::{Replica, SubjectAccess};
+
+pub struct RecordSchemas {
+    replica: Arc<Replica>,
+    access: Access,
+    /// `None` for large schemas that could not be loaded.
+    parsed: HashMap<SchemaId, Option<Schema>>,
+    /// All of `parsed` was paid from it.
+    work: Work,
+    /// The last schema that is too large for that.
+    large: Option<(SchemaId, Schema, OwnedSemaphorePermit)>,
+}
+
+impl RecordSchemas {
+    pub fn new(replica: Arc<Replica>, access: Access) -> Self {
+        Self { replica, access, parsed: HashMap::new(), work: Work::small(), large: None }
+    }
+
+    /// The schema of a record that may belong to `subject`. It parses small schemas on the calling thread.
+    pub async fn get(&mut self, id: SchemaId, subject: &str) -> Option<&Schema> {
+        let is_large = |this: &Self| this.large.as_ref().is_some_and(|(large, ..)| *large == id);
+        if !is_large(self) && !self.parsed.contains_key(&id) && !self.load_small(id, subject) {
+            self.load_large(id, subject).await;
+        }
+        match is_large(self) {
+            true => self.large.as_ref().map(|(_, schema, _)| schema),
+            false => self.parsed.get(&id)?.as_ref(),
+        }
+    }
+
+    /// False if the schema is too large even without the others.
+    fn load_small(&mut self, id: SchemaId, subject: &str) -> bool {
+        loop {
+            let access = SubjectAccess(&self.access);
+            let schema = self.replica.read(|state, _| state.schema_of_record(id, subject, &access, &self.work));
+            if !self.work.is_exceeded() {
+                // Unknown ids are not kept, because records may have any number of them.
+                self.parsed.extend(schema.map(|schema| (id, Some(schema))));
+                return true;
+            }
+            self.work = Work::small();
+            let had_others = self.parsed.values().any(Option::is_some);
+            self.parsed.retain(|_, schema| schema.is_none());
+            if !had_others {
+                return false;
+            }
+        }
+    }
+
+    async fn load_large(&mut self, id: SchemaId, subject: &str) {
+        self.large = None;
+        let (replica, access, subject) = (self.replica.clone(), self.access.clone(), subject.to_owned());
+        let job = move |work: &Work| {
+            replica.read(|state, _| state.schema_of_record(id, &subject, &SubjectAccess(&access), work))
+        };
+        let loading = self.replica.workers.run_large(&self.access.session().principal, job);
+        match timeout(RECORD_SCHEMA_TIMEOUT, loading).await {
+            Ok(Ok((Some(schema), permit))) => self.large = Some((id, schema, permit)),
+            _ => _ = self.parsed.insert(id, None),
+        }
+    }
+}

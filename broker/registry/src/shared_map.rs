@@ -1,0 +1,148 @@
+//! A sorted map whose copies share their entries, so that a request can keep a state while the next one is made.
+
+use std::borrow::Borrow;
+use std::sync::Arc;
+
+/// A change copies at most one chunk of this many entries.
+const CHUNK_ENTRIES: usize = 128;
+
+#[derive(Clone, Debug)]
+pub(crate) struct SharedMap<K, V> {
+    /// Sorted by key. None is empty.
+    chunks: Vec<Arc<Vec<(K, V)>>>,
+    len: usize,
+}
+
+impl<K, V> Default for SharedMap<K, V> {
+    fn default() -> Self {
+        Self { chunks: Vec::new(), len: 0 }
+    }
+}
+
+impl<K: Ord + Clone, V: Clone + PartialEq> PartialEq for SharedMap<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The chunk of a key, and the index at which the key is or belongs.
+    fn search<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
+    where
+        K: Borrow<Q>,
+    {
+        let chunk = self.chunks.partition_point(|chunk| chunk[0].0.borrow() <= key).saturating_sub(1);
+        let search = |entries: &Arc<Vec<(K, V)>>| entries.binary_search_by(|(other, _)| other.borrow().cmp(key));
+        (chunk, self.chunks.get(chunk).map_or(Err(0), search))
+    }
+
+    pub(crate) fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
+        let (chunk, index) = self.search(key);
+        let (key, value) = &self.chunks.get(chunk)?[index.ok()?];
+        Some((key, value))
+    }
+
+    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        self.get_key_value(key).map(|(_, value)| value)
+    }
+
+    pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
+    {
+        let (chunk, Ok(index)) = self.search(key) else { return None };
+        Some(&mut Arc::make_mut(&mut self.chunks[chunk])[index].1)
+    }
+
+    pub(crate) fn insert(&mut self, key: K, value: V) {
+        let (chunk, index) = self.search(&key);
+        if self.chunks.is_empty() {
+            self.chunks.push(Arc::default());
+        }
+        let entries = Arc::make_mut(&mut self.chunks[chunk]);
+        match index {
+            Ok(index) => entries[index].1 = value,
+            Err(index) => {
+                entries.insert(index, (key, value));
+                self.len += 1;
+            }
+        }
+        if entries.len() >= CHUNK_ENTRIES {
+            let upper = entries.split_off(CHUNK_ENTRIES / 2);
+            entries.shrink_to_fit();
+            self.chunks.insert(chunk + 1, Arc::new(upper));
+        }
+    }
+
+    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q)
+    where
+        K: Borrow<Q>,
+    {
+        let (chunk, Ok(index)) = self.search(key) else { return };
+        Arc::make_mut(&mut self.chunks[chunk]).remove(index);
+        self.len -= 1;
+        if self.chunks[chunk].is_empty() {
+            self.chunks.remove(chunk);
+        }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &(K, V)> {
+        self.chunks.iter().flat_map(|chunk| chunk.iter())
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &K> {
+        self.iter().map(|(key, _)| key)
+    }
+
+    /// The keys that are not less than `first`.
+    pub(crate) fn keys_from<'a>(&'a self, first: &K) -> impl Iterator<Item = &'a K> + use<'a, K, V> {
+        let (chunk, Ok(index) | Err(index)) = self.search(first);
+        self.chunks[chunk..].iter().flat_map(|chunk| chunk.iter()).skip(index).map(|(key, _)| key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use rand::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn map_and_its_earlier_copies_equal_a_btree_map() {
+        let mut random = StdRng::seed_from_u64(1);
+        let (mut map, mut model, mut copies) = (SharedMap::default(), BTreeMap::new(), Vec::new());
+        for step in 0..20_000 {
+            let key: u32 = random.random_range(0..1_000);
+            // The second half only removes, so that chunks become empty.
+            match if step < 10_000 { random.random_range(0..4) } else { 0 } {
+                0 => {
+                    map.remove(&key);
+                    model.remove(&key);
+                }
+                1 => map.get_mut(&key).into_iter().chain(model.get_mut(&key)).for_each(|value| *value += 1),
+                _ => {
+                    map.insert(key, step);
+                    model.insert(key, step);
+                }
+            }
+            assert_eq!((map.get(&key), map.len()), (model.get(&key), model.len()), "step {step}");
+            assert!(map.keys_from(&key).take(3).eq(model.range(key..).take(3).map(|(key, _)| key)), "step {step}");
+            if step % 500 == 0 {
+                copies.push((map.clone(), model.clone()));
+            }
+        }
+        assert!(copies.into_iter().all(|(map, model)| map.iter().copied().eq(model)));
+    }
+}
