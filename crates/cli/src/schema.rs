@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use lockgate_client::registry::{Registry, SchemaDefinition, optional};
+use lockgate_common::text;
 use lockgate_schema::framing::SchemaId;
 use lockgate_schema::{CompatibilityLevel, SchemaReference, SchemaType};
 use serde_json::json;
@@ -95,14 +96,21 @@ impl SchemaArgs {
         let schema_type = self.kind.or(SchemaType::ALL.into_iter().find(has_extension));
         let schema_type =
             schema_type.ok_or_else(|| CliError::Usage(format!("specify the type of {path} with --type")))?;
-        let schema = lockgate_common::text::read(&self.file)
-            .map_err(|error| CliError::File(format!("{path} cannot be read"), error))?;
+        // protoc accepts comments in ISO 8859-1.
+        let read = if schema_type == SchemaType::Protobuf { text::read_java } else { text::read };
+        let schema = read(&self.file).map_err(|error| CliError::File(format!("{path} cannot be read"), error))?;
         Ok(SchemaDefinition { schema_type, schema, references: self.references.clone() })
     }
 
+    /// A stored version has none. It gets a warning if it is not the latest one.
     async fn problems(&self, registry: &Registry, schema: &SchemaDefinition) -> CliResult<Vec<String>> {
         match registry.look_up(&self.subject, schema).await? {
-            Some(_) => Ok(Vec::new()),
+            Some(known) => {
+                if let Some(warning) = registry.older_version_warning(&known.subject, known.version).await? {
+                    eprintln!("lockgate: warning: {warning}");
+                }
+                Ok(Vec::new())
+            }
             None => Ok(registry.incompatibilities(&self.subject, schema, self.compatibility).await?),
         }
     }

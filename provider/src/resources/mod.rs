@@ -9,6 +9,8 @@ pub(crate) mod quota;
 pub(crate) mod quota_id;
 mod schema;
 pub(crate) mod schema_model;
+mod schema_plan;
+mod schema_run;
 mod topic;
 mod topic_plan;
 pub(crate) mod topic_state;

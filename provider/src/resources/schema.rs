@@ -1,14 +1,18 @@
 //! `lockgate_schema`.
 
+use std::collections::HashSet;
+use std::sync::Mutex;
+
 use lockgate_client::Error;
-use lockgate_client::registry::{Registry, RegistryError, SchemaDefinition, optional};
-use lockgate_schema::{Budget, CompatibilityLevel, SchemaType};
+use lockgate_client::registry::{Registry, RegistryError, optional};
+use lockgate_schema::{CompatibilityLevel, SchemaType};
 use lockgate_tfplugin::{
-    AttributePath, Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
+    Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
 };
 use tonic::async_trait;
 
 use super::schema_model::{SchemaModel, schema, version_number};
+use super::schema_plan::{self, keep_version, object_name};
 use super::{
     check_cluster, connection_for_change, connection_for_read, enum_error, invalid_attribute, private_state,
     request_error, unreachable_warning,
@@ -16,8 +20,13 @@ use super::{
 use crate::ownership::ObjectNames;
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
 
+/// In the private state if the subject had a level when a resource without `compatibility` took it over. Terraform ignores it.
+const KEEPS_LEVEL: &str = "keeps_level";
+
 pub(crate) struct SchemaResource {
     session: Session,
+    /// The subjects of stored states without deletion protection. Creating one of them is the second half of a replacement.
+    unprotected: Mutex<HashSet<String>>,
 }
 
 #[async_trait]
@@ -56,6 +65,13 @@ impl Resource for SchemaResource {
         diagnostics
     }
 
+    fn upgrade(&self, state: SchemaModel) -> SchemaModel {
+        if !state.deletion_protection.is_true() {
+            self.unprotected.lock().expect("the lock is not poisoned").insert(state.subject.text().to_owned());
+        }
+        state
+    }
+
     async fn plan(&self, plan: &mut ResourcePlan<SchemaModel>, private: &mut PrivateState) -> Diagnostics {
         if let Some(replaced) = plan.prior.as_ref().filter(|_| !plan.requires_replace.is_empty()) {
             return self.plan_destroy(replaced, private).await;
@@ -64,24 +80,32 @@ impl Resource for SchemaResource {
             return two_resources_error(&plan.state).into();
         }
         let Some(definition) = plan.state.definition() else { return Diagnostics::new() };
-        if plan.prior.as_ref().and_then(SchemaModel::definition).as_ref() == Some(&definition) {
+        let is_unchanged = plan.prior.as_ref().and_then(SchemaModel::definition).as_ref() == Some(&definition);
+        if is_unchanged {
             keep_version(plan);
-            return Diagnostics::new();
+            // Without a refresh, an unchanged schema needs no cluster.
+            if !self.session.ownership().is_planning() {
+                return Diagnostics::new();
+            }
         }
-        // Also without a cluster, which the same apply may create.
-        if definition.references.is_empty()
-            && let Err(error) =
-                lockgate_schema::Schema::parse(definition.schema_type, &definition.schema, &[], &Budget::for_request())
-        {
-            return invalid_attribute("schema", format!("As {}: {error}.", definition.schema_type.name())).into();
-        }
-        let PlanConnection::Ready(connection) = self.session.plan_connection().await else {
-            return unreachable_warning(&self.session, plan).await;
+        let connection = match self.session.plan_connection().await {
+            PlanConnection::Ready(connection) => connection,
+            _ if is_unchanged => return Diagnostics::new(),
+            // Also without a cluster, which the same apply may create.
+            _ => match schema_plan::syntax_error(plan, &definition) {
+                Some(error) => return error.into(),
+                None => return unreachable_warning(&self.session, plan).await,
+            },
         };
         if let Err(mismatch) = check_cluster(&connection, private) {
             return mismatch.error_once(&self.session).into();
         }
-        plan_diagnostic(compare(&connection, plan, &definition).await, &plan.state, &definition).into()
+        if is_unchanged {
+            return schema_plan::check_unchanged(&connection, &plan.state).await.into();
+        }
+        let is_replacement = plan.is_create()
+            && self.unprotected.lock().expect("the lock is not poisoned").contains(plan.state.subject.text());
+        schema_plan::check_change(&connection, plan, &definition, is_replacement).await
     }
 
     async fn plan_destroy(&self, prior: &SchemaModel, _private: &mut PrivateState) -> Diagnostics {
@@ -94,7 +118,7 @@ impl Resource for SchemaResource {
             Ok(connection) => connection,
             Err(outcome) => return *outcome,
         };
-        match refresh(&connection, &state).await {
+        match refresh(&connection, &state, private.get(KEEPS_LEVEL).is_some()).await {
             Ok(refreshed) => ResourceOutcome::new(refreshed, private_state(&connection, private)),
             Err(error) => {
                 let error = request_error(&format!("read {}", object_name(&state)), &error);
@@ -148,14 +172,14 @@ impl Resource for SchemaResource {
 
 impl SchemaResource {
     pub(crate) fn new(session: Session) -> Self {
-        Self { session }
+        Self { session, unprotected: Mutex::default() }
     }
 
     async fn apply(
         &self,
         prior: Option<SchemaModel>,
         planned: SchemaModel,
-        private: PrivateState,
+        mut private: PrivateState,
     ) -> ResourceOutcome<SchemaModel> {
         let (name, ownership) = (object_name(&planned), self.session.ownership());
         let what = format!("register the schema of {name}");
@@ -165,86 +189,61 @@ impl SchemaResource {
         };
         let _guard = ownership.lock_object(name.clone()).await;
         ownership.register_needed(&ObjectNames::from([name]));
-        match async { store(&connection.admin.schema_registry()?, planned).await }.await {
+        let stored = async { store(&connection.admin.schema_registry()?, prior.as_ref(), planned, &mut private).await };
+        match stored.await {
             Ok(state) => ResourceOutcome::new(Some(state), private_state(&connection, private)),
             Err(error) => ResourceOutcome::new(prior, private).with(request_error(&what, &error)),
         }
     }
 }
 
-/// The level comes first, because it applies to the new version.
-async fn store(registry: &Registry, planned: SchemaModel) -> Result<SchemaModel, Error> {
-    let subject = planned.subject.text();
-    if registry.compatibility(subject).await? != planned.level() {
-        registry.set_compatibility(subject, planned.level()).await?;
+/// The level comes first, because it applies to the new version. It is removed only if the plan has shown that.
+async fn store(
+    registry: &Registry,
+    prior: Option<&SchemaModel>,
+    planned: SchemaModel,
+    private: &mut PrivateState,
+) -> Result<SchemaModel, Error> {
+    let (subject, definition) = (planned.subject.text(), planned.definition().filter(|_| planned.version.is_unknown()));
+    let present = registry.compatibility(subject).await?;
+    if planned.level().or(prior.and_then(SchemaModel::level)).is_some() {
+        if present != planned.level() {
+            // A refused schema must not change the level.
+            if let Some(definition) = &definition
+                && registry.look_up(subject, definition).await?.is_none()
+            {
+                let level = schema_plan::planned_level(registry, prior, &planned).await?;
+                let problems = registry.incompatibilities(subject, definition, level).await?;
+                if !problems.is_empty() {
+                    let message = format!("The schema is incompatible: {}", problems.join("; "));
+                    return Err(Error::Registry(RegistryError { error_code: RegistryError::INCOMPATIBLE, message }));
+                }
+            }
+            registry.set_compatibility(subject, planned.level()).await?;
+        }
+        private.remove(KEEPS_LEVEL);
+    } else if prior.is_none() && present.is_some() {
+        private.set(KEEPS_LEVEL, "true");
     }
-    let Some(definition) = planned.definition().filter(|_| planned.version.is_unknown()) else { return Ok(planned) };
+    let Some(definition) = definition else { return Ok(planned) };
     let registered = registry.register(subject, &definition).await?;
     Ok(SchemaModel { schema_id: registered.id.into(), version: registered.version.into(), ..planned })
 }
 
 /// If the resource's version is gone, the state gets the latest one.
-async fn refresh(connection: &ClusterConnection, state: &SchemaModel) -> Result<Option<SchemaModel>, Error> {
+async fn refresh(
+    connection: &ClusterConnection,
+    state: &SchemaModel,
+    keeps_level: bool,
+) -> Result<Option<SchemaModel>, Error> {
     let (registry, subject) = (connection.admin.schema_registry()?, state.subject.text());
     for version in [version_number(&state.version), None] {
         if let Some(found) = optional(registry.version(subject, version).await)? {
-            return Ok(Some(state.clone().refreshed(found, registry.compatibility(subject).await?)));
+            let level = if keeps_level { None } else { registry.compatibility(subject).await? };
+            return Ok(Some(state.clone().refreshed(found, level)));
         }
     }
     Ok(None)
-}
-
-/// Terraform accepts the prior text in place of the configured one, and then shows no difference.
-fn keep_version(plan: &mut ResourcePlan<SchemaModel>) {
-    if let Some(SchemaModel { schema, schema_id, version, .. }) = plan.prior.clone() {
-        plan.state = SchemaModel { schema, schema_id, version, ..plan.state.clone() };
-    }
-}
-
-/// Why the planned schema is incompatible with its subject.
-async fn compare(
-    connection: &ClusterConnection,
-    plan: &mut ResourcePlan<SchemaModel>,
-    definition: &SchemaDefinition,
-) -> Result<Vec<String>, Error> {
-    let Some(subject) = plan.state.subject.known().cloned() else { return Ok(Vec::new()) };
-    let registry = connection.admin.schema_registry()?;
-    match registry.look_up(&subject, definition).await? {
-        Some(known) if plan.prior.as_ref().is_some_and(|prior| prior.version == known.version.into()) => {
-            keep_version(plan)
-        }
-        None if !plan.state.compatibility.is_unknown() => {
-            let loses_level = plan.state.level().is_none() && registry.compatibility(&subject).await?.is_some();
-            let level = if loses_level { registry.compatibility("").await? } else { plan.state.level() };
-            return registry.incompatibilities(&subject, definition, level).await;
-        }
-        _ => {}
-    }
-    Ok(Vec::new())
-}
-
-fn plan_diagnostic(
-    compared: Result<Vec<String>, Error>,
-    planned: &SchemaModel,
-    definition: &SchemaDefinition,
-) -> Option<Diagnostic> {
-    let name = object_name(planned);
-    let diagnostic = match compared {
-        Ok(problems) if problems.is_empty() => return None,
-        Ok(problems) => Diagnostic::error(format!("The schema is incompatible with {name}"), problems.join("\n")),
-        Err(Error::Registry(RegistryError { error_code: RegistryError::INVALID_SCHEMA, message }))
-            if definition.references.is_empty() =>
-        {
-            invalid_attribute("schema", message)
-        }
-        // The same apply may add what is missing: a reference, an ACL, or the registry itself.
-        Err(error) => Diagnostic::warning(format!("The schema of {name} could not be checked"), error.to_string()),
-    };
-    Some(diagnostic.at(AttributePath::root("schema")))
-}
-
-fn object_name(model: &SchemaModel) -> String {
-    format!("subject {:?}", model.subject.text())
 }
 
 fn protection_error(prior: &SchemaModel) -> Option<Diagnostic> {

@@ -28,7 +28,8 @@ model! {
 pub(super) fn schema() -> Schema {
     Schema::new(
         "A subject of the cluster's schema registry. A changed schema becomes a new version, and earlier versions stay. The \
-         plan fails if the change is incompatible. A subject that exists already is taken over.",
+         plan fails if the change is incompatible. A subject that exists already is taken over. The plan warns if the schema is \
+         not the subject's latest version.",
         vec![
             Attribute::required("subject", Type::String, "Name of the subject, such as `orders-value`. A change replaces the subject.").replaces(),
             Attribute::optional("type", Type::String, "`AVRO`, `JSON` or `PROTOBUF`. Default `AVRO`.").default("AVRO"),
@@ -43,7 +44,8 @@ pub(super) fn schema() -> Schema {
             Attribute::optional(
                 "compatibility",
                 Type::String,
-                "`BACKWARD`, `FORWARD` or `FULL`, each also with `_TRANSITIVE`, or `NONE`. Default: the registry's level.",
+                "`BACKWARD`, `FORWARD` or `FULL`, each also with `_TRANSITIVE`, or `NONE`. Default: the registry's level, or \
+                 the level that the subject had when it was taken over, which Terraform then leaves alone.",
             ),
             Attribute::optional(
                 "deletion_protection",

@@ -13,7 +13,7 @@ use lockgate_schema::{
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::{Admin, Error, Result};
 pub use lockgate_common::names::REGISTRY_MEDIA_TYPE as MEDIA_TYPE;
@@ -28,6 +28,7 @@ pub struct RegistryError {
 }
 
 impl RegistryError {
+    pub const INCOMPATIBLE: u32 = 409;
     pub const INVALID_SCHEMA: u32 = 42201;
     /// The broker's registry is not enabled.
     pub const OFF: u32 = 501;
@@ -174,10 +175,33 @@ impl Registry {
         Ok(config.and_then(|config| config["compatibilityLevel"].as_str()?.parse().ok()))
     }
 
-    /// Without a level, the subject's config is removed.
+    /// Without a level, the subject's own is removed. Its other settings stay.
     pub async fn set_compatibility(&self, subject: &str, level: Option<CompatibilityLevel>) -> Result<()> {
-        let (method, body) = level.map_or(("DELETE", None), |level| ("PUT", Some(json!({"compatibility": level}))));
-        optional(self.call::<Value>(method, &path("/config", subject)?, body).await).map(drop)
+        let path = path("/config", subject)?;
+        let config = match level {
+            Some(level) => json!({"compatibility": level}),
+            // The API removes only whole configs, and returns the removed one.
+            None => {
+                let mut others: Map<_, _> = optional(self.call("DELETE", &path, None).await)?.unwrap_or_default();
+                others.remove("compatibilityLevel");
+                if others.is_empty() {
+                    return Ok(());
+                }
+                others.into()
+            }
+        };
+        self.call::<Value>("PUT", &path, Some(config)).await.map(drop)
+    }
+
+    /// A warning if a version is not the latest one of its subject.
+    pub async fn older_version_warning(&self, subject: &str, version: i32) -> Result<Option<String>> {
+        let latest = optional(self.versions(subject, false).await)?.and_then(|versions| versions.into_iter().max());
+        Ok(latest.filter(|latest| *latest > version).map(|latest| {
+            format!(
+                "The schema is an older version of {subject}: it is version {version}, and the latest version stays {latest}. \
+                 Clients that use the latest version do not get it. To go back to it, delete the later versions."
+            )
+        }))
     }
 
     /// Lets Lockgate write to a topic that another registry has written. Returns the numbers of `subjects` and `versions`.

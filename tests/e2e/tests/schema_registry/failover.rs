@@ -11,6 +11,7 @@ use lockgate_harness::{longer, until};
 use rand::prelude::*;
 
 use super::fixture::{Fixture, TIMEOUT, record_schema};
+use super::topic::assert_topic_is_protected;
 
 /// Ids and names of acknowledged schemas.
 type Acknowledged = Mutex<Vec<(i64, String)>>;
@@ -49,7 +50,7 @@ fn two_schemas_never_get_one_id() -> Result<()> {
             ensure!(by_id.get(&Some(*id)).is_some_and(|text| **text == record_schema(name)), "{name} has lost id {id}");
         }
     }
-    Ok(())
+    assert_topic_is_protected(&fixture)
 }
 
 fn fail(fixture: &mut Fixture, seed: u64, acknowledged: &Acknowledged) -> Result<()> {

@@ -59,6 +59,52 @@ fn schemas_are_planned_changed_exported_and_deleted() -> Result<()> {
     terraform.apply()?;
     terraform.run(&["destroy", "-auto-approve"])?.succeeded()?;
     assert_eq!(admin.get("/subjects")?, json!([]));
+
+    existing_subject(&fixture, &terraform)
+}
+
+/// Takes over a subject that has a level, goes back to an older version, and replaces and destroys it with incompatible schemas.
+fn existing_subject(fixture: &Fixture, terraform: &Terraform) -> Result<()> {
+    let admin = fixture.admin(0)?;
+    let configure = |kind: &str, more: &str| {
+        let attributes =
+            format!("subject = \"count\"\nschema = jsonencode(\"{kind}\")\ndeletion_protection = false\n{more}");
+        terraform.write("main.tf", &format!("resource \"lockgate_schema\" \"count\" {{\n{attributes}\n}}"))
+    };
+    admin.send("POST /subjects/count/versions", &json!({"schema": "\"int\""}))?;
+    admin.send("PUT /config/count", &json!({"compatibility": "FULL", "normalize": true}))?;
+    configure("long", "")?;
+    terraform.run(&["plan"])?.refused(1, "compatibility level: FULL")?;
+    configure("long", "compatibility = \"BACKWARD\"")?;
+    terraform
+        .plans("1 to add, 0 to change, 0 to destroy")?
+        .includes("level FULL, which the apply changes to BACKWARD")?;
+    configure("int", "")?;
+    terraform.apply()?;
+    terraform.plans_nothing()?;
+    assert_eq!(admin.get("/config/count")?["compatibilityLevel"], "FULL");
+
+    configure("long", "compatibility = \"BACKWARD\"")?;
+    assert!(!terraform.apply()?.flat().contains("older version"));
+    configure("int", "")?;
+    let warning = "it is version 1, and the latest version stays 2";
+    terraform.apply()?.includes(warning)?;
+    terraform.run(&["plan", "-detailed-exitcode"])?.succeeded()?.includes(warning)?;
+    assert_eq!(admin.get("/config/count")?, json!({"normalize": true}));
+    terraform.write("count.avsc", "\"int\"")?;
+    for command in ["check", "register"] {
+        let output =
+            fixture.command()?.args(["schema", command, "count"]).arg(terraform.path().join("count.avsc")).output()?;
+        assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains(warning), "{output:?}");
+    }
+
+    configure("string", "")?;
+    terraform.run(&["plan"])?.refused(1, "-replace=ADDRESS")?;
+    terraform.run(&["apply", "-auto-approve", "-replace=lockgate_schema.count"])?.succeeded()?;
+    assert_eq!(admin.get("/subjects/count/versions")?, json!([3]));
+    configure("boolean", "")?;
+    terraform.run(&["destroy", "-auto-approve"])?.succeeded()?;
+    assert_eq!(admin.get("/subjects")?, json!([]));
     Ok(())
 }
 
@@ -75,6 +121,7 @@ fn export(fixture: &Fixture) -> Result<()> {
     terraform.remove("main.tf")?;
     stdout_of(export.arg(terraform.path()))?;
     assert_eq!(std::fs::read(folder.path().join("schemas.tf"))?, std::fs::read(terraform.path().join("schemas.tf"))?);
+    assert!(!std::fs::read_to_string(terraform.path().join("imports.tf"))?.contains("_schemas"));
     terraform.run(&["fmt", "-check"])?.succeeded()?;
-    terraform.apply()?.includes("3 imported, 0 added, 0 changed, 0 destroyed")
+    terraform.apply()?.includes("2 imported, 0 added, 0 changed, 0 destroyed")
 }

@@ -1,10 +1,18 @@
-//! A topic `_schemas` that another registry has written.
+//! The topic `_schemas`: one that another registry has written, and its protection.
 
 use std::io::Write;
 use std::time::Instant;
 
 use anyhow::Result;
+use kafka_protocol::messages::alter_configs_request::AlterConfigsResource;
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kafka_protocol::messages::{
+    AlterConfigsRequest, CreatePartitionsRequest, DeleteRecordsRequest, DeleteTopicsRequest, TopicName,
+};
 use lockgate_harness::until;
+use lockgate_harness::wire::Connection;
 use serde_json::json;
 
 use super::fixture::{Fixture, TIMEOUT, assert_fails, record_schema};
@@ -41,9 +49,58 @@ fn topic_of_another_registry_is_read_only_until_it_is_taken_over() -> Result<()>
 
     write_versions(&fixture, [("late".to_owned(), 1, 44, record_schema("Late"))])?;
     assert_fails(admin.register("newest", "Newest"), "Another registry has written");
+    assert_topic_is_protected(&fixture)?;
+
+    restart_with_registry(&mut fixture, false)?;
     fixture.lockgate("topic delete _schemas --yes")?;
+    restart_with_registry(&mut fixture, true)?;
     assert_eq!(admin.get("/subjects")?, json!([]));
-    Ok(())
+    assert_eq!(admin.register("after", "After")?, 45, "the ids of the deleted topic are not used again");
+    assert_topic_is_protected(&fixture)
+}
+
+fn restart_with_registry(fixture: &mut Fixture, enabled: bool) -> Result<()> {
+    let broker = &mut fixture.cluster.brokers[0];
+    let setting = |enabled| format!("[schema_registry]\nenabled = {enabled}");
+    let config = std::fs::read_to_string(broker.config_path())?.replace(&setting(!enabled), &setting(enabled));
+    broker.stop()?;
+    std::fs::write(broker.config_path(), config)?;
+    broker.start_again().map(drop)
+}
+
+/// Asks each broker for each change that would lose schemas.
+pub(super) fn assert_topic_is_protected(fixture: &Fixture) -> Result<()> {
+    const POLICY_VIOLATION: i16 = 44;
+    const TOPIC: i8 = 2;
+    let name = || TopicName("_schemas".into());
+    for broker in &fixture.cluster.brokers {
+        let mut connection = Connection::plain(broker.plaintext_address())?;
+        let topic = DeleteTopicState::default().with_name(Some(name()));
+        let deleted = connection.call(&DeleteTopicsRequest::default().with_topics(vec![topic]), 6)?.responses.remove(0);
+        let topic = CreatePartitionsTopic::default().with_name(name()).with_count(2).with_assignments(None);
+        let grown = connection.call(&CreatePartitionsRequest::default().with_topics(vec![topic]), 3)?.results.remove(0);
+        // Without configs, the topic would get the default policy.
+        let topic = AlterConfigsResource::default().with_resource_type(TOPIC).with_resource_name(name().0);
+        let reset =
+            connection.call(&AlterConfigsRequest::default().with_resources(vec![topic]), 2)?.responses.remove(0);
+        for (code, message) in [
+            (deleted.error_code, deleted.error_message),
+            (grown.error_code, grown.error_message),
+            (reset.error_code, reset.error_message),
+        ] {
+            assert_eq!(code, POLICY_VIOLATION, "{message:?}");
+            assert!(message.is_some_and(|message| message.contains("schema_registry.enabled = false")));
+        }
+        let partition = DeleteRecordsPartition::default().with_offset(-1);
+        let topic = DeleteRecordsTopic::default().with_name(name()).with_partitions(vec![partition]);
+        let emptied = connection.call(&DeleteRecordsRequest::default().with_topics(vec![topic]), 2)?;
+        assert_eq!(emptied.topics[0].partitions[0].error_code, POLICY_VIOLATION);
+    }
+    for policy in ["delete", "compact,delete"] {
+        assert_fails(fixture.lockgate(&format!("config set --topic _schemas cleanup.policy={policy}")), "on purpose");
+    }
+    assert_fails(fixture.lockgate("topic delete _schemas --yes"), "on purpose");
+    fixture.lockgate("config set --topic _schemas segment.ms=3600000").map(drop)
 }
 
 #[test]

@@ -1,0 +1,163 @@
+//! Checks a planned `lockgate_schema` against its subject.
+
+use lockgate_client::Error;
+use lockgate_client::registry::{Registry, RegistryError, SchemaDefinition};
+use lockgate_schema::{Budget, CompatibilityLevel, Schema};
+use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, ResourcePlan};
+
+use super::invalid_attribute;
+use super::schema_model::{SchemaModel, version_number};
+use super::schema_run::RunKind;
+use crate::session::ClusterConnection;
+
+const HOW_TO_REPLACE: &str = "To start the subject again with this schema, apply deletion_protection = false with the previous \
+                              schema, and then run terraform apply -replace=ADDRESS.";
+
+enum Finding {
+    /// The subject has the schema. With a warning if it also has later ones.
+    Stored(Option<String>),
+    /// Why a new version would be refused.
+    New(Vec<String>),
+}
+
+pub(super) fn object_name(model: &SchemaModel) -> String {
+    format!("subject {:?}", model.subject.text())
+}
+
+/// Terraform accepts the prior text in place of the configured one, and then shows no difference.
+pub(super) fn keep_version(plan: &mut ResourcePlan<SchemaModel>) {
+    if let Some(SchemaModel { schema, schema_id, version, .. }) = plan.prior.clone() {
+        plan.state = SchemaModel { schema, schema_id, version, ..plan.state.clone() };
+    }
+}
+
+/// What can be found without a registry.
+pub(super) fn syntax_error(plan: &ResourcePlan<SchemaModel>, definition: &SchemaDefinition) -> Option<Diagnostic> {
+    if !definition.references.is_empty() {
+        return None;
+    }
+    let error = Schema::parse(definition.schema_type, &definition.schema, &[], &Budget::for_request()).err()?;
+    unless_destroyed(plan, invalid_attribute("schema", format!("As {}: {error}.", definition.schema_type.name())))
+}
+
+/// Terraform plans an update before it destroys a resource, and applies nothing of that plan.
+fn unless_destroyed(plan: &ResourcePlan<SchemaModel>, error: Diagnostic) -> Option<Diagnostic> {
+    (plan.is_create() || RunKind::of_terraform() != RunKind::Destroy).then_some(error)
+}
+
+/// The refresh has reported if the registry cannot be asked.
+pub(super) async fn check_unchanged(connection: &ClusterConnection, state: &SchemaModel) -> Option<Diagnostic> {
+    let (registry, version) = (connection.admin.schema_registry().ok()?, version_number(&state.version)?);
+    let detail = registry.older_version_warning(state.subject.text(), version).await.ok()??;
+    Some(older_version_warning(state, detail))
+}
+
+/// `is_replacement`: the subject is deleted before the schema is registered.
+pub(super) async fn check_change(
+    connection: &ClusterConnection,
+    plan: &mut ResourcePlan<SchemaModel>,
+    definition: &SchemaDefinition,
+    is_replacement: bool,
+) -> Diagnostics {
+    let name = object_name(&plan.state);
+    let finding = compare(connection, plan, definition, is_replacement).await;
+    // A stored version is not checked again.
+    let is_stored = matches!(finding, Ok(Finding::Stored(_)));
+    if let Some(error) = (!is_stored).then(|| syntax_error(plan, definition)).flatten() {
+        return error.into();
+    }
+    let diagnostic = match finding {
+        Ok(Finding::Stored(warning)) => warning.map(|detail| older_version_warning(&plan.state, detail)),
+        Ok(Finding::New(problems)) if problems.is_empty() => None,
+        Ok(Finding::New(problems)) => incompatibility(plan, &problems.join("\n")),
+        Err(Error::Registry(RegistryError { error_code: RegistryError::INVALID_SCHEMA, message }))
+            if definition.references.is_empty() =>
+        {
+            match is_replaced(plan) {
+                // The plan of the new subject follows, and fails if the fault is in this schema.
+                true => None,
+                false => unless_destroyed(plan, invalid_attribute("schema", message)),
+            }
+        }
+        // The same apply may add what is missing: a reference, an ACL, or the registry itself.
+        Err(error) => {
+            Some(Diagnostic::warning(format!("The schema of {name} could not be checked"), error.to_string()))
+        }
+    };
+    let mut diagnostics: Diagnostics = diagnostic.map(|diagnostic| diagnostic.at(AttributePath::root("schema"))).into();
+    if plan.is_create() && !is_replacement {
+        diagnostics.extend(level_warning(connection, &plan.state).await.into());
+    }
+    diagnostics
+}
+
+async fn compare(
+    connection: &ClusterConnection,
+    plan: &mut ResourcePlan<SchemaModel>,
+    definition: &SchemaDefinition,
+    is_replacement: bool,
+) -> Result<Finding, Error> {
+    let Some(subject) = plan.state.subject.known().cloned() else { return Ok(Finding::New(Vec::new())) };
+    let registry = connection.admin.schema_registry()?;
+    let level = match registry.look_up(&subject, definition).await? {
+        Some(_) if is_replacement => return Ok(Finding::Stored(None)),
+        Some(known) => {
+            if plan.prior.as_ref().is_some_and(|prior| prior.version == known.version.into()) {
+                keep_version(plan);
+            }
+            return registry.older_version_warning(&subject, known.version).await.map(Finding::Stored);
+        }
+        None if is_replacement => Some(CompatibilityLevel::None),
+        None if plan.state.compatibility.is_unknown() => return Ok(Finding::New(Vec::new())),
+        None => planned_level(&registry, plan.prior.as_ref(), &plan.state).await?,
+    };
+    registry.incompatibilities(&subject, definition, level).await.map(Finding::New)
+}
+
+/// The level that applies after a change. `None` if the present one stays.
+pub(super) async fn planned_level(
+    registry: &Registry,
+    prior: Option<&SchemaModel>,
+    planned: &SchemaModel,
+) -> Result<Option<CompatibilityLevel>, Error> {
+    match planned.level() {
+        None if prior.and_then(SchemaModel::level).is_some() => registry.compatibility("").await,
+        level => Ok(level),
+    }
+}
+
+/// Whether this may be the update that Terraform plans before it turns to `-replace`.
+fn is_replaced(plan: &ResourcePlan<SchemaModel>) -> bool {
+    plan.prior.as_ref().is_some_and(|prior| !prior.deletion_protection.is_true())
+        && RunKind::of_terraform() == RunKind::Replace
+}
+
+fn incompatibility(plan: &ResourcePlan<SchemaModel>, problems: &str) -> Option<Diagnostic> {
+    let summary = format!("The schema is incompatible with {}", object_name(&plan.state));
+    if is_replaced(plan) {
+        let detail = format!("{problems}\n\nA replacement deletes the earlier versions. An update in place will fail.");
+        return Some(Diagnostic::warning(summary, detail));
+    }
+    let detail = if plan.is_create() { problems.to_owned() } else { format!("{problems}\n\n{HOW_TO_REPLACE}") };
+    unless_destroyed(plan, Diagnostic::error(summary, detail))
+}
+
+fn older_version_warning(state: &SchemaModel, detail: String) -> Diagnostic {
+    Diagnostic::warning(format!("The schema is an older version of {}", object_name(state)), detail)
+        .at(AttributePath::root("schema"))
+}
+
+/// The plan of a new resource does not show that an existing subject gets another level.
+async fn level_warning(connection: &ClusterConnection, planned: &SchemaModel) -> Option<Diagnostic> {
+    let (subject, level) = (planned.subject.known()?, planned.level()?);
+    let present = connection.admin.schema_registry().ok()?.compatibility(subject).await.ok()??;
+    (present != level).then(|| {
+        let detail = format!(
+            "The subject has the level {}, which the apply changes to {}. To keep it, remove the attribute compatibility.",
+            present.name(),
+            level.name()
+        );
+        Diagnostic::warning(format!("The compatibility level of {} changes", object_name(planned)), detail)
+            .at(AttributePath::root("compatibility"))
+    })
+}
