@@ -73,3 +73,43 @@ impl RecordSchemas {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use lockgate_auth::audit::AuditLog;
+    use lockgate_auth::{Authorizer, Principal, Session};
+    use lockgate_common::clock::SystemClock;
+    use lockgate_registry::{RegistryRecord, RegistryState};
+    use lockgate_schema::MAX_SCHEMA_BYTES;
+    use serde_json::json;
+
+    use super::*;
+
+    /// With JSON schemas of these sizes, whose ids count from 1.
+    fn with_schemas(sizes: impl Iterator<Item = usize>) -> RecordSchemas {
+        let mut state = RegistryState::default();
+        for (id, bytes) in (1..).zip(sizes) {
+            let key = json!({"keytype": "SCHEMA", "subject": "a", "version": id}).to_string();
+            let schema = format!("{{{}}}", " ".repeat(bytes));
+            let value = format!(r#"{{"id":{id},"schemaType":"JSON","schema":"{schema}"}}"#);
+            state.apply(RegistryRecord::decode(key.as_bytes(), Some(value.as_bytes())).expect("valid").expect("known"));
+        }
+        let authorizer = Authorizer::new(&["User:root".to_owned()], Arc::new(AuditLog::new(Arc::new(SystemClock))));
+        let session =
+            Session { principal: Principal::user("root"), host: Ipv4Addr::LOCALHOST.into(), listener: "test".into() };
+        RecordSchemas::new(Arc::new(state.into()), authorizer.access(Arc::new(session), Arc::default()))
+    }
+
+    #[tokio::test]
+    async fn all_stored_schemas_load_and_only_some_are_kept() {
+        let mut schemas = with_schemas(std::iter::repeat_n(1 << 20, 16).chain([MAX_SCHEMA_BYTES; 2]));
+        for id in 1..=18 {
+            assert!(schemas.get(SchemaId::Id(id), "a").await.is_some(), "schema {id}");
+            assert!(schemas.parsed.len() < 16);
+            assert_eq!(schemas.large.as_ref().map(|(id, ..)| *id), (id > 16).then_some(SchemaId::Id(id)));
+        }
+        assert!(schemas.get(SchemaId::Id(19), "a").await.is_none());
+    }
+}

@@ -184,6 +184,13 @@ impl Replica {
     }
 }
 
+#[cfg(test)]
+impl From<RegistryState> for Replica {
+    fn from(state: RegistryState) -> Self {
+        Self { content: RwLock::new(Arc::new((state, Position::default()))), ..Self::default() }
+    }
+}
+
 fn decode(record: &Record) -> Option<RegistryRecord> {
     let decoded = RegistryRecord::decode(record.key.as_deref().unwrap_or_default(), record.value.as_deref());
     decoded

@@ -320,6 +320,23 @@ fn stored_versions_are_not_checked_again_and_can_evolve() {
 }
 
 #[test]
+fn producers_find_versions_that_were_stored_without_their_options() {
+    let protobuf = |text: &str| json!({"schemaType": "PROTOBUF", "schema": text});
+    let text = |options: &str| format!("syntax = 'proto3'; message M {{ int32 small = 1 {options}; }}");
+    let options = "[(confluent.field_meta) = { params: [{ key: 'connect.type', value: 'int8' }] }]";
+    let mut registry = Registry::default();
+    registry.store("a", 1, 1, &protobuf(&text("")));
+    registry.store("b", 1, 2, &protobuf(&text(options)));
+    let serialized = registry.send("GET /schemas/ids/2?format=serialized", &Value::Null);
+    let serialized = protobuf(serialized["schema"].as_str().expect("base64"));
+    registry.expect(json!([
+        ["POST /subjects/a", serialized, {"id": 1}],
+        ["POST /subjects/a/versions", serialized, {"version": 2}],
+        ["POST /subjects/a", serialized, {"version": 2}]
+    ]));
+}
+
+#[test]
 fn stored_versions_are_found_and_loaded_beyond_the_budget() {
     let no_budget = || Work::new(Budget::with_limits(0, 0), false);
     let mut registry = Registry::default();

@@ -56,8 +56,8 @@ impl NewSchema {
     }
 }
 
-fn normalized_hash(schema: &Schema) -> [u8; 16] {
-    guid_of(schema.normalized(), &[], "")
+fn hash(normalized: &str) -> [u8; 16] {
+    guid_of(normalized, &[], "")
 }
 
 /// A text without the differences that need no parser of schemas.
@@ -124,7 +124,7 @@ impl Handler<'_> {
             references.sort();
         }
         let stored = StoredSchema::new(sent.kind, text, references, sent.annotations.clone());
-        stored.normalized_hash.get_or_init(|| Some(normalized_hash(&parsed)));
+        stored.normalized_hash.get_or_init(|| Some(hash(parsed.normalized())));
         Ok((NewSchema { stored: Arc::new(stored), ..*new }, parsed))
     }
 
@@ -133,14 +133,27 @@ impl Handler<'_> {
         let known = &entry.value.schema;
         let has_text = || {
             if known.normalized_hash.get().is_none() && !self.work.has_ended() {
-                let hash = self.state.parse(entry, self.work).ok().map(|schema| normalized_hash(&schema));
-                if hash.is_some() || !self.work.has_ended() {
-                    known.normalized_hash.get_or_init(|| hash);
+                let found = self.state.parse(entry, self.work).ok().map(|schema| hash(schema.normalized()));
+                if found.is_some() || !self.work.has_ended() {
+                    known.normalized_hash.get_or_init(|| found);
                 }
             }
             known.normalized_hash.get() == new.stored.normalized_hash.get()
         };
         *known == new.stored || new.matches(known) && has_text()
+    }
+
+    /// Release 0.1.0 has stored some Protobuf schemas without Confluent's options. Their producers still have to find them.
+    /// A [`search`](Self::search) comes first, and has hashed the versions.
+    pub(super) fn find_without_options(
+        &self,
+        subject: &str,
+        (new, parsed): (&NewSchema, &Schema),
+        with_deleted: bool,
+    ) -> Option<Entry<'_>> {
+        let wanted = Some(hash(parsed.normalized_without_meta()?));
+        let has_text = |known: &StoredSchema| new.matches(known) && known.normalized_hash.get() == Some(&wanted);
+        self.state.versions(subject, with_deleted).rfind(|entry| has_text(&entry.value.schema))
     }
 
     /// Finds a stored version also if its text would be refused today.

@@ -40,7 +40,9 @@ impl Handler<'_> {
         let found = self.find_version(subject, None, deleted).and_then(|_| {
             match self.search(subject, &self.new_schema(subject)?.at_any_place(), deleted)? {
                 Search::Found(entry) => Ok(entry),
-                Search::Missing(..) => Err(ApiError::no_schema()),
+                Search::Missing(new, parsed) => {
+                    self.find_without_options(subject, (&new, &parsed), deleted).ok_or_else(ApiError::no_schema)
+                }
             }
         });
         self.formatted(self.readable(subject, found)?).map(Into::into)

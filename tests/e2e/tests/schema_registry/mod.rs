@@ -7,3 +7,4 @@ mod page;
 mod serializers;
 mod terraform;
 mod topic;
+mod work;
