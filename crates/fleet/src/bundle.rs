@@ -14,6 +14,15 @@ const FOLDER: &str = "lockgate-support";
 const REPLACED: &str = "(secret)";
 /// Words in names of settings whose values are secret, unless they name a file.
 const SECRET_NAMES: [&str; 5] = ["password", "passphrase", "secret", "token", "credential"];
+/// Settings of a unit whose values are secret.
+const SECRET_DIRECTIVES: [&str; 3] = ["Environment", "SetCredential", "SetCredentialEncrypted"];
+/// Messages of systemd that go on with the text of a variable.
+const QUOTING_MESSAGES: [&str; 4] = [
+    "invalid environment assignment",
+    "Invalid environment assignment",
+    "Invalid syntax, ignoring",
+    "invalid UTF-8 value",
+];
 
 type Files = Vec<(String, Vec<u8>)>;
 
@@ -33,8 +42,13 @@ pub(crate) async fn collect<'a>(run: &Run<'a>) -> Result<Vec<u8>, FleetError> {
 
 async fn host_files(member: &Member) -> crate::host::HostResult<Files> {
     let mut files = member.host.report().await?;
-    for (_, content) in files.iter_mut().filter(|(name, _)| name == "unit.txt") {
-        *content = without_environment(&String::from_utf8_lossy(content)).into_bytes();
+    for (name, content) in &mut files {
+        let clean = match name.as_str() {
+            "unit.txt" => without_environment,
+            "log.txt" => without_ignored_assignments,
+            _ => continue,
+        };
+        *content = clean(&String::from_utf8_lossy(content)).into_bytes();
     }
     if let Some(config) = member.host.inspect().await?.config {
         files.push(("lockgate.toml".to_owned(), without_secrets(&config).into_bytes()));
@@ -42,15 +56,46 @@ async fn host_files(member: &Member) -> crate::host::HostResult<Files> {
     Ok(files)
 }
 
-/// Keeps the names of variables that a unit sets.
+/// Keeps the name of the first variable or credential that a line of a unit sets, also in comments.
 fn without_environment(unit: &str) -> String {
-    let replace = |line: &str| match line.trim_start().strip_prefix("Environment=") {
-        Some(variable) => {
-            format!("Environment={}={REPLACED}\n", variable.split('=').next().unwrap_or_default().trim_matches('"'))
+    let (mut shown, mut is_continued) = (String::new(), false);
+    for line in unit.lines() {
+        let ends_open = line.trim_end().ends_with('\\');
+        if is_continued {
+            // systemd skips comments between the lines of a value.
+            is_continued = ends_open || line.trim_start().starts_with(['#', ';']);
+            continue;
         }
-        None => format!("{line}\n"),
-    };
-    unit.lines().map(replace).collect()
+        let is_secret = |key: &str| SECRET_DIRECTIVES.contains(&key.trim_matches(['#', ';', ' ', '\t']));
+        match line.split_once('=').filter(|(key, _)| is_secret(key)) {
+            Some((key, value)) => {
+                let name = value.split_once(['=', ':']).map_or("", |(name, _)| name.trim_matches(['"', '\'', ' ']));
+                shown.extend([key, "=", name, "=", REPLACED]);
+                is_continued = ends_open;
+            }
+            None => shown.push_str(line),
+        }
+        shown.push('\n');
+    }
+    shown
+}
+
+/// systemd logs the variables that it cannot read, with their values. `journalctl` indents further lines of a message.
+fn without_ignored_assignments(log: &str) -> String {
+    let (mut shown, mut is_continued) = (String::new(), false);
+    for line in log.lines() {
+        if is_continued && line.starts_with(' ') {
+            continue;
+        }
+        let end = QUOTING_MESSAGES.iter().find_map(|message| Some(line.find(message)? + message.len()));
+        is_continued = end.is_some();
+        match end {
+            Some(end) => shown.extend([&line[..end], " ", REPLACED]),
+            None => shown.push_str(line),
+        }
+        shown.push('\n');
+    }
+    shown
 }
 
 fn without_secrets(config: &str) -> String {
@@ -68,7 +113,7 @@ fn replace_secrets(name: &str, value: &mut Value) {
     match value {
         Value::Table(table) => table.iter_mut().for_each(|(name, value)| replace_secrets(name, value)),
         Value::Array(items) => items.iter_mut().for_each(|item| replace_secrets(name, item)),
-        Value::String(text) if is_secret => *text = REPLACED.to_owned(),
+        Value::String(text) if is_secret || text.contains("PRIVATE KEY-----") => *text = REPLACED.to_owned(),
         Value::String(text) => *text = without_login(text),
         _ => {}
     }
@@ -117,6 +162,22 @@ mod tests {
     fn without_environment_keeps_names() {
         let unit = "[Service]\nEnvironment=\"KEY=hunter2\"\nRestart=always\n";
         assert_eq!(without_environment(unit), "[Service]\nEnvironment=KEY=(secret)\nRestart=always\n");
+    }
+
+    #[test]
+    fn without_environment_removes_all_lines_of_a_value() {
+        let unit = "Environment = \"KEY=one \\\n# a comment\nhunter2 \\\nhunter2\"\n#Environment=OLD=hunter2\n\
+                    SetCredential=key:hunter2\nEnvironment=hunter2\nEnvironmentFile=/a\n";
+        let expected = "Environment =KEY=(secret)\n#Environment=OLD=(secret)\nSetCredential=key=(secret)\n\
+                        Environment==(secret)\nEnvironmentFile=/a\n";
+        assert_eq!(without_environment(unit), expected);
+    }
+
+    #[test]
+    fn without_ignored_assignments_keeps_other_messages() {
+        let log = "1 systemd[1]: Ignoring invalid environment assignment 'export KEY=hunter2\n    hunter2': /a\n2 ready\n    id=1\n";
+        let expected = "1 systemd[1]: Ignoring invalid environment assignment (secret)\n2 ready\n    id=1\n";
+        assert_eq!(without_ignored_assignments(log), expected);
     }
 
     #[test]

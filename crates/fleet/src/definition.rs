@@ -84,9 +84,8 @@ impl FleetDefinition {
     /// Reads `fleet.toml`. Relative paths in it start at its folder, and `~` is the home folder.
     pub fn load(file: &Path) -> Result<Self, FleetError> {
         let refuse = |problem: String| FleetError::Definition(vec![format!("{}{problem}", file.display())]);
-        let text = std::fs::read_to_string(file).map_err(|error| refuse(format!(" cannot be read: {error}")))?;
-        let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
-        let mut definition: Self = toml::from_str(text).map_err(|error| {
+        let text = lockgate_common::text::read(file).map_err(|error| refuse(format!(" cannot be read: {error}")))?;
+        let mut definition: Self = toml::from_str(&text).map_err(|error| {
             let line = error.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
             refuse(format!(" line {line}: {}", error.message().replace('\n', ", ")))
         })?;
@@ -158,6 +157,12 @@ impl HostDefinition {
 /// `host:port`, with brackets around IPv6 addresses.
 pub(crate) fn with_port(host: &str, port: u16) -> String {
     if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// Host and port of `host:port`, without brackets.
+pub(crate) fn split_port(address: &str) -> Option<(&str, u16)> {
+    let (host, port) = address.rsplit_once(':')?;
+    Some((host.trim_matches(['[', ']']), port.parse().ok()?))
 }
 
 /// Replaces a leading `~`.

@@ -7,7 +7,7 @@ use lockgate_ssh::Secret;
 /// Values may be in quotes. Problems name the line, and never its content.
 pub(crate) fn parse(text: &str) -> Result<BTreeMap<String, Secret>, Vec<String>> {
     let (mut variables, mut problems) = (BTreeMap::new(), Vec::new());
-    for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+    for (index, line) in text.lines().enumerate() {
         let line = line.trim();
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;

@@ -1,13 +1,14 @@
 //! The files of a host: the same bytes as the Ansible role `broker` writes for the same settings.
 
 use std::collections::BTreeMap;
+use std::net::Ipv6Addr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use lockgate_ssh::Secret;
 use toml::{Table, Value};
 
-use crate::definition::{DEFAULT_DATA, FleetDefinition, with_port};
+use crate::definition::{DEFAULT_DATA, FleetDefinition, split_port, with_port};
 use crate::payload::sha256;
 
 pub(crate) const CONFIG: &str = "/etc/lockgate/lockgate.toml";
@@ -80,6 +81,10 @@ pub(crate) struct HostFiles {
     pub config: Table,
     /// With [`CONFIG`] as the first one.
     pub files: Vec<HostFile>,
+    /// Name or address at which clients reach the broker.
+    pub advertised: String,
+    /// That is the host of the SSH address, because the definition names no other.
+    pub advertises_ssh_host: bool,
 }
 
 /// What the files of all hosts have in common.
@@ -103,7 +108,8 @@ impl HostFiles {
             let content = format!("[Service]\nReadWritePaths={}\n", definition.data().display());
             files.push(HostFile::public(DATA_DROP_IN, &content));
         }
-        Self { config, files }
+        let host = &definition.hosts[name];
+        Self { config, files, advertised: host.advertised_host(name), advertises_ssh_host: host.advertised.is_none() }
     }
 }
 
@@ -120,13 +126,14 @@ fn environment_text(variables: &BTreeMap<String, Secret>) -> Option<Secret> {
 fn config_text(definition: &FleetDefinition, name: &str, has_token: bool) -> String {
     let host = &definition.hosts[name];
     let advertised = host.advertised_host(name);
+    let all_addresses = if advertised.parse::<Ipv6Addr>().is_ok() { "::" } else { "0.0.0.0" };
     let mut settings = Vec::new();
     let mut set = |name: &str, value: Value| settings.push((name.to_owned(), value));
     if definition.cluster.is_none() {
         set("data", definition.data().to_string_lossy().into_owned().into());
     }
     if has_token {
-        set("http.bind", format!("0.0.0.0:{}", definition.http_port()).into());
+        set("http.bind", with_port(all_addresses, definition.http_port()).into());
         set("http.tls", true.into());
         set("http.token_file", METRICS_TOKEN.into());
     } else {
@@ -134,14 +141,14 @@ fn config_text(definition: &FleetDefinition, name: &str, has_token: bool) -> Str
     }
     if let Some(url) = &definition.cluster {
         set("cluster.url", url.as_str().into());
-        set("cluster.bind", format!("0.0.0.0:{}", definition.peer_port()).into());
+        set("cluster.bind", with_port(all_addresses, definition.peer_port()).into());
         set("cluster.advertised", with_port(&advertised, definition.peer_port()).into());
         set("cluster.zone", host.zone.clone().unwrap_or_default().into());
     }
     let mut listeners = Vec::new();
     let mut clients = vec![
         ("name".to_owned(), CLIENTS.into()),
-        ("bind".to_owned(), format!("0.0.0.0:{}", definition.port()).into()),
+        ("bind".to_owned(), with_port(all_addresses, definition.port()).into()),
         ("advertised".to_owned(), with_port(&advertised, definition.port()).into()),
         ("protocol".to_owned(), "SASL_SSL".into()),
     ];
@@ -181,6 +188,18 @@ pub(crate) fn conflict(definition: &FleetDefinition) -> Option<String> {
 /// Whether this is the listener that every broker has.
 pub(crate) fn is_clients(listener: &Table) -> bool {
     listener.get("name").and_then(Value::as_str) == Some(CLIENTS)
+}
+
+/// The host that the listener of every broker advertises.
+pub(crate) fn advertised_host(config: &Table) -> Option<&str> {
+    let mut listeners = config.get("listeners")?.as_array()?.iter().filter_map(Value::as_table);
+    let advertised = listeners.find(|listener| is_clients(listener))?.get("advertised")?.as_str()?;
+    split_port(advertised).map(|(host, _)| host)
+}
+
+/// A setting whose value is text.
+pub(crate) fn setting<'a>(config: &'a Table, section: &str, name: &str) -> Option<&'a str> {
+    config.get(section)?.get(name)?.as_str()
 }
 
 fn replace(settings: &mut Vec<(String, Value)>, name: String, value: Value) {

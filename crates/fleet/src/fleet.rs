@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use lockgate_ssh::{HostKeyPolicy, Secret, SshSettings};
+use lockgate_ssh::{HostKeyPolicy, Secret, SshAddress, SshSettings};
 use tokio::io::AsyncWrite;
 use tokio::sync::OnceCell;
 
@@ -14,6 +14,7 @@ use crate::definition::{FleetDefinition, HostDefinition, NewHosts, with_home};
 use crate::environment;
 use crate::error::FleetError;
 use crate::files::{CommonFiles, HostFiles};
+use crate::health::FleetCheck;
 use crate::payload::Payload;
 use crate::plan::{FleetPlan, HostStatus};
 use crate::planning::Scope;
@@ -35,7 +36,7 @@ pub struct Fleet {
     holder: String,
 }
 
-/// Secrets that no definition contains.
+/// Secrets, and settings of the user's session, that no definition contains.
 #[derive(Clone, Debug, Default)]
 pub struct FleetSecrets {
     /// Text of the SSH key, instead of a file.
@@ -45,6 +46,29 @@ pub struct FleetSecrets {
     /// Environment variables of the brokers. They replace those of `environment_file`.
     pub environment: Option<BTreeMap<String, Secret>>,
     pub metrics_token: Option<Secret>,
+    pub jump_host: Option<DefaultJumpHost>,
+}
+
+/// The jump host of definitions that name none. Hosts that cannot be reached through it are connected to as without it, because it may be
+/// meant for another cluster.
+#[derive(Clone, Debug)]
+pub struct DefaultJumpHost {
+    pub address: SshAddress,
+    /// For it and the hosts behind it, if the definition names none.
+    pub private_key_file: Option<PathBuf>,
+    pub known_hosts_file: Option<PathBuf>,
+}
+
+impl DefaultJumpHost {
+    fn apply_to(&self, settings: &SshSettings) -> Option<SshSettings> {
+        let key_file = self.private_key_file.clone().filter(|_| settings.private_key.is_none());
+        settings.jump_hosts.is_none().then(|| SshSettings {
+            jump_hosts: Some(vec![self.address.clone()]),
+            private_key_file: settings.private_key_file.clone().or(key_file),
+            known_hosts_file: settings.known_hosts_file.clone().or_else(|| self.known_hosts_file.clone()),
+            ..settings.clone()
+        })
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -67,7 +91,10 @@ impl Fleet {
                 ssh_settings(&definition, host, &secrets).map_err(|problem| FleetError::Definition(vec![problem]))?;
             let address = host.ssh_address(name).map_err(|problem| FleetError::Definition(vec![problem]))?;
             let data = definition.data().to_string_lossy().into_owned();
-            let host = Arc::new(SshHost::new(address, settings, definition.cluster_url(), data));
+            let preferred = secrets.jump_host.as_ref().and_then(|jump_host| jump_host.apply_to(&settings));
+            let mut host = SshHost::new(address, settings, definition.cluster_url(), data);
+            host.preferred_settings = preferred;
+            let host = Arc::new(host);
             let member = Member { name: name.clone(), host, files: HostFiles::new(&definition, name, &common) };
             members.insert(name.clone(), member);
         }
@@ -137,6 +164,11 @@ impl Fleet {
 
     pub fn status(&self) -> Operation<'_, BTreeMap<String, HostStatus>> {
         Box::pin(async move { Ok(self.run(&()).status().await) })
+    }
+
+    /// Whether all brokers run, reach each other and are ready, and their cluster is balanced. Changes nothing.
+    pub fn check(&self) -> Operation<'_, FleetCheck> {
+        Box::pin(async move { Ok(self.run(&()).check().await) })
     }
 
     /// Writes `HOST: line` for each line of the brokers' logs.
@@ -213,7 +245,7 @@ fn read_payload(definition: &FleetDefinition, program: &std::path::Path, config:
 
 fn common_files(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result<CommonFiles, Vec<String>> {
     let read = |path: &PathBuf, setting: &str| {
-        let text = std::fs::read_to_string(with_home(path));
+        let text = lockgate_common::text::read(&with_home(path));
         text.map_err(|error| vec![format!("{setting}: {} cannot be read: {error}", path.display())])
     };
     let environment = match (&secrets.environment, &definition.environment_file) {

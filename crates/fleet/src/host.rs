@@ -1,6 +1,8 @@
 //! What the engine needs from a host, at the level of the steps of an operation, so that tests can simulate many hosts.
 
 use std::any::Any;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -49,6 +51,27 @@ pub(crate) struct ConfigCheck<'a> {
     pub files: &'a [HostFile],
 }
 
+/// The port of another host, to which a connection is tried.
+pub(crate) struct ProbeTarget {
+    /// Of the host in the fleet.
+    pub name: String,
+    pub host: String,
+    pub port: u16,
+    /// Whether it sends a line that is to be read.
+    pub greets: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum ProbeResult {
+    Connected {
+        greeting: String,
+    },
+    /// By a machine on which nothing listens, or by a firewall.
+    Refused,
+    /// With the reason.
+    Failed(String),
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct LogLine {
     /// Microseconds since 1970, by the host's clock.
@@ -67,6 +90,20 @@ pub(crate) trait Host: Send + Sync {
 
     /// Fails with the name of the other run if there is one.
     async fn lock(&self, holder: &str) -> HostResult<HostLock>;
+
+    /// Whether SSH has reached the host under a name that this machine cannot resolve, because its config names another one.
+    async fn is_ssh_alias(&self) -> bool;
+
+    /// The addresses that the host finds for other names than its own.
+    async fn resolve(&self, names: &[&str]) -> HostResult<BTreeMap<String, Vec<IpAddr>>>;
+
+    /// Starts a temporary listener that sends the greeting. `false` if the host cannot do that.
+    async fn listen(&self, bind: &str, greeting: &str) -> HostResult<bool>;
+
+    async fn stop_listening(&self) -> HostResult;
+
+    /// Connects to the targets from the host. Returns the results by name, or none if the host has no tool for that.
+    async fn probe(&self, targets: &[ProbeTarget]) -> HostResult<BTreeMap<String, ProbeResult>>;
 
     /// Sends the program or package to its file system, without installing it.
     async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult;

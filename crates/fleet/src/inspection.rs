@@ -32,7 +32,11 @@ pub(crate) struct Inspection {
     pub files: BTreeMap<String, FileState>,
     pub marks: BTreeSet<Mark>,
     pub service: ServiceState,
+    /// Ports, without `probe_port`.
     pub listening: BTreeSet<u16>,
+    /// Port of the temporary listener with which a run tests connections. A killed run leaves it for a while.
+    pub probe_port: Option<u16>,
+    pub sandbox: SandboxState,
     /// Text of `/etc/lockgate/lockgate.toml`.
     pub config: Option<String>,
 }
@@ -58,6 +62,26 @@ pub(crate) struct ServiceState {
     pub runs_replaced_program: bool,
     /// What the broker tells systemd about itself.
     pub status: String,
+}
+
+/// What decides which folders and ports the service can use.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct SandboxState {
+    /// A unit in `/etc` replaces the usual one.
+    pub has_own_unit: bool,
+    /// Names of the settings in drop-ins of the unit.
+    pub overrides: BTreeSet<String>,
+    pub first_unprivileged_port: u16,
+    /// The wanted data folder without symbolic links.
+    pub real_data: Option<String>,
+    /// A folder above it that other users may not enter.
+    pub closed_folder: Option<String>,
+}
+
+impl SandboxState {
+    pub(crate) fn overrides_any(&self, settings: &[&str]) -> bool {
+        settings.iter().any(|setting| self.overrides.contains(*setting))
+    }
 }
 
 /// Notes of runs in `/run/lockgate-…`. They outlive the connection, and end with the machine's uptime, as their subject does.
@@ -98,7 +122,15 @@ impl Inspection {
             }
             found.set(name, value);
         }
+        if let Some(port) = found.probe_port {
+            found.listening.remove(&port);
+        }
         found
+    }
+
+    /// `None` if there is none, or if it is not valid TOML.
+    pub(crate) fn parsed_config(&self) -> Option<toml::Table> {
+        self.config.as_ref()?.parse().ok()
     }
 
     fn set(&mut self, name: &str, value: &str) {
@@ -117,6 +149,12 @@ impl Inspection {
             "file" => self.add_file(value),
             "mark" => self.marks.extend(Mark::parse(value)),
             "sockets" => self.listening.extend(value.split(',').filter_map(listening_port)),
+            "probe" => self.probe_port = value.strip_prefix("port=").and_then(|port| port.parse().ok()),
+            "own_unit" => self.sandbox.has_own_unit = true,
+            "overrides" => self.sandbox.overrides = value.split_whitespace().map(str::to_owned).collect(),
+            "first_port" => self.sandbox.first_unprivileged_port = value.parse().unwrap_or_default(),
+            "data" => self.sandbox.real_data = Some(value.to_owned()),
+            "closed" => self.sandbox.closed_folder = Some(value.to_owned()),
             "running" => self.service.runs_replaced_program = value != "/usr/bin/lockgate",
             _ => match name.strip_prefix("free.") {
                 Some(folder) => drop(self.free.insert(folder.to_owned(), value.parse().unwrap_or_default())),
@@ -196,7 +234,8 @@ ExecMainStartTimestamp=Thu 2026-12-24 07:49:46.123456 UTC
 StatusText=a = b
 running=/usr/bin/lockgate (deleted)
 sockets=2385 0A,2386 01,  sl  r,
-sockets=25AC 0A,
+sockets=25AC 0A,2387 0A,
+probe=port=9095
 config=
 # first
 data = \"/a\"
@@ -211,6 +250,7 @@ data = \"/a\"
         assert_eq!(found.files["/etc/lockgate/lockgate.toml"].permissions, "644 root root");
         assert_eq!(found.marks, BTreeSet::from([Mark::Drain]));
         assert_eq!(found.listening, BTreeSet::from([9093, 9644]));
+        assert_eq!(found.probe_port, Some(9095));
         assert_eq!(found.config.as_deref(), Some("# first\ndata = \"/a\"\n"));
         let service = &found.service;
         assert!(service.is_active && service.is_enabled && service.has_process && service.runs_replaced_program);

@@ -10,22 +10,28 @@
 //! | `files`, `payload`, `package` | what a host gets |
 //! | `broker_package`, `debian` | a package for machines that install it themselves |
 //! | `inspection`, `planning` | what a host is, and what has to change |
+//! | `sandbox`, `names`, `connections` | whether brokers will work there, before anything changes |
+//! | `health` | whether they do |
 //! | `run`, `rollout`, `removal` | the order of the steps on all hosts |
 //! | `host` | the steps on one host; `ssh_host` does them with the scripts in `scripts` |
 
 mod broker_package;
 mod bundle;
 mod cluster;
+mod cluster_url;
+mod connections;
 mod debian;
 mod definition;
 mod environment;
 mod error;
 mod files;
 mod fleet;
+mod health;
 mod host;
 mod import;
 mod inspection;
 mod logs;
+mod names;
 mod package;
 mod payload;
 mod plan;
@@ -34,6 +40,7 @@ mod progress;
 mod removal;
 mod rollout;
 mod run;
+mod sandbox;
 mod settings_check;
 mod shell;
 #[cfg(test)]
@@ -42,8 +49,10 @@ mod ssh_host;
 mod validation;
 
 pub use broker_package::BrokerPackage;
+pub use cluster_url::is_same_cluster;
 pub use definition::{FleetDefinition, HostDefinition, NewHosts, SshDefinition};
 pub use error::{FleetError, HostProblem};
-pub use fleet::{Fleet, FleetSecrets, LogOptions};
+pub use fleet::{DefaultJumpHost, Fleet, FleetSecrets, LogOptions};
+pub use health::FleetCheck;
 pub use plan::{Change, FleetPlan, HostPlan, HostState, HostStatus};
 pub use progress::{Event, Progress, Step};

@@ -10,6 +10,9 @@ pub struct FleetPlan {
     pub hosts: BTreeMap<String, HostPlan>,
     /// Addresses of brokers of the cluster that the definition does not name. They are reported and never touched.
     pub unlisted_brokers: Vec<String>,
+    /// What may not work, or could not be checked: one sentence each, which begins with the host.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]

@@ -9,6 +9,7 @@ use crate::inspection::{Inspection, Mark};
 use crate::package::PackageFormat;
 use crate::payload::{Payload, PayloadKind};
 use crate::plan::{Change, HostPlan, HostState};
+use crate::sandbox;
 
 /// Brokers give up their shards when their clocks differ by more (seconds).
 const MAX_CLOCK_DIFFERENCE: u64 = 60;
@@ -85,6 +86,7 @@ pub(crate) fn plan_host(
             work.plan.changes.push(Change::Start);
         }
         problems.extend(port_problems(&wanted.config, found));
+        problems.extend(sandbox::problems(&wanted.config, found));
     }
     let rereads = work.files.iter().any(|file| READ_AT_START.contains(&file.path) || is_unit(file.path));
     let is_outdated = found.service.runs_replaced_program || (scope == Scope::Everything && has_unread_files(found));
@@ -256,7 +258,7 @@ fn setting_changes(wanted: &Table, present: Option<&str>) -> Option<Vec<Change>>
 }
 
 /// Settings by name, with those of each listener on their own: `listeners.0.bind`.
-fn single_settings(config: &Table) -> BTreeMap<String, &Value> {
+pub(crate) fn single_settings(config: &Table) -> BTreeMap<String, &Value> {
     let mut settings = BTreeMap::new();
     for (name, value) in files::flatten(config) {
         match value.as_array().map(|items| items.iter().map(Value::as_table).collect::<Option<Vec<_>>>()) {
@@ -273,7 +275,7 @@ fn single_settings(config: &Table) -> BTreeMap<String, &Value> {
 }
 
 /// Ports by setting, of all listeners that the configuration has.
-fn ports(config: &Table) -> Vec<(String, u16)> {
+pub(crate) fn ports(config: &Table) -> Vec<(String, u16)> {
     let port = |value: Option<&Value>| value?.as_str()?.rsplit_once(':')?.1.parse::<u16>().ok();
     let section = |name: &str| config.get(name).and_then(Value::as_table);
     let mut ports = Vec::new();
@@ -284,6 +286,9 @@ fn ports(config: &Table) -> Vec<(String, u16)> {
     if let Some(cluster) = section("cluster").filter(|cluster| cluster.contains_key("url")) {
         ports.push(("cluster.bind".to_owned(), port(cluster.get("bind")).unwrap_or(9094)));
     }
+    let is_enabled = |registry: &&Table| registry.get("enabled") == Some(&Value::Boolean(true));
+    let registry = section("schema_registry").filter(is_enabled).and_then(|registry| port(registry.get("bind")));
+    ports.extend(registry.map(|port| ("schema_registry.bind".to_owned(), port)));
     match config.get("listeners").and_then(Value::as_array) {
         None => ports.push(("listeners.0.bind".to_owned(), 9093)),
         Some(listeners) => {
@@ -298,8 +303,7 @@ fn ports(config: &Table) -> Vec<(String, u16)> {
 
 /// Ports that another program uses. A running broker uses those of its present configuration.
 fn port_problems(wanted: &Table, found: &Inspection) -> Vec<String> {
-    let present =
-        found.config.as_ref().and_then(|text| text.parse::<Table>().ok()).filter(|_| found.service.has_process);
+    let present = found.parsed_config().filter(|_| found.service.has_process);
     let own: BTreeSet<u16> = present.map(|config| ports(&config)).into_iter().flatten().map(|(_, port)| port).collect();
     let taken = ports(wanted).into_iter().filter(|(_, port)| found.listening.contains(port) && !own.contains(port));
     let sentence = |(setting, port)| {

@@ -19,6 +19,10 @@ pub enum Step {
         bytes: u64,
         total: u64,
     },
+    /// Another host cannot connect to this one.
+    WaitingUntilConnected {
+        reason: String,
+    },
     Installing,
     Configuring,
     /// Shards move to other brokers.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::cluster::{BrokerStatus, ClusterStatus};
+use crate::cluster_url::is_same_cluster;
 use crate::error::{FleetError, HostProblem};
 use crate::files::{CONFIG, ENVIRONMENT};
 use crate::host::{ConfigCheck, HostError, Readiness};
@@ -18,7 +19,7 @@ use crate::progress::Step;
 use crate::run::{FleetState, Member, PARALLEL_HOSTS, PARALLEL_INSTALLATIONS, Run, home_of};
 
 /// Interval at which a waiting run reports the present reason.
-const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 type Work<'a> = BTreeMap<&'a str, HostWork>;
 type MemberResult<T = ()> = Result<T, HostProblem>;
@@ -35,7 +36,9 @@ impl<'a> Run<'a> {
         let locks = self.lock().await;
         let found = self.inspect(locks.results.keys().map(|name| &self.members[*name])).await;
         let problems = [locks.problems, found.problems].concat();
-        let (work, state) = self.examine(found.results, problems, payload, scope).await?;
+        let (work, mut state) = self.examine(found.results, problems, payload, scope).await?;
+        let warnings = self.require_connections(&state.inspections, scope).await?;
+        state.warnings.extend(warnings);
         self.prepare(payload, &work).await?;
         self.carry_out(Some(payload), &work, &state).await?;
         Ok(self.fleet_plan(&work, &state))
@@ -53,7 +56,8 @@ impl<'a> Run<'a> {
         if !problems.is_empty() {
             return Err(FleetError::Refused(problems));
         }
-        let state = FleetState { status: self.cluster_status(&found.results).await.ok(), inspections: found.results };
+        let status = self.cluster_status(&found.results).await.ok();
+        let state = FleetState { status, inspections: found.results, warnings: Vec::new() };
         let is_continued = self.mark_restarts(&state).await?;
         let selected = state.inspections.iter().filter(|(_, found)| {
             !is_continued || found.marks.contains(&Mark::Restart) || planning::has_unread_files(found)
@@ -88,7 +92,11 @@ impl<'a> Run<'a> {
     ) -> Result<(Work<'a>, FleetState<'a>), FleetError> {
         let planned = self.plan(&inspections, payload, scope);
         problems.extend(planned.problems);
+        let mut warnings = Vec::new();
         if scope == Scope::Everything {
+            let unusable;
+            (unusable, warnings) = self.check_names(&inspections).await;
+            problems.extend(unusable);
             problems
                 .extend(inspections.iter().filter_map(|(name, found)| self.moved_home(&self.members[*name], found)));
         }
@@ -97,14 +105,14 @@ impl<'a> Run<'a> {
             return Err(FleetError::Refused(problems));
         }
         let status = self.cluster_status(&inspections).await.ok();
-        Ok((planned.results, FleetState { inspections, status }))
+        Ok((planned.results, FleetState { inspections, status, warnings }))
     }
 
     /// A broker would leave its records behind in another cluster or folder. One that never became ready has none.
     fn moved_home(&self, member: &Member, found: &Inspection) -> Option<HostProblem> {
-        let present = found.config.as_ref().filter(|_| found.service.is_active)?.parse().ok()?;
+        let present = found.parsed_config().filter(|_| found.service.is_active)?;
         let (present, wanted) = (home_of(&present), home_of(&member.files.config));
-        (present != wanted).then(|| {
+        (!is_same_cluster(&present, &wanted)).then(|| {
             member.problem(format!(
                 "the broker runs with {present}, and its records would stay there. To start it empty with {wanted}, stop \
                  it first: systemctl disable --now lockgate"
@@ -163,8 +171,10 @@ impl<'a> Run<'a> {
         self.bring_up(payload, &at_once, state).await?;
         let runs =
             |name: &str| state.inspections[name].service.has_process || work.get(name).is_some_and(|work| work.start);
-        let running = state.inspections.keys().filter(|name| runs(name)).count();
-        self.replace(payload, &one_by_one, state, running).await
+        let running: Vec<&'a Member> =
+            state.inspections.keys().filter(|name| runs(name)).map(|name| &self.members[*name]).collect();
+        self.replace(payload, &one_by_one, state, running.len()).await?;
+        self.wait_until_healthy(&running, &state.inspections).await
     }
 
     /// Work that interrupts no client. Also waits for brokers that an interrupted run has started.

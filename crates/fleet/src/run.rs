@@ -65,6 +65,7 @@ pub(crate) struct FleetState<'a> {
     pub inspections: BTreeMap<&'a str, Inspection>,
     /// `None` if no broker answers.
     pub status: Option<ClusterStatus>,
+    pub warnings: Vec<String>,
 }
 
 impl Member {
@@ -80,11 +81,8 @@ impl Member {
 
     /// Where the other brokers reach this one: by its new configuration, and by the present one.
     pub(crate) fn peer_addresses(&self, found: Option<&Inspection>) -> Vec<String> {
-        let address = |config: &toml::Table| {
-            let advertised = config.get("cluster")?.get("advertised")?.as_str()?;
-            Some(advertised.to_owned())
-        };
-        let present = found.and_then(|found| found.config.as_ref()?.parse::<toml::Table>().ok());
+        let address = |config: &toml::Table| files::setting(config, "cluster", "advertised").map(str::to_owned);
+        let present = found.and_then(Inspection::parsed_config);
         address(&self.files.config).into_iter().chain(present.as_ref().and_then(address)).collect()
     }
 }
@@ -164,11 +162,17 @@ impl<'a> Run<'a> {
         &self,
         inspections: &BTreeMap<&'a str, Inspection>,
     ) -> HostResult<ClusterStatus> {
-        let mut last = HostError::Failed("no broker of a cluster is running".to_owned());
         let active = inspections.iter().filter(|(_, found)| found.service.is_active && self.is_cluster);
-        for (name, _) in active.take(STATUS_ATTEMPTS) {
-            match self.members[*name].host.cluster_status().await {
-                Ok(status) => return Ok(status),
+        let active = active.map(|(name, _)| &self.members[*name]).collect();
+        self.first_status(active).await.map(|(_, status)| status)
+    }
+
+    /// The status of the cluster, and the first of these hosts that got it.
+    pub(crate) async fn first_status(&self, members: Vec<&'a Member>) -> HostResult<(&'a Member, ClusterStatus)> {
+        let mut last = HostError::Failed("no broker of a cluster is running".to_owned());
+        for member in members.into_iter().take(STATUS_ATTEMPTS) {
+            match member.host.cluster_status().await {
+                Ok(status) => return Ok((member, status)),
                 Err(error) => last = error,
             }
         }
@@ -203,6 +207,7 @@ impl<'a> Run<'a> {
         FleetPlan {
             hosts: work.iter().map(|(name, work)| ((*name).to_owned(), work.plan.clone())).collect(),
             unlisted_brokers: unlisted.unwrap_or_default(),
+            warnings: state.warnings.clone(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,18 +11,22 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::cluster::{BrokerStatus, ClusterStatus, ShardStatus};
-use crate::definition::FleetDefinition;
+use crate::definition::{FleetDefinition, HostDefinition};
 use crate::error::FleetError;
 use crate::files::{CommonFiles, HostFile, HostFiles};
-use crate::host::{ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, Readiness, SentBytes};
+use crate::host::{
+    ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, ProbeResult, ProbeTarget, Readiness, SentBytes,
+};
 use crate::inspection::{FileState, Inspection, Mark, ServiceState};
 use crate::package::PackageFormat;
 use crate::payload::{Payload, sha256};
-use crate::planning::PROGRAM;
+use crate::plan::FleetPlan;
+use crate::planning::{PROGRAM, Scope};
 use crate::run::{Member, Run};
 
 /// Calls after which a started broker is ready, and after which the shards are balanced again.
 const POLLS_UNTIL_READY: u32 = 2;
+const PEER_PORT: u16 = 9094;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Fault {
@@ -31,6 +36,14 @@ pub(crate) enum Fault {
     RefusedConfig,
     /// The broker ends when it starts.
     CrashingBroker,
+    /// The broker starts, is not admitted to its cluster, and is not ready for this reason.
+    StaysOut(&'static str),
+    /// The broker is ready, but the cluster does not have it.
+    Unregistered,
+    /// The machine can neither listen nor connect for a test.
+    NoTools,
+    /// Only the SSH config knows its name.
+    SshAlias,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -42,6 +55,8 @@ pub(crate) struct Machine {
     pub marks: BTreeSet<Mark>,
     pub is_enabled: bool,
     pub process: Option<Process>,
+    /// Of the temporary listener, if there is one.
+    pub greeting: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -70,7 +85,11 @@ pub(crate) struct State {
     pub restarted: Vec<String>,
     pub violations: Vec<String>,
     clock: u64,
-    unbalanced_for: u32,
+    pub unbalanced_for: u32,
+    /// What connections from one machine to another get from a firewall.
+    pub blocked: BTreeMap<(String, String), ProbeResult>,
+    /// Names that all machines resolve.
+    pub names: BTreeMap<String, Vec<IpAddr>>,
     pub calls: u64,
     /// The run is killed at this call, before or after its effect.
     pub killed_at: Option<(u64, bool)>,
@@ -89,6 +108,16 @@ struct SimulatedHost {
 
 pub(crate) fn payload(version: &str) -> Payload {
     Payload::simulated(version)
+}
+
+/// A cluster on these hosts, which gives up after a second.
+pub(crate) fn cluster_of(hosts: &[&str]) -> FleetDefinition {
+    FleetDefinition {
+        cluster: Some("s3://bucket/kafka".to_owned()),
+        ready_seconds: Some(1),
+        hosts: hosts.iter().map(|name| ((*name).to_owned(), HostDefinition::default())).collect(),
+        ..FleetDefinition::default()
+    }
 }
 
 impl World {
@@ -111,6 +140,23 @@ impl World {
             result = operation => Some(result),
             () = self.killed.notified() => None,
         }
+    }
+
+    /// Applies version 1.0.0.
+    pub(crate) async fn apply(&self, definition: &FleetDefinition) -> Result<FleetPlan, FleetError> {
+        let members = self.members(definition);
+        run(&members, definition).apply(&payload("1.0.0"), Scope::Everything).await
+    }
+
+    /// The problems that a check finds, as lines.
+    pub(crate) async fn check(&self, definition: &FleetDefinition) -> Vec<String> {
+        let members = self.members(definition);
+        let problems = run(&members, definition).check().await.problems;
+        problems.iter().map(|problem| format!("{}: {}", problem.host, problem.message)).collect()
+    }
+
+    pub(crate) fn set_fault(&self, name: &str, fault: Option<Fault>) {
+        self.state.lock().machines.entry(name.to_owned()).or_default().fault = fault;
     }
 
     pub(crate) fn kill_at(&self, call: u64, has_effect: bool) {
@@ -150,6 +196,9 @@ impl State {
 
     fn start(&mut self, name: &str) {
         let started = self.tick();
+        if self.machines[name].greeting.is_some() {
+            self.violations.push(format!("{name} starts while a listener has its port"));
+        }
         let machine = self.machines.get_mut(name).expect("a machine");
         let config = machine.files.get(crate::files::CONFIG).and_then(|file| file.content.parse::<toml::Table>().ok());
         let advertised = config.and_then(|config| Some(config.get("cluster")?.get("advertised")?.as_str()?.to_owned()));
@@ -169,6 +218,9 @@ impl State {
     fn status(&self) -> ClusterStatus {
         let serving = self.machines.iter().enumerate().filter_map(|(index, (_, machine))| {
             let process = machine.process.as_ref().filter(|process| process.ready_in == 0)?;
+            if matches!(machine.fault, Some(Fault::StaysOut(_) | Fault::Unregistered)) {
+                return None;
+            }
             let id = i32::try_from(index).expect("few machines");
             Some(BrokerStatus { id, address: process.address.clone(), draining: process.is_draining })
         });
@@ -177,6 +229,18 @@ impl State {
         let shards = brokers.iter().filter(|broker| !broker.draining);
         let shards = shards.map(|broker| ShardStatus { shard: broker.id.unsigned_abs(), owner: Some(broker.id) });
         ClusterStatus { controller, shards: shards.collect(), brokers }
+    }
+
+    /// Machines are reached at their names.
+    fn connect(&self, from: &str, to: &str) -> ProbeResult {
+        if let Some(result) = self.blocked.get(&(from.to_owned(), to.to_owned())) {
+            return result.clone();
+        }
+        match self.machines.get(to) {
+            None => ProbeResult::Failed("no route to host".to_owned()),
+            Some(Machine { greeting: None, process: None, .. }) => ProbeResult::Refused,
+            Some(machine) => ProbeResult::Connected { greeting: machine.greeting.clone().unwrap_or_default() },
+        }
     }
 
     fn inspection(&self, name: &str) -> Inspection {
@@ -208,6 +272,8 @@ impl State {
             free: ["/usr/bin", "/var/cache"].map(|folder| (folder.to_owned(), free)).into(),
             files,
             marks: machine.marks.clone(),
+            listening: process.and_then(|process| process.address.as_ref()).map(|_| PEER_PORT).into_iter().collect(),
+            probe_port: machine.greeting.as_ref().map(|_| PEER_PORT),
             service: ServiceState {
                 is_enabled: machine.is_enabled,
                 is_active: process.is_some_and(|process| process.ready_in == 0),
@@ -281,6 +347,40 @@ impl Host for SimulatedHost {
             true => Ok(Box::new(SimulatedLock(self.world.clone(), self.name.clone()))),
             false => Err(HostError::Failed("is in use by another test".to_owned())),
         }
+    }
+
+    async fn is_ssh_alias(&self) -> bool {
+        self.world.state.lock().machines[&self.name].fault == Some(Fault::SshAlias)
+    }
+
+    async fn resolve(&self, _: &[&str]) -> HostResult<BTreeMap<String, Vec<IpAddr>>> {
+        self.act(|state, _| Ok(state.names.clone())).await
+    }
+
+    async fn listen(&self, _: &str, greeting: &str) -> HostResult<bool> {
+        self.act(|state, name| {
+            let machine = state.machine(name);
+            let is_possible = machine.process.is_none() && machine.fault != Some(Fault::NoTools);
+            machine.greeting = is_possible.then(|| greeting.to_owned());
+            Ok(is_possible)
+        })
+        .await
+    }
+
+    async fn stop_listening(&self) -> HostResult {
+        self.act(|state, name| {
+            state.machine(name).greeting = None;
+            Ok(())
+        })
+        .await
+    }
+
+    async fn probe(&self, targets: &[ProbeTarget]) -> HostResult<BTreeMap<String, ProbeResult>> {
+        self.act(|state, name| {
+            let targets = if state.machines[name].fault == Some(Fault::NoTools) { &[] } else { targets };
+            Ok(targets.iter().map(|target| (target.name.clone(), state.connect(name, &target.host))).collect())
+        })
+        .await
     }
 
     async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult {
@@ -367,11 +467,16 @@ impl Host for SimulatedHost {
             if state.machine(name).fault == Some(Fault::CrashingBroker) {
                 return Ok(Readiness::Failed("the broker exited with status 1".to_owned()));
             }
+            let fault = state.machine(name).fault.clone();
             let Some(process) = &mut state.machine(name).process else {
                 return Ok(Readiness::Waiting("the broker is stopped".to_owned()));
             };
             match process.ready_in {
-                0 => Ok(Readiness::Ready),
+                0 if process.is_draining => Ok(Readiness::Waiting("the broker is draining".to_owned())),
+                0 => match fault {
+                    Some(Fault::StaysOut(reason)) => Ok(Readiness::Waiting(reason.to_owned())),
+                    _ => Ok(Readiness::Ready),
+                },
                 1 => {
                     process.ready_in = 0;
                     state.served.insert(name.to_owned());

@@ -1,5 +1,7 @@
 //! A host over SSH. Its steps are scripts that need coreutils, util-linux and systemd.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -12,13 +14,16 @@ use base64::engine::general_purpose::STANDARD;
 use lockgate_ssh::{CommandOutput, SshAddress, SshError, SshSession, SshSettings};
 use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf, empty};
+use tokio::net::lookup_host;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::ClusterStatus;
 use crate::definition::DEFAULT_DATA;
 use crate::files::HostFile;
-use crate::host::{ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, Readiness, SentBytes};
+use crate::host::{
+    ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, ProbeResult, ProbeTarget, Readiness, SentBytes,
+};
 use crate::inspection::{Inspection, Mark};
 use crate::payload::{Payload, PayloadKind};
 use crate::planning;
@@ -36,6 +41,10 @@ const STOP: Duration = Duration::from_secs(240);
 const LOCK_INTERVAL: Duration = Duration::from_secs(15);
 /// Interval of checks in `readiness.sh`.
 const READINESS_INTERVAL: Duration = Duration::from_millis(200);
+/// For one connection to another host, with its greeting.
+const PROBE: Duration = Duration::from_secs(5);
+/// Time after which a temporary listener ends by itself.
+const LISTENER_LIFETIME: Duration = Duration::from_secs(120);
 /// A broker that has ended so often at its start will not get ready by itself.
 const MAX_STARTS: u32 = 5;
 /// Where a program is stored before it is installed: in the same folder, so that it replaces the old one at once.
@@ -48,6 +57,8 @@ const CHECK_FOLDER: &str = "/run/lockgate-fleet";
 pub(crate) struct SshHost {
     pub address: SshAddress,
     pub settings: SshSettings,
+    /// Tried before `settings`: those with the jump host of `LOCKGATE_SSH`.
+    pub preferred_settings: Option<SshSettings>,
     /// URL with which commands on the host reach its broker.
     pub cluster_url: String,
     /// Folder of a single broker.
@@ -79,7 +90,16 @@ impl Connection {
             #[cfg(test)]
             Self::Shell(shell) => shell.run(&script.text(setup), input).await?,
         };
-        Ok(CommandOutput { stdout: own_output(output.stdout), ..output })
+        Ok(script_output(output))
+    }
+
+    /// The name that was looked up to reach the host.
+    fn host_name(&self) -> Option<&str> {
+        match self {
+            Self::Ssh(session) => session.host_name(),
+            #[cfg(test)]
+            Self::Shell(_) => None,
+        }
     }
 
     fn is_closed(&self) -> bool {
@@ -96,6 +116,7 @@ impl SshHost {
         Self {
             address,
             settings,
+            preferred_settings: None,
             cluster_url,
             data,
             setup: String::new(),
@@ -118,9 +139,23 @@ impl SshHost {
                 return Err(HostError::Unreachable { message, may_pass: true });
             }
         }
-        let session = SshSession::connect(&self.address, &self.settings).await.map_err(unreachable)?;
+        let session = self.open_session().await?;
         let _ = self.host_key.set(session.host_key().to_owned());
         Ok(connection.insert(Arc::new(Connection::Ssh(session))).clone())
+    }
+
+    async fn open_session(&self) -> HostResult<SshSession> {
+        let Some(preferred) = &self.preferred_settings else {
+            return SshSession::connect(&self.address, &self.settings).await.map_err(unreachable);
+        };
+        let first = match SshSession::connect(&self.address, preferred).await {
+            Ok(session) => return Ok(session),
+            Err(error) => error,
+        };
+        SshSession::connect(&self.address, &self.settings).await.map_err(|second| HostError::Unreachable {
+            message: format!("through the jump host in LOCKGATE_SSH: {first}; without it: {second}"),
+            may_pass: first.may_pass() || second.may_pass(),
+        })
     }
 
     async fn output(
@@ -169,6 +204,18 @@ impl SshHost {
     }
 }
 
+/// The output without what the user's shell and sudo have printed. If the script has started, sudo's messages were only warnings.
+fn script_output(output: CommandOutput) -> CommandOutput {
+    let printed = output.stdout.len();
+    let stdout = own_output(output.stdout);
+    let has_started = stdout.len() < printed;
+    let is_warning = |line: &&[u8]| {
+        line.starts_with(b"sudo: unable to resolve host") || (has_started && line.starts_with(b"sudo: "))
+    };
+    let lines = output.stderr.split_inclusive(|byte| *byte == b'\n').filter(|line| !is_warning(line));
+    CommandOutput { status: output.status, stdout, stderr: lines.flatten().copied().collect() }
+}
+
 fn unreachable(error: SshError) -> HostError {
     HostError::Unreachable { message: error.to_string(), may_pass: error.may_pass() }
 }
@@ -200,8 +247,8 @@ impl Host for SshHost {
     }
 
     async fn inspect(&self) -> HostResult<Inspection> {
-        let script =
-            Script::new(include_str!("scripts/inspect.sh")).set("files", &planning::inspected_files().join(" "));
+        let script = Script::new(include_str!("scripts/inspect.sh")).set("data", &self.data);
+        let script = script.set("files", &planning::inspected_files().join(" "));
         self.connection().await?;
         let asked = now();
         let report = self.run(script, empty(), SHORT).await?;
@@ -217,7 +264,11 @@ impl Host for SshHost {
         let (mut signs, input) = tokio::io::duplex(1);
         let mut holding = tokio::spawn(async move { connection.run(&script, &setup, input).await });
         // The host releases the lock when this task ends.
+        let (started, has_started) = tokio::sync::oneshot::channel();
         let lock = LockHeartbeat(tokio::spawn(async move {
+            // The second byte fits only when the script has its session, which a host with `MaxSessions 1` gives to the first that asks.
+            let _ = signs.write_all(b"..").await;
+            let _ = started.send(());
             while signs.write_all(b".").await.is_ok() {
                 sleep(LOCK_INTERVAL).await;
             }
@@ -233,12 +284,53 @@ impl Host for SshHost {
                 let other = if other.is_empty() { "another run".to_owned() } else { other };
                 Err(HostError::Failed(format!("is in use by {other}; wait until that run has finished")))
             }
-            confirmed = self.run(confirm, empty(), SHORT) => {
+            confirmed = async {
+                let _ = has_started.await;
+                self.run(confirm, empty(), SHORT).await
+            } => {
                 confirmed?;
                 self.is_locked.store(true, Ordering::Relaxed);
                 Ok(Box::new(SshLock { _heartbeat: lock, is_locked: self.is_locked.clone() }))
             }
         }
+    }
+
+    async fn is_ssh_alias(&self) -> bool {
+        let name = self.address.host.as_str();
+        let Ok(connection) = self.connection().await else { return false };
+        if connection.host_name().is_some_and(|resolved| resolved.eq_ignore_ascii_case(name)) {
+            return false;
+        }
+        !lookup_host((name, 0)).await.is_ok_and(|mut found| found.any(|address| !address.ip().is_loopback()))
+    }
+
+    async fn resolve(&self, names: &[&str]) -> HostResult<BTreeMap<String, Vec<IpAddr>>> {
+        let script = Script::new(include_str!("scripts/resolve.sh")).set("names", &names.join(" "));
+        let text = self.run(script, empty(), SHORT).await?;
+        let entry = |line: &str| {
+            let mut words = line.split_whitespace();
+            Some((words.next()?.to_owned(), words.filter_map(|word| word.parse().ok()).collect()))
+        };
+        Ok(text.lines().filter_map(entry).collect())
+    }
+
+    async fn listen(&self, bind: &str, greeting: &str) -> HostResult<bool> {
+        let script = Script::new(include_str!("scripts/listen.sh")).set("bind", bind).set("greeting", greeting);
+        let script = script.set("seconds", &LISTENER_LIFETIME.as_secs().to_string());
+        Ok(self.run(script, empty(), SHORT).await?.trim() == "yes")
+    }
+
+    async fn stop_listening(&self) -> HostResult {
+        self.run(Script::new(include_str!("scripts/listen.sh")).set("bind", ""), empty(), SHORT).await.map(drop)
+    }
+
+    async fn probe(&self, targets: &[ProbeTarget]) -> HostResult<BTreeMap<String, ProbeResult>> {
+        let script = Script::new(include_str!("scripts/probe.sh")).set("seconds", &PROBE.as_secs().to_string());
+        let line = |ProbeTarget { name, host, port, greets }: &ProbeTarget| {
+            format!("{name} {host} {port} {}\n", if *greets { "yes" } else { "no" })
+        };
+        let lines: String = targets.iter().map(line).collect();
+        Ok(self.run(script, lines.as_bytes(), SHORT).await?.lines().filter_map(parse_probe).collect())
     }
 
     async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult {
@@ -374,6 +466,19 @@ impl Drop for SshLock {
 fn timeout_cause(error: &str) -> &str {
     let timed_out = error.split_once("Timed out after ").and_then(|(_, rest)| rest.split_once(" s: "));
     timed_out.or_else(|| error.split_once("in vain: ")).map_or(error, |(_, cause)| cause)
+}
+
+/// Reads a line of `probe.sh`: name, exit status, and the greeting or the error of bash.
+fn parse_probe(line: &str) -> Option<(String, ProbeResult)> {
+    let (name, rest) = line.split_once(' ')?;
+    let (status, text) = rest.split_once(' ')?;
+    let result = match (status, text.rsplit(": ").next()?) {
+        ("0", _) => ProbeResult::Connected { greeting: text.to_owned() },
+        ("124", _) => ProbeResult::Failed(format!("timed out after {} s", PROBE.as_secs())),
+        (_, "Connection refused") => ProbeResult::Refused,
+        (_, reason) => ProbeResult::Failed(reason.to_lowercase()),
+    };
+    Some((name.to_owned(), result))
 }
 
 /// Reads what `readiness.sh` prints: state and status text, exit status, number of restarts.

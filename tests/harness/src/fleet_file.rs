@@ -19,6 +19,7 @@ pub struct FleetFile {
     path: PathBuf,
     /// The program `lockgate` to run.
     program: PathBuf,
+    variables: Vec<(&'static str, String)>,
 }
 
 /// What a command printed with `--json`, with the time of each line since its start.
@@ -53,7 +54,7 @@ impl FleetFile {
     pub fn with_text(folder: &Path, text: &str) -> Result<Self> {
         let path = folder.join("fleet.toml");
         std::fs::write(&path, text)?;
-        Ok(Self { path, program: binary("lockgate")? })
+        Ok(Self { path, program: binary("lockgate")?, variables: Vec::new() })
     }
 
     /// Uses another program, which also is the one that gets uploaded.
@@ -61,11 +62,18 @@ impl FleetFile {
         Self { program, ..self }
     }
 
+    /// Sets an environment variable of its commands.
+    pub fn with_variable(mut self, name: &'static str, value: String) -> Self {
+        self.variables.push((name, value));
+        self
+    }
+
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.arg("fleet").args(args).arg("--file").arg(&self.path);
-        // The keys of whoever runs the tests have no part in them.
-        command.env_remove("SSH_AUTH_SOCK").stdin(Stdio::null());
+        // The keys and the jump host of the user who runs the tests have no part in them.
+        command.env_remove("SSH_AUTH_SOCK").env_remove("LOCKGATE_SSH").stdin(Stdio::null());
+        command.envs(self.variables.iter().cloned());
         command
     }
 

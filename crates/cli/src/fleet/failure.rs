@@ -29,7 +29,7 @@ pub(super) fn into_cli_error(error: FleetError, output: Output) -> CliError {
     CliError::Items(std::iter::once(heading.to_owned()).chain(problems.iter().map(describe)).collect())
 }
 
-fn describe(problem: &HostProblem) -> String {
+pub(super) fn describe(problem: &HostProblem) -> String {
     let log = problem.log.iter().map(|line| format!("\n    {line}")).collect::<String>();
     format!("{}: {}{log}", problem.host, problem.message)
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use lockgate_fleet::{Fleet, FleetDefinition, FleetError, FleetPlan, FleetSecrets, LogOptions};
+use lockgate_fleet::{DefaultJumpHost, Fleet, FleetDefinition, FleetError, FleetPlan, FleetSecrets, LogOptions};
 
 use self::failure::into_cli_error;
 use self::progress::{Watched, watch};
@@ -42,8 +42,9 @@ enum FleetCommand {
     },
     /// Install, configure and start the brokers as the file describes them
     ///
-    /// Shows the changes and asks before it makes them. Nothing is changed if any host has a problem. Running brokers
-    /// are restarted one after the other, so that clients keep working. An interrupted run is continued by the next one.
+    /// Shows the changes and asks before it makes them. Nothing is changed if any host has a problem or cannot connect
+    /// to another one. Running brokers are restarted one after the other, so that clients keep working. The command ends
+    /// when the cluster is balanced. An interrupted run is continued by the next one.
     Apply {
         /// Do not ask for confirmation; required without a terminal
         #[arg(long)]
@@ -61,7 +62,12 @@ enum FleetCommand {
         host: String,
     },
     /// Show the brokers' state, also of hosts that cannot be reached
-    Status,
+    Status {
+        /// Exit with status 1 unless all brokers run and reach each other, and the cluster is balanced with all that are
+        /// not drained
+        #[arg(long)]
+        check: bool,
+    },
     /// Print the brokers' logs
     Logs {
         /// Names of the hosts; by default all
@@ -126,6 +132,7 @@ async fn run_command(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
         FleetCommand::Plan { detailed_exitcode } => {
             let plan = fleet.plan(&*watch(output, Watched::Reading)).await.map_err(failed)?;
             output.print(&plan, || plan::text(&plan))?;
+            print_warnings(&plan.warnings);
             let is_reported = detailed_exitcode && !plan.is_empty();
             return Ok(ExitCode::from(if is_reported { EXIT_CHANGES } else { 0 }));
         }
@@ -145,7 +152,16 @@ async fn run_command(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
                 format!("The broker on {host} is stopped. Remove the host from {file}, or apply starts it again.");
             print_sentence(&sentence, output);
         }
-        FleetCommand::Status => status::print(&fleet.status().await.map_err(failed)?, output)?,
+        FleetCommand::Status { check } => {
+            status::print(&fleet.status().await.map_err(failed)?, output)?;
+            if check {
+                let checked = fleet.check().await.map_err(failed)?;
+                print_warnings(&checked.warnings);
+                if !checked.problems.is_empty() {
+                    return Err(CliError::Items(checked.problems.iter().map(failure::describe).collect()));
+                }
+            }
+        }
         FleetCommand::Logs { hosts, lines, follow } => {
             logs::print(&fleet, &LogOptions { hosts, lines, follow }, output).await?;
         }
@@ -155,10 +171,18 @@ async fn run_command(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
 }
 
 fn open(file: &Path) -> Result<Fleet, FleetError> {
-    let secret = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty()).map(Into::into);
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let address = variable("LOCKGATE_SSH").map(|text| text.parse()).transpose();
+    let address = address
+        .map_err(|reason: String| FleetError::Definition(vec![format!("The variable LOCKGATE_SSH: {reason}.")]))?;
     let secrets = FleetSecrets {
-        private_key: secret("LOCKGATE_SSH_PRIVATE_KEY"),
-        passphrase: secret("LOCKGATE_SSH_PASSPHRASE"),
+        private_key: variable("LOCKGATE_SSH_PRIVATE_KEY").map(Into::into),
+        passphrase: variable("LOCKGATE_SSH_PASSPHRASE").map(Into::into),
+        jump_host: address.map(|address| DefaultJumpHost {
+            address,
+            private_key_file: variable("LOCKGATE_SSH_PRIVATE_KEY_FILE").map(Into::into),
+            known_hosts_file: variable("LOCKGATE_SSH_KNOWN_HOSTS_FILE").map(Into::into),
+        }),
         ..FleetSecrets::default()
     };
     let program = std::env::current_exe()
@@ -185,6 +209,7 @@ async fn apply(fleet: &Fleet, yes: bool, output: Output) -> CliResult {
 
 /// `with_details` if the changes were not shown before.
 fn print_changed(changed: &FleetPlan, with_details: bool, output: Output) -> CliResult {
+    print_warnings(&changed.warnings);
     if output.is_json() {
         progress::print_json_line(changed);
     } else {
@@ -192,6 +217,12 @@ fn print_changed(changed: &FleetPlan, with_details: bool, output: Output) -> Cli
         output.print_line(changed, &format!("{details}{}", plan::summary_after(changed)))?;
     }
     Ok(())
+}
+
+fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("lockgate: warning: {warning}");
+    }
 }
 
 /// With `--json`, the lines of the progress say the same.

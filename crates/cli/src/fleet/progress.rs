@@ -157,6 +157,7 @@ fn step_text(step: &Step) -> String {
         Step::Checking => "checking".to_owned(),
         Step::Uploading { bytes, total: 0 } => format!("uploading, {} MiB", bytes / MIB),
         Step::Uploading { bytes, total } => format!("uploading, {} of {} MiB", bytes / MIB, total.div_ceil(MIB)),
+        Step::WaitingUntilConnected { reason } => waiting("until the other hosts can connect", reason),
         Step::Installing => "installing".to_owned(),
         Step::Configuring => "writing its configuration".to_owned(),
         Step::Draining => "moving its shards to other brokers".to_owned(),

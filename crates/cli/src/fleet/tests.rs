@@ -23,7 +23,7 @@ fn setting(name: &str, from: Option<&str>, to: Option<&str>) -> Change {
 
 fn plan(hosts: Vec<(&str, HostPlan)>) -> FleetPlan {
     let hosts = hosts.into_iter().map(|(name, host)| (name.to_owned(), host)).collect();
-    FleetPlan { hosts, unlisted_brokers: Vec::new() }
+    FleetPlan { hosts, ..FleetPlan::default() }
 }
 
 fn unchanged() -> HostPlan {

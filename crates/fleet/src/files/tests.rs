@@ -132,3 +132,19 @@ fn line_has_content_in_base64() {
         ("/etc/lockgate/secrets/metrics.token - - -\n".to_owned(), None)
     );
 }
+
+#[test]
+fn config_with_ipv6_address_listens_on_ipv6() {
+    let definition = definition("cluster = \"s3://b/k\"\nhosts.a.address = \"root@[fd00::1]:22\"");
+    let files = HostFiles::new(&definition, "a", &common(Some("token")));
+    let lines: Vec<_> =
+        text(&files, CONFIG).lines().filter(|line| line.contains("bind") || line.contains("advertised")).collect();
+    let expected = [
+        "http.bind = \"[::]:9644\"",
+        "cluster.bind = \"[::]:9094\"",
+        "cluster.advertised = \"[fd00::1]:9094\"",
+        "bind = \"[::]:9093\"",
+        "advertised = \"[fd00::1]:9093\"",
+    ];
+    assert_eq!(lines, expected);
+}

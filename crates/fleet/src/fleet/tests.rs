@@ -50,8 +50,49 @@ fn futures_of_operations_can_be_sent_to_other_threads() {
     check(fleet.remove("a", &()));
     check(fleet.stop(&()));
     check(fleet.status());
+    check(fleet.check());
     check(fleet.read_definition());
     check(fleet.wait_until_reachable(Duration::ZERO, &()));
     check(fleet.support_bundle(&()));
     check(fleet.logs(&options, &mut output));
+}
+
+#[test]
+fn default_jump_host_applies_unless_the_definition_has_jump_hosts() {
+    let address: SshAddress = "admin@bastion".parse().expect("an address");
+    let jump_host = DefaultJumpHost {
+        address: address.clone(),
+        private_key_file: Some("/session/key".into()),
+        known_hosts_file: Some("/session/known".into()),
+    };
+    let own = SshSettings { private_key_file: Some("/fleet/key".into()), ..SshSettings::default() };
+    let expected =
+        SshSettings { jump_hosts: Some(vec![address]), known_hosts_file: Some("/session/known".into()), ..own.clone() };
+    assert_eq!(jump_host.apply_to(&own), Some(expected));
+    assert_eq!(jump_host.apply_to(&SshSettings { jump_hosts: Some(Vec::new()), ..own }), None);
+}
+
+#[test]
+fn files_are_read_as_editors_save_them() {
+    let utf16 =
+        |text: &str, bytes: fn(u16) -> [u8; 2]| format!("\u{feff}{text}").encode_utf16().flat_map(bytes).collect();
+    let encodings: [&dyn Fn(&str) -> Vec<u8>; 5] = [
+        &|text| text.into(),
+        &|text| format!("\u{feff}{text}\n\n").into(),
+        &|text| format!("{text}\n\n").replace('\n', "\r\n").into(),
+        &|text| utf16(text, u16::to_le_bytes),
+        &|text| utf16(text, u16::to_be_bytes),
+    ];
+    for (index, encode) in encodings.iter().enumerate() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let definition = "environment_file = \"env\"\nmetrics_token_file = \"token\"\nhosts.a = {}";
+        for (name, text) in [("fleet.toml", definition), ("env", "A=1\nB=2"), ("token", "secret")] {
+            std::fs::write(folder.path().join(name), encode(text)).expect("a file");
+        }
+        let definition = FleetDefinition::load(&folder.path().join("fleet.toml")).expect("a definition");
+        let fleet = Fleet::new(definition, FleetSecrets::default(), PathBuf::new()).expect("a fleet");
+        let files = &fleet.members["a"].files.files;
+        assert_eq!(files[1].content, Some("A=\"1\"\nB=\"2\"\n".into()), "encoding {index}");
+        assert_eq!(files[2].content, Some("secret".into()), "encoding {index}");
+    }
 }

@@ -143,6 +143,15 @@ async fn apply_with_another_cluster_leaves_running_broker_alone() {
 }
 
 #[tokio::test]
+async fn apply_with_another_region_restarts_brokers_in_the_same_cluster() {
+    let (world, definition) = (World::default(), cluster(2));
+    applied(&world, &definition, "1.0.0").await;
+    let corrected = FleetDefinition { cluster: Some("s3://bucket/kafka?region=eu-west-1".to_owned()), ..definition };
+    applied(&world, &corrected, "1.0.0").await;
+    assert_eq!(world.state.lock().restarted, ["h01", "h00"]);
+}
+
+#[tokio::test]
 async fn apply_during_another_run_is_refused() {
     let (world, definition) = (World::default(), cluster(2));
     drop(world.members(&definition));

@@ -47,6 +47,26 @@ sockets() {
 }
 sockets /proc/net/tcp 19-21
 sockets /proc/net/tcp6 43-45
+say probe "$(systemctl show --property Environment --value lockgate-probe 2>/dev/null)"
+
+# From the files, because systemd does not read the drop-ins of a unit that is not installed yet.
+[ ! -f "$root/etc/systemd/system/lockgate.service" ] || say own_unit yes
+drop_ins() {
+    for folder in etc run usr/lib; do
+        cat "$root/$folder"/systemd/system/lockgate.service.d/*.conf "$root/$folder"/systemd/system/service.d/*.conf
+    done 2>/dev/null
+}
+say overrides "$(drop_ins | grep -oE '^ *[A-Z][a-z][A-Za-z]* *=' | tr '=\n' '  ')"
+say first_port "$(cat "$root/proc/sys/net/ipv4/ip_unprivileged_port_start" 2>/dev/null || echo 1024)"
+folder=$(realpath -m "$root$data")
+folder=${folder#"$root"}
+say data "$folder"
+while folder=${folder%/*} && [ -n "$folder" ]; do
+    case $(stat -c '%U %G %a' "$root$folder" 2>/dev/null) in
+        '' | *[1357] | *lockgate*) ;;
+        *) say closed "$folder" ;;
+    esac
+done
 
 config=$root/etc/lockgate/lockgate.toml
 [ ! -f "$config" ] || { say config "" && cat "$config"; }

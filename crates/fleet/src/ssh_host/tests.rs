@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -76,6 +77,8 @@ impl LocalShell {
     }
 }
 
+const FIRST_PORT: &str = "proc/sys/net/ipv4/ip_unprivileged_port_start";
+
 /// A root folder, and tools that act on it instead of this machine.
 struct SimulatedSystem {
     folder: TempDir,
@@ -88,9 +91,11 @@ impl SimulatedSystem {
 
     fn new(shell: &'static str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        for name in ["usr/bin", "var/cache", "run/systemd/system", "tools"] {
+        for name in ["usr/bin", "var/cache", "run/systemd/system", "proc/sys/net/ipv4", "tools"] {
             std::fs::create_dir_all(folder.path().join(name)).expect("a folder");
         }
+        // The tests use ports that nothing on this machine has.
+        std::fs::write(folder.path().join(FIRST_PORT), "0\n").expect("a setting");
         let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/ssh_host/system");
         for name in ["journalctl", "readlink", "stat", "systemctl", "systemd-run"] {
             std::os::unix::fs::symlink(tools.join(name), folder.path().join("tools").join(name)).expect("a tool");
@@ -116,6 +121,12 @@ impl SimulatedSystem {
         [("a".to_owned(), Member { name: "a".to_owned(), host: Arc::new(self.host()), files })].into()
     }
 
+    fn write(&self, path: &str, text: &str) {
+        let path = self.folder.path().join(path);
+        std::fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
+        std::fs::write(path, text).expect("a file");
+    }
+
     fn read(&self, path: &str) -> String {
         let path = self.folder.path().join(path);
         std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
@@ -123,7 +134,7 @@ impl SimulatedSystem {
 
     /// All files except those of the simulation itself.
     fn files(&self) -> Vec<String> {
-        let list = "find . -type f ! -path './tools/*' ! -path './systemd/*' ! -name lockgate-fleet.lock | sort";
+        let list = "find . -type f ! -path './tools/*' ! -path './systemd/*' ! -path './proc/*' ! -name lockgate-fleet.lock | sort";
         let output = std::process::Command::new("sh").args(["-c", list]).current_dir(&self.folder).output();
         String::from_utf8(output.expect("a list").stdout).expect("names").lines().map(str::to_owned).collect()
     }
@@ -206,4 +217,101 @@ async fn upload_that_arrives_damaged_is_refused() {
     let error = system.host().upload(&payload, &|_, _| ()).await.expect_err("a wrong checksum").to_string();
     assert!(error.contains("is incomplete"), "{error}");
     assert_eq!(system.files(), Vec::<String>::new());
+}
+
+#[test]
+fn failure_is_not_hidden_by_warnings_of_sudo() {
+    let warning = "sudo: unable to resolve host kafka-1: Name or service not known\n";
+    let message = |stdout: &str, stderr: &str| {
+        let output =
+            CommandOutput { status: Some(1), stdout: stdout.into(), stderr: format!("{warning}{stderr}").into() };
+        SimulatedSystem::new("sh").host().failure(&script_output(output)).to_string()
+    };
+    assert_eq!(message("lockgate-output\n", "mv: no space left\n"), "mv: no space left");
+    assert_eq!(message("lockgate-output\n", "sudo: unable to send audit message\nlockgate: no bucket\n"), "no bucket");
+    assert_eq!(message("lockgate-output\nprinted\n", ""), "printed");
+    assert_eq!(message("lockgate-output\n", ""), "a step failed with exit status 1 and no message");
+    let refused = message("", "sudo: a password is required\n");
+    assert!(refused.contains("refuses them (sudo: a password is required)"), "{refused}");
+}
+
+#[tokio::test]
+async fn report_has_names_of_variables_and_no_line_of_their_values() {
+    let system = SimulatedSystem::new("sh");
+    let key = "-----BEGIN PRIVATE KEY-----\nMIIEhunter2\nhunter2=inside\nAhunter2==\n-----END PRIVATE KEY-----";
+    system.write("etc/lockgate/environment", &format!("KEY=\"{key}\"\nBhunter2==\nOTHER=\"hunter2\"\n"));
+    let report: BTreeMap<_, _> = system.host().report().await.expect("a report").into_iter().collect();
+    assert_eq!(String::from_utf8_lossy(&report["environment-names.txt"]), "KEY\nOTHER\n");
+    assert!(report.values().all(|content| !String::from_utf8_lossy(content).contains("hunter2")));
+}
+
+#[tokio::test]
+async fn inspect_reports_what_restricts_the_service() {
+    let system = SimulatedSystem::new("sh");
+    system.write(FIRST_PORT, "80\n");
+    system.write(
+        "etc/systemd/system/lockgate.service.d/own.conf",
+        "[Service]\n#User=a\nProtectHome = no\nEnvironment=A=b\n",
+    );
+    system.write("home/a/file", "");
+    let root = system.folder.path();
+    std::os::unix::fs::symlink("home/a", root.join("srv")).expect("a link");
+    for (folder, mode) in [("home", 0o755), ("home/a", 0o750)] {
+        std::fs::set_permissions(root.join(folder), std::fs::Permissions::from_mode(mode)).expect("a folder");
+    }
+    let host = SshHost { data: "/srv/data".to_owned(), ..system.host() };
+    let expected = crate::inspection::SandboxState {
+        has_own_unit: false,
+        overrides: ["Environment", "ProtectHome"].map(str::to_owned).into(),
+        first_unprivileged_port: 80,
+        real_data: Some("/home/a/data".to_owned()),
+        closed_folder: Some("/home/a".to_owned()),
+    };
+    assert_eq!(host.inspect().await.expect("an inspection").sandbox, expected);
+}
+
+#[tokio::test]
+async fn probe_tells_listeners_and_closed_ports_apart() {
+    let bind = async || tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (greeter, silent) = (bind().await, bind().await);
+    // Bound, so that no other test gets the port.
+    let closed = tokio::net::TcpSocket::new_v4().expect("a socket");
+    closed.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+    let ports =
+        [("a", greeter.local_addr(), true), ("b", silent.local_addr(), false), ("c", closed.local_addr(), true)];
+    let targets = ports.map(|(name, address, greets)| {
+        let port = address.expect("an address").port();
+        ProbeTarget { name: name.to_owned(), host: "127.0.0.1".to_owned(), port, greets }
+    });
+    let greeting = tokio::spawn(async move {
+        while let Ok((mut stream, _)) = greeter.accept().await {
+            stream.write_all(b"kafka-1\n").await.expect("a connection");
+        }
+    });
+    for shell in shells() {
+        let system = SimulatedSystem::new(shell);
+        let results: Vec<_> = system.host().probe(&targets).await.expect("results").into_values().collect();
+        let connected = |greeting: &str| ProbeResult::Connected { greeting: greeting.to_owned() };
+        assert_eq!(results, [connected("kafka-1"), connected(""), ProbeResult::Refused], "{shell}");
+    }
+    greeting.abort();
+}
+
+#[test]
+fn parse_probe_returns_the_reason_without_the_words_of_bash() {
+    let failed = |reason: &str| Some(("a".to_owned(), ProbeResult::Failed(reason.to_owned())));
+    assert_eq!(parse_probe("a 124 "), failed("timed out after 5 s"));
+    assert_eq!(parse_probe("a 1 bash: line 1: kafka: Name or service not known"), failed("name or service not known"));
+}
+
+#[tokio::test]
+async fn resolve_leaves_out_the_name_of_the_machine_itself() {
+    let own = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let system = SimulatedSystem::new("sh");
+    system.write("tools/getent", "#!/bin/sh\nprintf '%s\\n' '10.0.0.1 STREAM a' '10.0.0.1 DGRAM' 'fd00::1 STREAM'\n");
+    let tool = system.folder.path().join("tools/getent");
+    std::fs::set_permissions(tool, std::fs::Permissions::from_mode(0o755)).expect("a tool");
+    let found = system.host().resolve(&[&own, "kafka.example"]).await.expect("addresses");
+    let addresses = ["10.0.0.1", "fd00::1"].map(|address| address.parse().expect("an address"));
+    assert_eq!(found, BTreeMap::from([("kafka.example".to_owned(), addresses.to_vec())]));
 }

@@ -73,6 +73,7 @@ pub(super) fn secrets(model: &FleetModel, config: Option<&FleetModel>) -> FleetS
             variables.iter().filter_map(|(name, value)| Some((name.clone(), secret(value)?))).collect()
         }),
         metrics_token: config.and_then(|config| secret(&config.metrics_token)),
+        jump_host: None,
     }
 }
 

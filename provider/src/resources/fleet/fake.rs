@@ -196,7 +196,7 @@ impl OpenFleet for FakeConnection {
             let state = if broker.is_running { HostState::Running } else { HostState::Stopped };
             (host, HostPlan { state, changes, restart })
         });
-        Ok(FleetPlan { hosts: plans.collect(), unlisted_brokers: Vec::new() })
+        Ok(FleetPlan { hosts: plans.collect(), ..FleetPlan::default() })
     }
 
     async fn apply(&self) -> Result<(), FleetError> {

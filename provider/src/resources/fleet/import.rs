@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_fleet::{FleetDefinition, FleetError, FleetSecrets};
+use lockgate_fleet::{FleetDefinition, FleetError, FleetSecrets, is_same_cluster};
 use lockgate_ssh::SshAddress;
 use lockgate_tfplugin::{Diagnostic, Diagnostics, Field};
 use toml::Value;
@@ -58,7 +58,7 @@ impl FleetResource {
         let fleet = self.engine.open(definition, FleetSecrets::default(), Purpose::Operate).await.map_err(errors)?;
         let found = fleet.read_definition().await.map_err(errors)?;
         if let (Some(wanted), Some(found)) = (&wanted, &found.cluster)
-            && wanted != found
+            && !is_same_cluster(wanted, found)
         {
             let detail = format!("The brokers of these hosts belong to {found}, and not to {wanted}.");
             return Err(Diagnostic::error("The hosts belong to another cluster", detail).into());

@@ -7,6 +7,10 @@ use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics};
 use super::model::FleetModel;
 use super::program::Program;
 
+/// For a cluster none of whose machines answers. Without `-target`, the plan fails when it reads the topics.
+pub(super) const RECOVERY_ADVICE: &str = "If all machines are lost, the records are still in the bucket: give the fleet new \
+     machines, and apply it first with terraform apply -target=lockgate_fleet.NAME.";
+
 /// The errors of an operation. The definition may have several problems.
 pub(super) fn fleet_errors(what: &str, error: &FleetError) -> Diagnostics {
     let mut diagnostics = Diagnostics::new();
@@ -69,6 +73,30 @@ pub(super) fn single_broker_error(hosts: &[&str]) -> Diagnostic {
         hosts.join(", ")
     );
     Diagnostic::error("The fleet is protected from deletion", detail).at(AttributePath::root("hosts"))
+}
+
+/// The error for a plan that gives single brokers of a protected fleet other machines.
+pub(super) fn replaced_machine_error(hosts: &[&str]) -> Diagnostic {
+    let detail = format!(
+        "{} would get another machine: machine_id changes, or address does and does not lead to the same broker now. Each of these \
+         hosts is a single broker, and has the only copy of its records. If only the address of a machine changes, first apply a \
+         machine_id that stays the same. If you no longer need the records, or the new machine gets the old disk, set \
+         deletion_protection = false.",
+        hosts.join(", ")
+    );
+    Diagnostic::error("The fleet is protected from deletion", detail).at(AttributePath::root("hosts"))
+}
+
+/// The warning for a plan that does not show whether single brokers of a protected fleet keep their machines.
+pub(super) fn unknown_machines_warning(hosts: &[&str]) -> Option<Diagnostic> {
+    (!hosts.is_empty()).then(|| {
+        let detail = format!(
+            "The attributes of {} are known only after apply. Each of these hosts is a single broker, and has the only copy of its \
+             records. Check that this plan does not delete their machines.",
+            hosts.join(", ")
+        );
+        Diagnostic::warning("deletion_protection cannot check the machines", detail).at(AttributePath::root("hosts"))
+    })
 }
 
 /// What an apply does to the hosts. Terraform itself shows only the attributes.

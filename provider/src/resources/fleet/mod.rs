@@ -12,6 +12,7 @@ mod messages;
 mod model;
 mod plan;
 mod program;
+mod protection;
 mod rollout;
 #[cfg(test)]
 mod tests;
@@ -27,7 +28,9 @@ use tonic::async_trait;
 
 use self::definition::{entries, known_definition, secrets};
 use self::engine::{FleetEngine, OpenFleet, Purpose, SshEngine};
-use self::messages::{deletion_protection_error, fleet_errors, interruption_error, unreachable_warning};
+use self::messages::{
+    RECOVERY_ADVICE, deletion_protection_error, fleet_errors, interruption_error, unreachable_warning,
+};
 use self::model::{FleetModel, TextMap};
 use self::rollout::{Rollout, unfinished_state};
 use crate::session::Session;
@@ -36,6 +39,8 @@ use crate::session::Session;
 const UNFINISHED: &str = "unfinished";
 /// The key of the hosts that did not answer the last refresh, separated by commas.
 const UNREACHABLE: &str = "unreachable";
+/// The key of the hosts that failed updates have added, separated by commas. They may never have had a broker.
+const ADDED: &str = "added";
 
 pub(crate) struct FleetResource {
     session: Session,
@@ -83,8 +88,11 @@ impl Resource for FleetResource {
                 if !names.is_empty() {
                     private.set(UNREACHABLE, names.join(","));
                 }
-                let warning =
-                    unreachable_warning(&problems, statuses.len(), "The state of their brokers was not refreshed.");
+                let mut consequence = "The state of their brokers was not refreshed.".to_owned();
+                if problems.len() == statuses.len() && !state.cluster.is_null() {
+                    consequence = format!("{consequence} {RECOVERY_ADVICE}");
+                }
+                let warning = unreachable_warning(&problems, statuses.len(), &consequence);
                 let state = refreshed_state(state, &statuses, &fleet.host_keys());
                 ResourceOutcome::new(Some(state), private).with(warning)
             }
@@ -117,10 +125,15 @@ impl Resource for FleetResource {
         match self.roll_out("update the fleet", Some(&prior), &planned, &config).await {
             Ok((state, warnings)) => {
                 private.remove(UNFINISHED);
+                private.remove(ADDED);
                 ResourceOutcome::new(Some(state), private).with(warnings)
             }
             Err(errors) => {
                 private.set(UNFINISHED, "true");
+                let is_added = |name: &&String| prior.hosts.known().is_some_and(|hosts| !hosts.contains_key(*name));
+                let added = planned.hosts.known().into_iter().flat_map(BTreeMap::keys).filter(is_added);
+                let added = [listed_hosts(&private, ADDED), added.map(String::as_str).collect()].concat().join(",");
+                private.set(ADDED, added);
                 ResourceOutcome::new(Some(unfinished_state(prior, &planned)), private).with(errors)
             }
         }
@@ -190,8 +203,11 @@ impl FleetResource {
         let problems = connection_problems(&statuses);
         if problems.len() == statuses.len() {
             let lines = problems.iter().map(|problem| format!("{}: {}\n", problem.host, problem.message));
-            let advice = "If the machines no longer exist, remove the fleet from the state with terraform state rm.";
-            let detail = lines.collect::<String>() + advice;
+            let mut detail = lines.collect::<String>();
+            if !state.cluster.is_null() {
+                detail.extend([RECOVERY_ADVICE, " "]);
+            }
+            detail.push_str("If the machines no longer exist and you want no new ones, remove the fleet from the state with terraform state rm.");
             return Err(Diagnostic::error(format!("Could not {what}: all hosts are unreachable"), detail).into());
         }
         let mut definition =
@@ -203,6 +219,11 @@ impl FleetResource {
             "Their brokers were not stopped. If these machines still exist, stop the service lockgate there.";
         Ok(unreachable_warning(&problems, statuses.len(), consequence))
     }
+}
+
+/// The hosts under a key of the private state.
+fn listed_hosts<'a>(private: &'a PrivateState, key: &str) -> Vec<&'a str> {
+    private.get(key).into_iter().flat_map(|names| names.split(',')).filter(|name| !name.is_empty()).collect()
 }
 
 /// The hosts that could not be reached.

@@ -57,7 +57,8 @@ pub(super) fn schema() -> Schema {
             "cluster",
             Type::String,
             "URL of the cluster: `s3://bucket/prefix`, `az://account/container/prefix` or `gs://bucket/prefix`. Without it, each \
-             host is a single broker that stores data on its disk. A change replaces the fleet.",
+             host is a single broker that stores data on its disk. Another bucket, prefix or endpoint replaces the fleet; another `region` \
+             restarts the brokers.",
         )
         .replaces(),
         Attribute::required_map(
@@ -205,8 +206,8 @@ fn state_attributes() -> Vec<Attribute> {
         Attribute::optional(
             "deletion_protection",
             Type::Bool,
-            "Refuses every plan and apply that would destroy or replace the fleet, and the removal of single brokers, whose \
-             records exist only on their host. To allow it, first apply with `false`. Default `true`.",
+            "Refuses every plan and apply that would destroy or replace the fleet, and the removal of single brokers or the \
+             replacement of their machines, which have the only copy of the records. To allow it, first apply with `false`. Default `true`.",
         )
         .default(true),
         Attribute::computed(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_fleet::{Change, FleetDefinition, FleetError, FleetPlan, HostPlan};
+use lockgate_fleet::{Change, FleetDefinition, FleetError, FleetPlan, HostPlan, is_same_cluster};
 use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, Field, Number, PrivateState, ResourcePlan};
 
 use super::definition::{NEW_HOSTS, address_of, entries, known_definition, secrets};
@@ -12,7 +12,7 @@ use super::messages::{
     unlisted_warning,
 };
 use super::model::{FleetModel, HostModel, TextMap};
-use super::{FleetResource, UNFINISHED, UNREACHABLE, text_map};
+use super::{FleetResource, UNFINISHED, UNREACHABLE, listed_hosts, text_map};
 use crate::resources::{enum_error, invalid_attribute};
 
 /// Files whose content comes from write-only attributes. A new value of these counts only with a new version.
@@ -178,12 +178,24 @@ impl FleetResource {
             plan.state.host_keys = planned_keys(None, &plan.state);
             return self.check_program(&plan.state).await.into();
         };
+        if prior
+            .cluster
+            .as_str()
+            .zip(plan.state.cluster.as_str())
+            .is_some_and(|(one, other)| is_same_cluster(one, other))
+        {
+            plan.requires_replace.retain(|path| *path != AttributePath::root("cluster"));
+        }
         if !plan.requires_replace.is_empty() {
             return deletion_protection_error(prior, "replace it").into();
         }
         let removed = removed_hosts(prior, &plan.state);
         if !removed.is_empty() && prior.cluster.is_null() && prior.deletion_protection.known() != Some(&false) {
             return single_broker_error(&removed).into();
+        }
+        let mut diagnostics = Diagnostics::from(self.check_machines(prior, &plan.state, private).await);
+        if diagnostics.has_errors() {
+            return diagnostics;
         }
         let changes_hosts = affects_hosts(prior, &plan.state) || private.get(UNFINISHED).is_some();
         (plan.state.versions, plan.state.host_keys) = match changes_hosts {
@@ -204,7 +216,8 @@ impl FleetResource {
             }
             Err(error) => {
                 let detail = format!("{error}\nThe apply changes nothing until this is fixed.");
-                return Diagnostic::warning("The hosts of the fleet cannot be changed now", detail).into();
+                diagnostics.push(Diagnostic::warning("The hosts of the fleet cannot be changed now", detail));
+                return diagnostics;
             }
         };
         if preview.hosts.values().any(|host| has_drifted(host, &plan.config)) {
@@ -213,7 +226,10 @@ impl FleetResource {
         if !is_planning {
             return Diagnostics::new();
         }
-        let mut diagnostics = Diagnostics::from(unlisted_warning(&preview));
+        diagnostics.extend(unlisted_warning(&preview).into());
+        for warning in &preview.warnings {
+            diagnostics.push(Diagnostic::warning("Clients may not reach a broker", warning));
+        }
         if plan.state.versions.is_unknown() {
             diagnostics.extend(changes_warning(&preview, &removed).into());
             if installs_program(&preview, prior, &plan.state) {
@@ -242,7 +258,7 @@ impl FleetResource {
     async fn preview(&self, plan: &ResourcePlan<FleetModel>, private: &PrivateState) -> Result<FleetPlan, FleetError> {
         let keys = kept_keys(plan.prior.as_ref(), &plan.state);
         let Some(mut definition) = known_definition(&plan.state, &keys) else { return Ok(FleetPlan::default()) };
-        let unreachable: Vec<_> = private.get(UNREACHABLE).into_iter().flat_map(|names| names.split(',')).collect();
+        let unreachable = listed_hosts(private, UNREACHABLE);
         definition.hosts.retain(|name, _| !unreachable.contains(&name.as_str()));
         if definition.hosts.is_empty() {
             return Ok(FleetPlan::default());

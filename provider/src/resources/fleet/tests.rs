@@ -291,6 +291,82 @@ async fn a_single_broker_is_removed_only_without_protection() {
     assert_eq!(machines.take_log(), ["apply b1", "stop 10.0.0.2"]);
 }
 
+fn single_broker_on(name: &str, address: Field<String>, machine_id: Field<String>) -> FleetModel {
+    FleetModel { cluster: Field::Null, ..fleet(&[(name, HostModel { address, machine_id, ..HostModel::default() })]) }
+}
+
+#[tokio::test]
+async fn the_machine_of_a_single_broker_is_replaced_only_without_protection() {
+    let (old, new, id) = (|| Field::from("10.0.0.1"), || Field::from("10.0.0.9"), |id: &str| Field::<String>::from(id));
+    let cases = [
+        ("another address and id", id("1"), single_broker_on("b1", new(), id("2")), true),
+        ("another id", id("1"), single_broker_on("b1", old(), id("2")), true),
+        ("another id and name", id("1"), single_broker_on("kafka", old(), id("2")), true),
+        ("a server that is replaced", id("1"), single_broker_on("b1", old(), Field::Unknown), true),
+        ("the same without ids", Field::Null, single_broker_on("b1", Field::Unknown, Field::Null), true),
+        ("an empty machine", Field::Null, single_broker_on("b1", new(), Field::Null), true),
+        ("a machine that does not answer", Field::Null, single_broker_on("b1", "10.0.0.7".into(), Field::Null), true),
+        ("another broker", Field::Null, single_broker_on("b1", "10.0.0.8".into(), Field::Null), true),
+        ("its second address", Field::Null, single_broker_on("b1", "192.168.0.1".into(), Field::Null), false),
+        ("another address with the same id", id("1"), single_broker_on("b1", Field::Unknown, id("1")), false),
+        ("its first id", Field::Null, single_broker_on("b1", old(), id("1")), false),
+        ("another name", id("1"), single_broker_on("kafka", old(), id("1")), false),
+    ];
+    for (case, machine_id, config, is_refused) in cases {
+        let machines = FakeFleet::with_machines(&["10.0.0.1", "10.0.0.8", "10.0.0.9"]);
+        let resource = machines.resource();
+        create(&resource, &single_broker_on("other", "10.0.0.8".into(), Field::Null)).await;
+        let stored = create(&resource, &single_broker_on("b1", old(), machine_id)).await;
+        let first = machines.contents().machines["10.0.0.1"].clone();
+        machines.contents().machines.insert("192.168.0.1".to_owned(), first);
+        let (_, diagnostics) = plan(&resource, Some(&stored), &config).await;
+        assert_eq!(diagnostics.has_errors(), is_refused, "{case}: {diagnostics:?}");
+        assert_eq!(text(&diagnostics).contains("b1 would get another machine"), is_refused, "{case}");
+        let unprotected = FleetModel { deletion_protection: false.into(), ..config };
+        assert!(!plan(&resource, Some(&stored), &unprotected).await.1.has_errors(), "{case}");
+    }
+}
+
+#[tokio::test]
+async fn unknown_hosts_of_single_brokers_are_a_warning_and_a_wrong_new_address_can_be_corrected() {
+    let machines = FakeFleet::with_machines(&["10.0.0.1", "10.0.0.2"]);
+    let resource = machines.resource();
+    let (stored, _) =
+        refresh(&resource, create(&resource, &single_broker_on("b1", "10.0.0.1".into(), Field::Null)).await).await;
+    let (_, warnings) = plan(&resource, Some(&stored), &FleetModel { hosts: Field::Unknown, ..single_broker() }).await;
+    assert!(!warnings.has_errors() && text(&warnings).contains("cannot check the machines"), "{warnings:?}");
+
+    let typo = FleetModel { cluster: Field::Null, ..fleet(&[("b1", host("10.0.0.1")), ("b2", host("10.0.0.22"))]) };
+    let (stored, diagnostics) = update(&resource, stored, &typo).await;
+    assert!(diagnostics.has_errors());
+    let (_, diagnostics) = update(&resource, stored, &single_broker()).await;
+    assert!(!diagnostics.has_errors() && machines.broker("10.0.0.2").is_some(), "{diagnostics:?}");
+}
+
+#[tokio::test]
+async fn another_region_is_the_same_cluster() {
+    let machines = FakeFleet::with_machines(&["10.0.0.1", "10.0.0.2"]);
+    let resource = machines.resource();
+    let stored = create(&resource, &two_hosts()).await;
+    let url = format!("{CLUSTER}?region=eu-west-1");
+    let imported = Resource::import(&resource, &format!("{url},b1=10.0.0.1")).await.expect("a valid id");
+    assert!(resource.read(imported, PrivateState::default()).await.state.is_some());
+    let config = FleetModel { cluster: url.as_str().into(), ..two_hosts() };
+    assert_eq!(plan(&resource, Some(&stored), &config).await.0.requires_replace, []);
+    update(&resource, stored, &config).await;
+    assert_eq!(machines.broker("10.0.0.1").expect("a broker").cluster, Some(url));
+}
+
+#[tokio::test]
+async fn the_loss_of_all_machines_is_reported_with_the_way_back() {
+    let machines = FakeFleet::with_machines(&["10.0.0.1", "10.0.0.2"]);
+    let resource = machines.resource();
+    let stored = create(&resource, &two_hosts()).await;
+    machines.contents().machines.clear();
+    let (_, warnings) = refresh(&resource, stored).await;
+    assert!(text(&warnings).contains("terraform apply -target=lockgate_fleet.NAME"), "{warnings:?}");
+}
+
 #[tokio::test]
 async fn a_deletion_stops_the_brokers_that_can_be_reached() {
     let machines = FakeFleet::with_machines(&["10.0.0.1", "10.0.0.2"]);

@@ -15,7 +15,7 @@ use lockgate_harness::broker::{binary, free_ports};
 use lockgate_harness::bucket::{BUCKET, Bucket};
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::fleet_file::{FleetFile, SECRET};
-use lockgate_harness::lab::{HOST, Lab};
+use lockgate_harness::lab::{HOST, Lab, Machine};
 use lockgate_harness::lab_cluster::{LabCluster, USER, started};
 use lockgate_harness::sequence::Reader;
 use lockgate_harness::sshd::Sshd;
@@ -158,9 +158,11 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     let removed = lab.machine("b3").run("systemctl is-enabled lockgate || systemctl is-active lockgate || true")?;
     ensure!(removed.lines().eq(["disabled", "inactive"]), "{removed}");
     cluster.balanced("2")?;
+    refuses_host_that_is_cut_off(&cluster)?;
     let rest = fleet(&cluster, &["b1", "b2", "b4"], "config = { limits = { connections = 5000 } }")?;
     let run = rest.run(&["apply", "--yes"])?;
     ensure!(run.hosts("installing") == ["b4"] && run.hosts("restarting").is_empty(), "{}", run.text());
+    rest.done(&["status", "--check"])?;
     cluster.balanced("3")?;
     reader.finish()?;
     cluster.delivered(flow)?;
@@ -170,13 +172,49 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     let logs = rest.done(&["logs", "b1", "b4", "--lines", "5"])?;
     let of = |host: &str| logs.lines().filter(|line| line.starts_with(&format!("{host}: "))).count();
     ensure!((of("b1"), of("b2"), of("b4")) == (5, 0, 5), "{logs}");
+    filter(lab.machine("b4"), "input", "tcp dport 9094 ct state new reject")?;
+    let (status, errors) = rest.refused(&["status", "--check"])?;
+    ensure!(status == Some(1) && errors.contains(":9094 cannot be reached from b1, b2"), "{status:?} {errors}");
+    lab.machine("b1").run(&format!(
+        "printf 'KEY=\"-----BEGIN PRIVATE KEY-----\\n{SECRET}\\n-----END PRIVATE KEY-----\"\\nexport OLD={SECRET}\\n' \
+         >>/etc/lockgate/environment && systemctl restart --no-block lockgate"
+    ))?;
+    let logged = || lab.machine("b1").run("journalctl --unit lockgate | grep 'export OLD'").ok();
+    until(NEW_CLUSTER_TIMEOUT, "systemd logs the line that it cannot read", logged)?;
     let bundle = cluster.folder.path().join("bundle.tar.gz");
     rest.done(&["support-bundle", bundle.to_str().context("a path")?])?;
     let mut content = vec![];
     GzDecoder::new(std::fs::File::open(&bundle)?).read_to_end(&mut content)?;
     let content = String::from_utf8_lossy(&content);
     ensure!(content.contains("broker ready") && !content.contains(SECRET), "logs are missing or contain a secret");
+    ensure!(content.contains("AWS_SECRET_ACCESS_KEY\nKEY\n"), "the names of the variables are missing");
     Ok(())
+}
+
+/// Gives the machine a firewall with one rule.
+fn filter(machine: &Machine, hook: &str, rule: &str) -> Result<()> {
+    let table = format!("table inet lab {{ chain lab {{ type filter hook {hook} priority 0; {rule}; }}; }}");
+    machine.run(&format!("nft 'flush ruleset; {table}'")).map(drop)
+}
+
+/// b4 has no broker yet, and gets none while a connection between it and the others fails.
+fn refuses_host_that_is_cut_off(cluster: &LabCluster) -> Result<()> {
+    let (b1, b4) = (cluster.lab.machine("b1"), cluster.lab.machine("b4"));
+    let file = fleet(cluster, &["b1", "b2", "b4"], "ready_seconds = 1\nconfig = { limits = { connections = 5000 } }")?;
+    let cases = [
+        (
+            "input",
+            "reject with tcp reset",
+            format!("b4: {}:9094 cannot be reached from b1, b2 (connection refused)", b4.address),
+        ),
+        ("output", "drop", format!("b1: {}:9094 cannot be reached from b4 (timed out", b1.address)),
+    ];
+    for (hook, action, expected) in cases {
+        filter(b4, hook, &format!("tcp dport 9094 {action}"))?;
+        let (_, errors) = file.refused(&["apply", "--yes"])?;
+        ensure!(errors.contains("Nothing was changed") && errors.contains(&expected), "{errors}");
+    }
+    b4.run("nft flush ruleset && ! test -e /usr/bin/lockgate && ! systemctl is-active lockgate-probe").map(drop)
 }
 
 /// Fails unless the operation restarts all brokers. Returns when they were started.
@@ -270,15 +308,20 @@ fn fleet_reaches_single_broker_behind_jump_host() -> Result<()> {
     let Some(lab) = Lab::boot(&["bastion", "inner"])? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let jump = format!("jump_hosts = [\"root@{}\"]", lab.machine("bastion").address);
-    let fleet = FleetFile::write(folder.path(), &lab, None, &["inner"], "")?;
+    FleetFile::write(folder.path(), &lab, None, &["inner"], "")?;
     let text = std::fs::read_to_string(folder.path().join("fleet.toml"))?;
     let inner = lab.machine("inner");
     inner.run("rm /usr/bin/python3*")?;
+    refuses_brokers_that_cannot_be_used(folder.path(), &text, inner)?;
+    let fleet = FleetFile::with_text(folder.path(), &text)?;
     let rule = format!("ip saddr {HOST} tcp dport 22 ct state new drop");
     inner.run(&format!("nft add table ip lab && nft add chain ip lab input '{{ type filter hook input priority 0; }}' && nft add rule ip lab input {rule}"))?;
     ensure!(inner.run("true").is_err(), "the machine can be reached directly");
     let (_, refusal) = fleet.refused(&["plan"])?;
     ensure!(refusal.contains("inner: "), "{refusal}");
+    let plan =
+        fleet.with_variable("LOCKGATE_SSH", format!("root@{}", lab.machine("bastion").address)).done(&["plan"])?;
+    ensure!(plan.contains("inner: install"), "{plan}");
 
     let fleet = FleetFile::with_text(folder.path(), &text.replace("[ssh]\n", &format!("[ssh]\n{jump}\n")))?;
     fleet.run(&["apply", "--yes"])?;
@@ -286,5 +329,51 @@ fn fleet_reaches_single_broker_behind_jump_host() -> Result<()> {
     ensure!(status.contains("running") && status.trim_end().ends_with("yes"), "{status}");
     let port = format!("timeout 5 bash -c '</dev/tcp/{}/9093'", inner.address);
     until(Duration::from_secs(10), "the broker accepts clients", || lab.machine("bastion").run(&port).ok())?;
-    stdout_of(&mut fleet.command(&["logs"])).map(drop)
+    stdout_of(&mut fleet.command(&["logs"]))?;
+    fleet.done(&["status", "--check"]).map(drop)
+}
+
+/// `text` is a valid file with this machine as a single broker.
+fn refuses_brokers_that_cannot_be_used(folder: &Path, text: &str, machine: &Machine) -> Result<()> {
+    let restricted = FleetFile::with_text(folder, &format!("data = \"/home/kafka\"\nport = 443\n{text}"))?;
+    let (_, errors) = restricted.refused(&["apply", "--yes"])?;
+    ensure!(
+        errors.contains("is below /home") && errors.contains("port 443 (listeners.0.bind) is privileged"),
+        "{errors}"
+    );
+
+    // Too long for DNS, so no server is asked.
+    let (alias, address) = ("a".repeat(64), machine.address.to_string());
+    let (config, ssh) = (folder.join("ssh_config"), folder.join("ssh"));
+    std::fs::write(&config, format!("Host {alias}\nHostName {address}\n"))?;
+    std::fs::write(&ssh, format!("#!/bin/sh\nexec /usr/bin/ssh -F {} \"$@\"\n", config.display()))?;
+    std::fs::set_permissions(&ssh, Permissions::from_mode(0o755))?;
+    let path = format!("{}:{}", folder.display(), std::env::var("PATH")?);
+    let named = FleetFile::with_text(folder, &text.replace(&address, &alias))?.with_variable("PATH", path);
+    let (_, errors) = named.refused(&["apply", "--yes"])?;
+    ensure!(errors.contains("only the SSH config knows the name"), "{errors}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "a minute: make lab"]
+fn fleet_creates_cluster_on_ipv6_and_a_permitted_low_port() -> Result<()> {
+    let Some(lab) = Lab::boot(&["b1", "b2"])? else { return Ok(()) };
+    let (store, folder) = (lab.store()?, tempfile::tempdir()?);
+    let url = format!("s3://{BUCKET}/kafka?endpoint=http://{}", store.address());
+    FleetFile::write(folder.path(), &lab, Some(&url), &["b1", "b2"], "port = 443")?;
+    let mut text = std::fs::read_to_string(folder.path().join("fleet.toml"))?;
+    for name in ["b1", "b2"] {
+        let setup =
+            format!("ip address add fd00::{name}/64 dev host0 nodad && sysctl net.ipv4.ip_unprivileged_port_start=443");
+        lab.machine(name).run(&setup)?;
+        text = text.replace(&format!("{name} = {{"), &format!("{name} = {{ advertised = \"fd00::{name}\","));
+    }
+    // A jump host of another cluster, which does not answer.
+    let [closed] = free_ports();
+    let fleet =
+        FleetFile::with_text(folder.path(), &text)?.with_variable("LOCKGATE_SSH", format!("127.0.0.1:{closed}"));
+    fleet.run(&["apply", "--yes"]).with_context(|| lab.journals())?;
+    fleet.done(&["status", "--check"])?;
+    lab.machine("b1").run("timeout 5 bash -c '</dev/tcp/fd00::b2/443'").map(drop)
 }

@@ -190,6 +190,19 @@ fn fleet_resource_creates_and_operates_cluster() -> Result<()> {
     terraform.apply().with_context(|| lab.journals())?;
     ensure!(is_running(b2)?, "the broker was not started again");
 
+    let settings = "config = { \"limits.connections\" = 5000 }";
+    terraform.write("main.tf", &config(&format!("{url}&region=us-east-1"), &machines, b1.key(), settings))?;
+    terraform.plans("0 to add, 1 to change, 0 to destroy")?.includes("cluster.url")?;
+    terraform.write("main.tf", &fleet(&machines, settings))?;
+
+    for machine in [b1, b2, b3] {
+        machine.run("systemctl disable --now lockgate && rm -r /usr/bin/lockgate /etc/lockgate /var/lib/lockgate")?;
+    }
+    terraform.run(&["plan"])?.refused(1, "The cluster is unreachable")?;
+    let restored = terraform.run(&["apply", "-auto-approve", "-target=lockgate_fleet.events"])?;
+    restored.succeeded().with_context(|| lab.journals())?;
+    terraform.plans_nothing().context("the topic has not come back")?;
+
     machines.remove("b3");
     let unprotected = "config = { \"limits.connections\" = 5000 }\n  deletion_protection = false";
     terraform.run(&["destroy", "-auto-approve"])?.refused(1, "The fleet is protected from deletion")?;

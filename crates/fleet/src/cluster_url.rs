@@ -1,0 +1,50 @@
+//! Compares the URLs of clusters.
+
+/// Regions of these AWS partitions have their own names of buckets.
+const PARTITIONS: [&str; 4] = ["cn-", "us-gov-", "us-iso", "eusc-"];
+
+/// Whether two URLs lead to the same data. The region only says where to send requests.
+pub fn is_same_cluster(one: &str, other: &str) -> bool {
+    let partition =
+        |url| option(url, "region=").map(|region| PARTITIONS.iter().find(|name| region.starts_with(**name)));
+    place(one) == place(other)
+        && option(one, "endpoint=") == option(other, "endpoint=")
+        && partition(one).zip(partition(other)).is_none_or(|(one, other)| one == other)
+}
+
+fn place(url: &str) -> &str {
+    url.split_once('?').map_or(url, |(place, _)| place).trim_end_matches('/')
+}
+
+fn option<'a>(url: &'a str, prefix: &str) -> Option<&'a str> {
+    let value = url.split_once('?')?.1.split('&').find_map(|option| option.strip_prefix(prefix))?;
+    Some(value.trim_end_matches('/'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn is_same_cluster_ignores_region_and_spelling() {
+        let cases = [
+            ("s3://a/b", "s3://a/b?region=eu-west-1", true),
+            ("s3://a/b?region=us-east-1", "s3://a/b/?region=eu-west-1", true),
+            ("s3://a/b?region=x&endpoint=http://e", "s3://a/b?endpoint=http://e/&region=y", true),
+            ("s3://a/b", "s3://a/b?region=cn-north-1", true),
+            ("file:///srv/a/", "file:///srv/a", true),
+            ("s3://a/b?region=eu-west-1", "s3://a/b?region=cn-north-1", false),
+            ("s3://a/b?region=x", "s3://a/c?region=x", false),
+            ("s3://a/b", "gs://a/b", false),
+            ("s3://a/b?endpoint=http://e", "s3://a/b?endpoint=http://f", false),
+            ("s3://a/b?endpoint=http://e", "s3://a/b", false),
+        ];
+        for (one, other, expected) in cases {
+            assert_eq!(
+                (is_same_cluster(one, other), is_same_cluster(other, one)),
+                (expected, expected),
+                "{one} {other}"
+            );
+        }
+    }
+}

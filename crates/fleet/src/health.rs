@@ -1,0 +1,153 @@
+//! Whether the brokers serve clients: each one is ready, and their cluster is balanced with all that are not drained.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::ClusterStatus;
+use crate::error::{FleetError, HostProblem};
+use crate::host::Readiness;
+use crate::inspection::Inspection;
+use crate::progress::Step;
+use crate::rollout::REPORT_INTERVAL;
+use crate::run::{Member, PARALLEL_HOSTS, Run};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+type Inspections<'a> = BTreeMap<&'a str, Inspection>;
+
+/// The result of one check.
+enum Health {
+    Good,
+    /// The host has waited for the shards already.
+    Unbalanced(HostProblem),
+    Bad(Vec<HostProblem>),
+}
+
+/// The result of [`Fleet::check`](crate::Fleet::check).
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct FleetCheck {
+    /// Empty if all brokers serve clients.
+    pub problems: Vec<HostProblem>,
+    /// What could not be checked.
+    pub warnings: Vec<String>,
+}
+
+impl<'a> Run<'a> {
+    /// Checks all hosts once, and changes nothing.
+    pub(crate) async fn check(&self) -> FleetCheck {
+        let found = self.inspect(self.members.values()).await;
+        let (running, stopped): (Vec<&'a Member>, Vec<_>) = found
+            .results
+            .keys()
+            .map(|name| &self.members[*name])
+            .partition(|member| found.results[member.name.as_str()].service.has_process);
+        let mut problems = found.problems;
+        problems.extend(stopped.iter().map(|member| member.problem("no broker is running; `apply` starts it")));
+        let connections = self.test_running_peers(&found.results).await;
+        problems.extend(connections.problems);
+        match self.health(&running, &found.results, Duration::ZERO).await {
+            Health::Good => {}
+            Health::Unbalanced(problem) => problems.push(problem),
+            Health::Bad(more) => problems.extend(more),
+        }
+        problems.sort_by(|one, other| one.host.cmp(&other.host));
+        FleetCheck { problems, warnings: connections.warnings }
+    }
+
+    /// The last step of an operation. A broker that has started may still be outside of its cluster.
+    pub(crate) async fn wait_until_healthy(
+        &self,
+        running: &[&'a Member],
+        inspections: &Inspections<'a>,
+    ) -> Result<(), FleetError> {
+        let end = Instant::now() + self.ready_limit;
+        let mut awaited = BTreeMap::new();
+        loop {
+            let left = end.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
+            let (problems, pause) = match self.health(running, inspections, left).await {
+                Health::Good => break,
+                Health::Unbalanced(problem) => (vec![problem], None),
+                Health::Bad(problems) => (problems, Some(POLL_INTERVAL)),
+            };
+            if Instant::now() >= end {
+                return Err(self.timeout_error(problems).await);
+            }
+            for HostProblem { host, message, .. } in problems {
+                let member = &self.members[&host];
+                self.report(member, Step::WaitingUntilBalanced { reason: message });
+                awaited.insert(host, member);
+            }
+            if let Some(pause) = pause {
+                sleep(pause).await;
+            }
+        }
+        for member in awaited.into_values() {
+            self.report(member, Step::Done);
+        }
+        Ok(())
+    }
+
+    async fn timeout_error(&self, problems: Vec<HostProblem>) -> FleetError {
+        let mut with_logs = Vec::new();
+        for HostProblem { host, message, .. } in problems {
+            let member = &self.members[&host];
+            let message = format!("timed out after {} s: {message}", self.ready_limit.as_secs());
+            self.report(member, Step::Failed { message: message.clone() });
+            with_logs.push(member.problem_with_log(message).await);
+        }
+        FleetError::Failed(with_logs)
+    }
+
+    /// Waits for the shards for `at_most`, if nothing else is wrong.
+    async fn health(&self, running: &[&'a Member], inspections: &Inspections<'a>, at_most: Duration) -> Health {
+        let ask = |member: &'a Member| async move {
+            member.host.readiness(Duration::ZERO).await.map_err(|error| member.problem(error))
+        };
+        let readiness = self.on_each(running.iter().copied(), PARALLEL_HOSTS, ask).await;
+        let is_ready = |member: &&'a Member| readiness.results.get(member.name.as_str()) == Some(&Readiness::Ready);
+        // A broker that is cut off from its cluster may not get the status.
+        let (ready, others): (Vec<&'a Member>, Vec<_>) = running.iter().copied().partition(is_ready);
+        let mut problems = readiness.problems.clone();
+        let mut cluster = None;
+        if self.is_cluster && !running.is_empty() {
+            match self.first_status([ready, others].concat()).await {
+                Ok(answer) => cluster = Some(answer),
+                Err(error) => problems.push(running[0].problem(format!("the cluster's status is unknown: {error}"))),
+            }
+        }
+        let status = cluster.as_ref().map(|(_, status)| status);
+        for (name, state) in &readiness.results {
+            let member = &self.members[*name];
+            let addresses = member.peer_addresses(inspections.get(name));
+            problems.extend(broker_problem(state, &addresses, status).map(|reason| member.problem(reason)));
+        }
+        if !problems.is_empty() {
+            return Health::Bad(problems);
+        }
+        let Some((member, status)) = cluster else { return Health::Good };
+        let taking = status.brokers.iter().filter(|broker| !broker.draining).count();
+        match member.host.balanced(taking, at_most).await {
+            Ok(None) => Health::Good,
+            Ok(Some(reason)) => Health::Unbalanced(member.problem(format!("the shards are not balanced: {reason}"))),
+            Err(error) => Health::Bad(vec![member.problem(error)]),
+        }
+    }
+}
+
+/// Why a running broker takes no part. A drained one is not ready on purpose.
+fn broker_problem(readiness: &Readiness, addresses: &[String], status: Option<&ClusterStatus>) -> Option<String> {
+    let broker = status.and_then(|status| status.find(addresses));
+    match readiness {
+        _ if broker.is_some_and(|broker| broker.draining) => None,
+        Readiness::Waiting(reason) | Readiness::Failed(reason) => Some(format!("the broker is not ready: {reason}")),
+        Readiness::Ready if status.is_some() && broker.is_none() => {
+            Some(format!("the cluster has no broker at {}", addresses.first()?))
+        }
+        Readiness::Ready => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

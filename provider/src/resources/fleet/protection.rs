@@ -1,0 +1,90 @@
+//! What `deletion_protection` does for single brokers, whose records exist only on their machines: it refuses to replace one.
+
+use std::collections::BTreeMap;
+
+use lockgate_fleet::HostState;
+use lockgate_tfplugin::{Diagnostic, Field, PrivateState};
+
+use super::definition::{address_of, entries, known_definition, secrets};
+use super::engine::Purpose;
+use super::messages::{replaced_machine_error, unknown_machines_warning};
+use super::model::{FleetModel, HostModel};
+use super::{ADDED, FleetResource, listed_hosts};
+
+/// What the configuration says about the machine of a broker.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Machine {
+    Same,
+    Replaced,
+    /// It has another address, and may be the same one.
+    Moved,
+    /// The whole host is known only after apply.
+    Unknown,
+}
+
+fn compare(name: &str, before: &Field<HostModel>, hosts: &BTreeMap<String, Field<HostModel>>) -> Machine {
+    // Under another name it is still the same machine.
+    let has_address = |(other, host): &(&String, &Field<HostModel>)| {
+        host.known().is_some_and(|host| !host.address.is_unknown())
+            && address_of(other, host) == address_of(name, before)
+    };
+    let at_address = hosts.iter().find(has_address).map(|(_, host)| host);
+    // The removal of a host has its own check.
+    let Some(host) = at_address.or_else(|| hosts.get(name)) else { return Machine::Same };
+    let Some(host) = host.known() else { return Machine::Unknown };
+    match (before.known().and_then(|before| before.machine_id.known()), &host.machine_id) {
+        (Some(before), Field::Known(after)) if before == after => Machine::Same,
+        (Some(_), Field::Known(_) | Field::Unknown) => Machine::Replaced,
+        _ if at_address.is_some() => Machine::Same,
+        // Terraform deletes the old machine before the new one can be looked at.
+        _ if host.address.is_unknown() => Machine::Replaced,
+        _ => Machine::Moved,
+    }
+}
+
+impl FleetResource {
+    /// Protection may be turned off in the same plan: after the loss of a machine, there is no plan without its replacement.
+    pub(super) async fn check_machines(
+        &self,
+        prior: &FleetModel,
+        planned: &FleetModel,
+        private: &PrivateState,
+    ) -> Option<Diagnostic> {
+        let is_unprotected = |fleet: &FleetModel| fleet.deletion_protection.known() == Some(&false);
+        if !prior.cluster.is_null() || is_unprotected(prior) || is_unprotected(planned) {
+            return None;
+        }
+        let (added, running) = (listed_hosts(private, ADDED), entries(&prior.versions));
+        let has_records = |name: &String| running.contains_key(name) || !added.contains(&name.as_str());
+        let (mut replaced, mut unknown) = (Vec::new(), Vec::new());
+        for (name, before) in prior.hosts.known()?.iter().filter(|(name, _)| has_records(name)) {
+            match planned.hosts.known().map_or(Machine::Unknown, |hosts| compare(name, before, hosts)) {
+                Machine::Same => {}
+                Machine::Moved if self.has_moved(name, prior, planned).await => {}
+                Machine::Moved | Machine::Replaced => replaced.push(name.as_str()),
+                Machine::Unknown => unknown.push(name.as_str()),
+            }
+        }
+        if replaced.is_empty() { unknown_machines_warning(&unknown) } else { Some(replaced_machine_error(&replaced)) }
+    }
+
+    /// Whether the new address leads to a broker, on a machine with the same key if the old one is known.
+    async fn has_moved(&self, name: &str, prior: &FleetModel, planned: &FleetModel) -> bool {
+        // Other settings may be unknown, and do not matter for a connection.
+        let moved = FleetModel { hosts: planned.hosts.clone(), ssh: planned.ssh.clone(), ..prior.clone() };
+        let Some(key) = self.key_of_broker(name, &moved).await else { return false };
+        match entries(&prior.host_keys).remove(name) {
+            Some(pinned) => pinned == key,
+            None => self.key_of_broker(name, prior).await.is_none_or(|before| before == key),
+        }
+    }
+
+    /// The key that a host shows, if it answers and has a broker.
+    async fn key_of_broker(&self, name: &str, fleet: &FleetModel) -> Option<String> {
+        let mut definition = known_definition(fleet, &BTreeMap::new())?;
+        definition.hosts.retain(|host, _| host == name);
+        let open = self.engine.open(definition, secrets(fleet, None), Purpose::Operate).await.ok()?;
+        let status = open.status().await.ok()?.remove(name)?;
+        open.host_keys().remove(name).filter(|_| status.problem.is_none() && status.state != HostState::New)
+    }
+}
