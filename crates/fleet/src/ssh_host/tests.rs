@@ -150,7 +150,8 @@ fn shells() -> Vec<&'static str> {
 }
 
 fn definition(config: &str) -> FleetDefinition {
-    toml::from_str(&format!("port = 1\nhttp_port = 2\nhosts.a = {{}}\n[config]\n{config}")).expect("a definition")
+    toml::from_str(&format!("port = 1\nhttp_port = 2\nhosts.a.address = \"10.0.0.1\"\n[config]\n{config}"))
+        .expect("a definition")
 }
 
 #[tokio::test]

@@ -1,7 +1,8 @@
 //! The engine as the resource needs it: two traits, so that the resource can be tested against hosts in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use lockgate_fleet::{Event, Fleet, FleetDefinition, FleetError, FleetPlan, FleetSecrets, HostStatus, Progress, Step};
@@ -87,7 +88,7 @@ impl FleetEngine for SshEngine {
 #[async_trait]
 impl OpenFleet for Fleet {
     async fn wait_until_reachable(&self, limit: Duration) -> Result<(), FleetError> {
-        Self::wait_until_reachable(self, limit, &LoggedProgress).await
+        Self::wait_until_reachable(self, limit, &LoggedProgress::default()).await
     }
 
     async fn read_definition(&self) -> Result<FleetDefinition, FleetError> {
@@ -95,19 +96,19 @@ impl OpenFleet for Fleet {
     }
 
     async fn plan(&self) -> Result<FleetPlan, FleetError> {
-        Self::plan(self, &LoggedProgress).await
+        Self::plan(self, &LoggedProgress::default()).await
     }
 
     async fn apply(&self) -> Result<(), FleetError> {
-        Self::apply(self, &LoggedProgress).await.map(drop)
+        Self::apply(self, &LoggedProgress::default()).await.map(drop)
     }
 
     async fn remove(&self, host: &str) -> Result<(), FleetError> {
-        Self::remove(self, host, &LoggedProgress).await
+        Self::remove(self, host, &LoggedProgress::default()).await
     }
 
     async fn stop(&self) -> Result<(), FleetError> {
-        Self::stop(self, &LoggedProgress).await
+        Self::stop(self, &LoggedProgress::default()).await
     }
 
     async fn status(&self) -> Result<BTreeMap<String, HostStatus>, FleetError> {
@@ -119,12 +120,24 @@ impl OpenFleet for Fleet {
     }
 }
 
-/// Terraform shows no progress of a provider, but writes its log.
-struct LoggedProgress;
+/// Terraform shows no progress of a provider, but writes its log. Each reason to wait is also printed, once.
+#[derive(Default)]
+struct LoggedProgress {
+    printed: Mutex<BTreeSet<String>>,
+}
 
 impl Progress for LoggedProgress {
     fn report(&self, event: Event) {
         let host = event.host.unwrap_or_default();
+        if let Step::WaitingUntilConnected { reason }
+        | Step::WaitingUntilReady { reason }
+        | Step::WaitingUntilBalanced { reason } = &event.step
+        {
+            let line = format!("lockgate_fleet: waiting for {host}: {reason}");
+            if self.printed.lock().is_ok_and(|mut printed| printed.insert(line.clone())) {
+                crate::terminal::print(&line);
+            }
+        }
         match event.step {
             Step::Uploading { bytes, total } => tracing::debug!(host, bytes, total, "program uploading"),
             step => tracing::info!(host, ?step, "fleet step reached"),

@@ -113,9 +113,10 @@ fn plan_reports_problems_of_all_hosts() -> Result<()> {
 fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     let Some(cluster) = boot(&["b1", "b2", "b3", "b4"])? else { return Ok(()) };
     let lab = &cluster.lab;
-    // An earlier build: the same program with another checksum.
+    // An earlier build: the release in BASELINE, or the same program with another checksum.
+    let program = std::env::var_os("BASELINE").map_or_else(|| binary("lockgate"), |path| Ok(path.into()))?;
     let earlier = cluster.folder.path().join("lockgate");
-    std::fs::write(&earlier, [std::fs::read(binary("lockgate")?)?, b"earlier".to_vec()].concat())?;
+    std::fs::write(&earlier, [std::fs::read(program)?, b"earlier".to_vec()].concat())?;
     std::fs::set_permissions(&earlier, Permissions::from_mode(0o755))?;
     let first = fleet(&cluster, &LabCluster::BROKERS, "")?.with_program(earlier);
     let run = first.run(&["apply", "--yes"])?;
@@ -142,6 +143,8 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     let flow = cluster.flow()?;
     let reader = Reader::start(&cluster.user()?, USER, "orders")?;
     let current = fleet(&cluster, &LabCluster::BROKERS, "")?;
+    cluster.balanced("3")?;
+    current.done(&["status", "--check"])?;
     let starts = restarted(&cluster, &starts, || current.run(&["upgrade"]).map(drop))?;
     current.run(&["upgrade"])?;
     ensure!(cluster.starts()? == starts, "a repeated upgrade restarts brokers");
