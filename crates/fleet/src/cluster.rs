@@ -7,6 +7,8 @@ use serde::Deserialize;
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub(crate) struct ClusterStatus {
     pub controller: Option<i32>,
+    /// All brokers send heartbeats, all shards are served, and none is about to move.
+    pub balanced: bool,
     pub brokers: Vec<BrokerStatus>,
     /// Empty for a single broker.
     pub shards: Vec<ShardStatus>,

@@ -99,8 +99,7 @@ impl<'a> Run<'a> {
         inspections: &BTreeMap<&'a str, Inspection>,
         scope: Scope,
     ) -> Result<Vec<String>, FleetError> {
-        let left = inspections.iter().filter(|(_, found)| found.probe_port.is_some());
-        self.stop_listeners(left.map(|(name, _)| *name).collect()).await?;
+        self.stop_left_listeners(inspections).await?;
         let mut peers: Peers<'a> = match scope {
             Scope::Version => running_peers(inspections),
             Scope::Everything => inspections
@@ -133,6 +132,15 @@ impl<'a> Run<'a> {
     /// Tests the running brokers once, and changes nothing.
     pub(crate) async fn test_running_peers(&self, inspections: &BTreeMap<&'a str, Inspection>) -> Connections {
         self.test_peers(&running_peers(inspections), Duration::ZERO).await
+    }
+
+    /// A killed run may have left listeners on ports that brokers need.
+    pub(crate) async fn stop_left_listeners(
+        &self,
+        inspections: &BTreeMap<&'a str, Inspection>,
+    ) -> Result<(), FleetError> {
+        let left = inspections.iter().filter(|(_, found)| found.probe_port.is_some());
+        self.stop_listeners(left.map(|(name, _)| *name).collect()).await
     }
 
     async fn stop_listeners(&self, names: Vec<&'a str>) -> Result<(), FleetError> {

@@ -23,6 +23,8 @@ enum Health {
     /// The host has waited for the shards already.
     Unbalanced(HostProblem),
     Bad(Vec<HostProblem>),
+    /// Hosts cannot be asked. A lost connection has ended the lock, so there is no point in waiting.
+    Unknown(Vec<HostProblem>),
 }
 
 /// The result of [`Fleet::check`](crate::Fleet::check).
@@ -50,7 +52,7 @@ impl<'a> Run<'a> {
         match self.health(&running, &found.results, Duration::ZERO).await {
             Health::Good => {}
             Health::Unbalanced(problem) => problems.push(problem),
-            Health::Bad(more) => problems.extend(more),
+            Health::Bad(more) | Health::Unknown(more) => problems.extend(more),
         }
         problems.sort_by(|one, other| one.host.cmp(&other.host));
         FleetCheck { problems, warnings: connections.warnings }
@@ -68,6 +70,7 @@ impl<'a> Run<'a> {
             let left = end.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
             let (problems, pause) = match self.health(running, inspections, left).await {
                 Health::Good => break,
+                Health::Unknown(problems) => return Err(FleetError::Failed(problems)),
                 Health::Unbalanced(problem) => (vec![problem], None),
                 Health::Bad(problems) => (problems, Some(POLL_INTERVAL)),
             };
@@ -106,10 +109,13 @@ impl<'a> Run<'a> {
             member.host.readiness(Duration::ZERO).await.map_err(|error| member.problem(error))
         };
         let readiness = self.on_each(running.iter().copied(), PARALLEL_HOSTS, ask).await;
+        if !readiness.problems.is_empty() {
+            return Health::Unknown(readiness.problems);
+        }
         let is_ready = |member: &&'a Member| readiness.results.get(member.name.as_str()) == Some(&Readiness::Ready);
         // A broker that is cut off from its cluster may not get the status.
         let (ready, others): (Vec<&'a Member>, Vec<_>) = running.iter().copied().partition(is_ready);
-        let mut problems = readiness.problems.clone();
+        let mut problems = Vec::new();
         let mut cluster = None;
         if self.is_cluster && !running.is_empty() {
             match self.first_status([ready, others].concat()).await {
@@ -126,12 +132,12 @@ impl<'a> Run<'a> {
         if !problems.is_empty() {
             return Health::Bad(problems);
         }
-        let Some((member, status)) = cluster else { return Health::Good };
+        let Some((member, status)) = cluster.filter(|(_, status)| !status.balanced) else { return Health::Good };
         let taking = status.brokers.iter().filter(|broker| !broker.draining).count();
         match member.host.balanced(taking, at_most).await {
             Ok(None) => Health::Good,
             Ok(Some(reason)) => Health::Unbalanced(member.problem(format!("the shards are not balanced: {reason}"))),
-            Err(error) => Health::Bad(vec![member.problem(error)]),
+            Err(error) => Health::Unknown(vec![member.problem(error)]),
         }
     }
 }

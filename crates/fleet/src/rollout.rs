@@ -56,6 +56,7 @@ impl<'a> Run<'a> {
         if !problems.is_empty() {
             return Err(FleetError::Refused(problems));
         }
+        self.stop_left_listeners(&found.results).await?;
         let status = self.cluster_status(&found.results).await.ok();
         let state = FleetState { status, inspections: found.results, warnings: Vec::new() };
         let is_continued = self.mark_restarts(&state).await?;

@@ -228,7 +228,7 @@ impl State {
         let controller = brokers.iter().find(|broker| !broker.draining).map(|broker| broker.id);
         let shards = brokers.iter().filter(|broker| !broker.draining);
         let shards = shards.map(|broker| ShardStatus { shard: broker.id.unsigned_abs(), owner: Some(broker.id) });
-        ClusterStatus { controller, shards: shards.collect(), brokers }
+        ClusterStatus { controller, balanced: self.unbalanced_for == 0, shards: shards.collect(), brokers }
     }
 
     /// Machines are reached at their names.

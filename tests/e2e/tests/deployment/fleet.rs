@@ -121,7 +121,7 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     let first = fleet(&cluster, &LabCluster::BROKERS, "")?.with_program(earlier);
     let run = first.run(&["apply", "--yes"])?;
     ensure!(cluster.done(&["topic", "list"])?.contains("PARTITIONS"), "the cluster does not serve");
-    ensure!(run.duration - run.uploading() < NEW_CLUSTER_TIMEOUT, "{}", run.text());
+    let (creation, creation_steps) = (run.duration - run.uploading(), run.text());
     ensure!(run.hosts("installing") == LabCluster::BROKERS, "{}", run.text());
 
     let starts = cluster.starts()?;
@@ -137,7 +137,6 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
             break;
         }
     }
-    ensure!(fastest < UNCHANGED, "a run that changes nothing takes {fastest:.1?}");
     ensure!(cluster.starts()? == starts, "a run that changes nothing restarts brokers");
 
     let flow = cluster.flow()?;
@@ -191,6 +190,9 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     let content = String::from_utf8_lossy(&content);
     ensure!(content.contains("broker ready") && !content.contains(SECRET), "logs are missing or contain a secret");
     ensure!(content.contains("AWS_SECRET_ACCESS_KEY\nKEY\n"), "the names of the variables are missing");
+    // Last, so that a busy machine does not hide other failures.
+    ensure!(creation < NEW_CLUSTER_TIMEOUT, "{creation_steps}");
+    ensure!(fastest < UNCHANGED, "a run that changes nothing takes {fastest:.1?}");
     Ok(())
 }
 
