@@ -8,8 +8,8 @@ use bytes::Bytes;
 use lockgate_auth::Access;
 use lockgate_catalog::acl::Operation;
 use lockgate_registry_service::{RecordSchemas, Replica};
-use lockgate_schema::Schema;
 use lockgate_schema::framing::{self, KEY_HEADER, SchemaId, VALUE_HEADER};
+use lockgate_schema::{Notation, Schema};
 use lockgate_service::Services;
 use lockgate_storage::log::header::{BatchHeader, RecordBatches};
 use lockgate_storage::log::records::{self, RecordError, RecordView};
@@ -260,11 +260,11 @@ impl Decoder {
         if let Some((id, bytes)) =
             data.filter(|data| data.len() <= MAX_DECODED_BYTES).and_then(|data| framing::unframe(data, header))
             && let Some(schema) = self.schema(id, &format!("{topic}-{part}")).await
-            && let Ok(json) = schema.decode(&bytes)
+            && let Ok(json) = schema.decode_text(&bytes, Notation::Logical)
         {
             let number = if let SchemaId::Id(id) = id { format!(" {id}") } else { String::new() };
             return Decoded {
-                data: Some(json.to_string().into_bytes().into()),
+                data: Some(json.into_bytes().into()),
                 schema: Some(format!("{} schema{number}", schema.kind().name())),
             };
         }

@@ -86,8 +86,9 @@ fn serializers_continue_when_their_broker_is_killed() -> Result<()> {
     let registry = operator.admin().schema_registry();
     for EncodedRecord { name, bytes } in records.into_iter().flatten() {
         let (id, bytes) = lockgate_schema::framing::split(&bytes).context("no schema id")?;
-        let decoded = operator.wait(async { registry.parse(&registry.by_id(id, "").await?).await })?.decode(bytes)?;
-        ensure!(decoded.to_string().contains(&name), "{name} was decoded as {decoded}");
+        let schema = operator.wait(async { registry.parse(&registry.by_id(id, "").await?).await })?;
+        let decoded = schema.decode_text(bytes, lockgate_schema::Notation::Underlying)?;
+        ensure!(decoded.contains(&name), "{name} was decoded as {decoded}");
     }
     Ok(())
 }
