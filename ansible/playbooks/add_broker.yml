@@ -1,29 +1,72 @@
 ---
 # Installs brokers on machines that are new in the inventory, and updates firewalls and monitoring of the others.
-- name: Prepare all machines
+- name: Check the inventory
+  ansible.builtin.import_playbook: check_inventory.yml
+
+- name: Check the variables for monitoring
+  hosts: lockgate_monitoring
+  gather_facts: false
+  tasks:
+    - name: Check the variables
+      ansible.builtin.import_role:
+        name: lockgate.cluster.monitoring
+        tasks_from: check
+
+- name: Check all machines
   hosts: lockgate_brokers
   become: true
+  tasks:
+    - name: Check the switch for the firewall
+      ansible.builtin.assert:
+        that: hardening_enabled | default(true) | lockgate.cluster.is_boolean
+        fail_msg: "hardening_enabled is {{ hardening_enabled | default(true) | to_json }}: set it to true or false."
+        quiet: true
+
+    - name: Check the variables for the firewall
+      ansible.builtin.import_role:
+        name: lockgate.cluster.hardening
+        tasks_from: check
+      when: hardening_enabled | default(true) | bool
+
+    - name: Check the variables for the broker
+      ansible.builtin.import_role:
+        name: lockgate.cluster.broker
+        tasks_from: preflight
+
+    - name: Group machines by whether they run a broker
+      ansible.builtin.group_by:
+        key: "lockgate_{{ 'members' if broker_service.active and broker_service.enabled else 'new' }}"
+      changed_when: false
+
+- name: Install the new brokers
+  hosts: lockgate_new
+  become: true
+  gather_facts: false
+  tasks:
+    - name: Install and configure the broker
+      ansible.builtin.import_role:
+        name: lockgate.cluster.broker
+        tasks_from: prepare
+
+- name: Update the firewalls
+  hosts: lockgate_brokers
+  become: true
+  gather_facts: false
   tasks:
     - name: Configure the firewall
       ansible.builtin.import_role:
         name: lockgate.cluster.hardening
       when: hardening_enabled | default(true) | bool
 
-    - name: Gather service facts
-      ansible.builtin.service_facts:
-
-    - name: Group machines by whether they run a broker
-      ansible.builtin.group_by:
-        key: "lockgate_{{ 'members' if (ansible_facts.services['lockgate.service'] | default({})).state | default('') == 'running' else 'new' }}"
-      changed_when: false
-
-- name: Install the new brokers
+- name: Start the new brokers
   hosts: lockgate_new
   become: true
+  gather_facts: false
   tasks:
-    - name: Install and start the broker
+    - name: Start the broker
       ansible.builtin.import_role:
         name: lockgate.cluster.broker
+        tasks_from: run
 
 # On all machines, so that another run completes an interrupted one.
 - name: Wait for the shards of all brokers

@@ -1,5 +1,8 @@
 ---
 # --limit BROKER: hands over the broker's shards and stops it permanently. Then it can be removed from the inventory.
+- name: Check the inventory
+  ansible.builtin.import_playbook: check_inventory.yml
+
 - name: Remove brokers from their cluster
   hosts: lockgate_brokers
   become: true

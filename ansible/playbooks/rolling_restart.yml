@@ -1,6 +1,9 @@
 ---
 # Restarts one broker at a time, the controller last. If a broker does not come back, the playbook stops, and continues
 # there in the next run.
+- name: Check the inventory
+  ansible.builtin.import_playbook: check_inventory.yml
+
 - name: Plan the restarts
   hosts: lockgate_brokers
   become: true

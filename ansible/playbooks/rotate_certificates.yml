@@ -4,6 +4,9 @@
 #
 # Clients that have a copy of public/ca.pem need the new one between `begin` and `switch`. Run the playbook twice, and copy it in between:
 #   -e '{"broker_rotation_steps": ["begin"]}', and later ["switch", "finish"]
+- name: Check the inventory
+  ansible.builtin.import_playbook: check_inventory.yml
+
 - name: Begin the CA rotation
   hosts: lockgate_brokers
   become: true

@@ -1,5 +1,8 @@
 ---
 # Shows the status of each cluster.
+- name: Check the inventory
+  ansible.builtin.import_playbook: check_inventory.yml
+
 - name: Show the status of the clusters
   hosts: lockgate_brokers
   become: true

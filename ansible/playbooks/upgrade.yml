@@ -1,7 +1,10 @@
 ---
 # Installs the package in `broker_package`, or the newest version in the machines' package repositories, on one broker after the
 # other, the controller last. If a broker does not come back, the playbook stops, and continues there in the next run. Upgraded
-# brokers are not restarted again.
+# brokers are not restarted again. An older package is a downgrade.
+- name: Check the inventory
+  ansible.builtin.import_playbook: check_inventory.yml
+
 - name: Plan the upgrade
   hosts: lockgate_brokers
   become: true
@@ -41,7 +44,7 @@
       ansible.builtin.include_role:
         name: lockgate.cluster.broker
         tasks_from: restart
-      when: broker_running.stdout != "/usr/bin/lockgate"
+      when: broker_running.stdout != "/usr/bin/lockgate" or (ansible_check_mode and broker_package_changes)
 
     - name: Wait for a broker that an earlier run has restarted
       ansible.builtin.include_role:

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -37,6 +38,7 @@ pub struct Machine {
     pub name: &'static str,
     pub address: Ipv4Addr,
     key: PathBuf,
+    ssh_port: AtomicU16,
     /// Console output of the machine's systemd.
     console: PathBuf,
     system: Child,
@@ -95,7 +97,7 @@ impl Lab {
             .stdout(output.try_clone()?)
             .stderr(output)
             .spawn()?;
-        Ok(Machine { name, address, key, console, system })
+        Ok(Machine { name, address, key, ssh_port: AtomicU16::new(22), console, system })
     }
 
     pub fn machine(&self, name: &str) -> &Machine {
@@ -173,10 +175,25 @@ impl Lab {
 
     /// A command that runs Ansible with a playbook of the collection.
     pub fn playing(&self, playbook: &str, args: &[&str]) -> Result<Command> {
-        let mut command = Command::new(installed("ansible/bin/ansible-playbook")?);
+        let mut command = self.ansible("ansible-playbook")?;
+        command.args(["--inventory", path(&self.inventory_path())?, &format!("lockgate.cluster.{playbook}")]);
+        command.args(args);
+        Ok(command)
+    }
+
+    /// Runs one module of the collection on a machine of the inventory.
+    pub fn module(&self, name: &str, module: &str, args: &Value) -> Result<()> {
+        let mut command = self.ansible("ansible")?;
+        command.args(["--inventory", path(&self.inventory_path())?, name, "--args", &args.to_string()]);
+        stdout_of(command.args(["--module-name", &format!("lockgate.cluster.{module}")])).map(drop)
+    }
+
+    /// A program with the environment that Ansible needs.
+    pub fn ansible(&self, program: &str) -> Result<Command> {
+        let path = format!("{}:{}", installed("ansible/bin")?.display(), std::env::var("PATH")?);
+        let mut command = Command::new(program);
         command
-            .args(["--inventory", path(&self.inventory_path())?, &format!("lockgate.cluster.{playbook}")])
-            .args(args)
+            .env("PATH", path)
             .env("ANSIBLE_COLLECTIONS_PATH", installed("ansible/collections")?)
             .env("ANSIBLE_HOME", self.folder.path().join("ansible"))
             .env("ANSIBLE_HOST_KEY_CHECKING", "false")
@@ -233,7 +250,15 @@ impl Machine {
             ["StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null", "LogLevel=ERROR", "ConnectTimeout=5"];
         let mut command = Command::new(program);
         command.arg("-i").arg(&self.key).args(options.iter().flat_map(|option| ["-o", option]));
+        command.args(["-o", &format!("Port={}", self.ssh_port.load(Ordering::Relaxed))]);
         command
+    }
+
+    /// Makes the machine's SSH server listen on this port only.
+    pub fn move_ssh(&self, port: u16) -> Result<()> {
+        self.run(&format!("echo 'Port {port}' >/etc/ssh/sshd_config.d/10-port.conf && systemctl reload ssh"))?;
+        self.ssh_port.store(port, Ordering::Relaxed);
+        self.wait()
     }
 
     /// Disconnects the machine from the network, or connects it again.

@@ -9,6 +9,7 @@ argument_specs:
       broker_package:
         description:
           - Path of the package on the Ansible controller, a C(.deb) or C(.rpm).
+          - A relative path starts at the current folder, or at that of the inventory.
           - By default C(lockgate) is installed from the machine's package repositories.
         type: str
         default: ""
@@ -70,4 +71,7 @@ argument_specs:
         default: 300
   install:
     short_description: Installs the package only, for machine images
+    options: *options
+  preflight:
+    short_description: Checks the variables and the machine, and changes nothing
     options: *options

@@ -4,6 +4,31 @@
     path: /usr/bin/lockgate
   register: broker_program
 
+# A configuration is valid only if its files exist. Existing secrets are replaced after it has been accepted.
+- name: Write the first token for metrics
+  ansible.builtin.copy:
+    content: "{{ broker_metrics_token | string }}"
+    dest: /etc/lockgate/secrets/metrics.token
+    owner: root
+    group: lockgate
+    mode: "0640"
+    force: false
+  when:
+    - broker_metrics_token is truthy
+    - not ansible_check_mode
+  no_log: true
+
+- name: Validate and write the configuration
+  ansible.builtin.template:
+    src: lockgate.toml.j2
+    dest: /etc/lockgate/lockgate.toml
+    owner: root
+    group: root
+    mode: "0644"
+    validate: "{{ '/usr/bin/lockgate check-config %s' if broker_program.stat.exists else omit }}"
+  register: broker_config
+  when: broker_program.stat.exists or not ansible_check_mode
+
 - name: Write the broker's secrets
   ansible.builtin.copy:
     content: "{{ item.content }}"
@@ -21,16 +46,19 @@
       mode: "0600"
       wanted: "{{ broker_environment | length > 0 }}"
     - path: /etc/lockgate/secrets/metrics.token
-      content: "{{ broker_metrics_token }}"
+      content: "{{ broker_metrics_token | string }}"
       group: lockgate
       mode: "0640"
-      wanted: "{{ broker_metrics_token | length > 0 }}"
+      wanted: "{{ broker_metrics_token is truthy }}"
+      # The broker reads it at every request, until it is restarted.
+      in_use: "{{ broker_service.running.http_tls | default(false) }}"
   loop_control:
     label: "{{ item.path }}"
   when:
     - item.wanted
     - broker_program.stat.exists or not ansible_check_mode
   no_log: true
+  register: broker_secrets
 
 # Removed credentials must not stay, since they take precedence over the machine's identity.
 - name: Remove secrets that are no longer configured
@@ -40,18 +68,10 @@
   loop: *private
   loop_control:
     label: "{{ item.path }}"
-  when: not item.wanted
+  when:
+    - not item.wanted
+    - not item.in_use | default(false)
   no_log: true
-
-- name: Validate and write the configuration
-  ansible.builtin.template:
-    src: lockgate.toml.j2
-    dest: /etc/lockgate/lockgate.toml
-    owner: root
-    group: root
-    mode: "0644"
-    validate: "{{ '/usr/bin/lockgate check-config %s' if broker_program.stat.exists else omit }}"
-  when: broker_program.stat.exists or not ansible_check_mode
 
 - name: Allow the service to write to its data folder
   when: broker_data != "/var/lib/lockgate" and not broker_cluster_url
@@ -76,8 +96,15 @@
       ansible.builtin.copy:
         content: |
           [Service]
-          ReadWritePaths={{ broker_data }}
+          ReadWritePaths={{ broker_data | to_json(ensure_ascii=false) if ' ' in broker_data else broker_data }}
         dest: /etc/systemd/system/lockgate.service.d/data.conf
         owner: root
         group: root
         mode: "0644"
+
+- name: Report that a restart is needed  # noqa: no-handler
+  ansible.builtin.debug:
+    msg: The broker on {{ inventory_hostname }} keeps its earlier settings until it is restarted. Run lockgate.cluster.rolling_restart.
+  when:
+    - broker_service.active
+    - broker_config is changed or broker_secrets.results[0] is changed

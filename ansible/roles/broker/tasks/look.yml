@@ -1,5 +1,8 @@
 ---
 # Facts for playbooks that process one broker at a time.
+- name: Get the state of the broker's service
+  ansible.builtin.import_tasks: service.yml
+
 - name: Get the status of the cluster
   ansible.builtin.command: "{{ broker_lockgate }} --json cluster status"
   register: broker_asked
@@ -15,6 +18,8 @@
     broker_leads: "{{ broker_own.id is defined and broker_own.id == broker_answer.controller }}"
   vars:
     broker_answer: "{{ (broker_asked.stdout | from_json) if broker_asked.rc == 0 else {} }}"
+    broker_address: "{{ broker_service.running.peer_address | default('') or broker_host | lockgate.cluster.with_port(broker_peer_port) }}"
+    broker_in_cluster: "{{ (broker_service.running.peer_address if broker_service.running else broker_cluster_url) is truthy }}"
     broker_own: >-
-      {{ (broker_answer.brokers | default([]) | selectattr('address', 'equalto', broker_host ~ ':' ~ broker_peer_port)
-          if broker_cluster_url else broker_answer.brokers | default([])) | first | default({}) }}
+      {{ (broker_answer.brokers | default([]) | selectattr('address', 'equalto', broker_address)
+          if broker_in_cluster else broker_answer.brokers | default([])) | first | default({}) }}

@@ -2,12 +2,8 @@
 - name: Check the requirements
   ansible.builtin.import_tasks: preflight.yml
 
-- name: Install the package
-  ansible.builtin.import_tasks: install.yml
-  tags: [install]
-
-- name: Configure the broker
-  ansible.builtin.import_tasks: configure.yml
+- name: Install and configure the broker
+  ansible.builtin.import_tasks: prepare.yml
 
 - name: Start the broker
   ansible.builtin.import_tasks: run.yml

@@ -1,4 +1,30 @@
 ---
+- name: Check the broker's advertised address
+  ansible.builtin.assert:
+    that: broker_host | lockgate.cluster.bare_host not in ["", "localhost", "127.0.0.1", "::1"]
+    fail_msg: "broker_host is {{ broker_host | to_json }}: set it to an address at which clients can reach {{ inventory_hostname }}."
+    quiet: true
+
+- name: Check the ports
+  ansible.builtin.assert:
+    that: broker_ports.values() | map('lockgate.cluster.is_port') is all
+    fail_msg: "{{ broker_ports | to_json }}: each port has to be a whole number from 1 to 65535."
+    quiet: true
+
+- name: Check that the environment is a dictionary
+  ansible.builtin.assert:
+    that: broker_environment is mapping
+    fail_msg: >-
+      broker_environment has to be a dictionary, and values of -e name=value are strings. Use JSON:
+      -e '{"broker_environment": {"NAME": "value"} }'
+    quiet: true
+
+- name: Check that the service can use its ports and its data folder
+  lockgate.cluster.broker_requirements:
+    host: "{{ broker_host | lockgate.cluster.bare_host }}"
+    ports: "{{ broker_ports }}"
+    data: "{{ omit if broker_cluster_url else broker_data }}"
+
 - name: Check the init system and the architecture
   ansible.builtin.assert:
     that:
@@ -9,8 +35,5 @@
       a broker needs systemd on x86_64 or aarch64.
     quiet: true
 
-- name: Check the broker's advertised address
-  ansible.builtin.assert:
-    that: broker_host not in ["", "localhost", "127.0.0.1"]
-    fail_msg: "broker_host is {{ broker_host | to_json }}: set it to an address at which clients can reach {{ inventory_hostname }}."
-    quiet: true
+- name: Get the state of the broker's service
+  ansible.builtin.import_tasks: service.yml

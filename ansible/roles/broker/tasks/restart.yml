@@ -11,6 +11,10 @@
     - broker_count | int > 1
     - broker_id | int >= 0
 
+- name: Note the address at which Prometheus reads the broker's metrics
+  ansible.builtin.set_fact:
+    broker_old_metrics: "{{ broker_service.running.metrics_address | default('', true) }}"
+
 - name: Restart the broker
   ansible.builtin.systemd_service:
     name: lockgate
@@ -21,3 +25,28 @@
 - name: Wait until the broker is ready
   ansible.builtin.include_tasks: settled.yml
   when: not ansible_check_mode
+
+# Only this address, because the run may lack variables with which monitoring was set up.
+- name: Give Prometheus the broker's new address
+  when:
+    - broker_old_metrics | length > 0
+    - broker_service.running.metrics_address | default(broker_old_metrics, true) != broker_old_metrics
+  block:
+    - name: Replace the address in the Prometheus configuration
+      ansible.builtin.replace:
+        path: /etc/prometheus/prometheus.yml
+        regexp: '(?<=["/]){{ broker_old_metrics | regex_escape }}(?=["/])'
+        replace: "{{ broker_service.running.metrics_address }}"
+      delegate_to: "{{ item }}"
+      loop: "{{ groups['lockgate_monitoring'] | default([]) }}"
+      register: broker_replaced
+      ignore_unreachable: true
+      # A machine that has no Prometheus yet must not stop the restarts.
+      failed_when: false
+
+    - name: Reload Prometheus
+      ansible.builtin.systemd_service:
+        name: prometheus
+        state: reloaded
+      delegate_to: "{{ item }}"
+      loop: "{{ broker_replaced.results | default([]) | select('changed') | map(attribute='item') }}"

@@ -1,14 +1,46 @@
 ---
-# Without waiting, because a broker in a cluster becomes ready only after the others have started.
-- name: Start and enable the broker
-  ansible.builtin.systemd_service:
-    name: lockgate
-    state: started
-    enabled: true
-    daemon_reload: true
-    no_block: true
-  when: broker_program.stat.exists or not ansible_check_mode
+- name: Note whether the broker is new
+  ansible.builtin.set_fact:
+    broker_is_new: "{{ not broker_service.enabled and not broker_service.active }}"
 
-- name: Wait until the broker is ready
-  ansible.builtin.include_tasks: ready.yml
-  when: not ansible_check_mode
+- name: Check the connections to the other brokers
+  ansible.builtin.include_tasks: peers.yml
+  when:
+    - broker_is_new
+    - broker_members | length > 1
+    - not ansible_check_mode
+
+- name: Start the broker and wait for it
+  when: broker_program.stat.exists or not ansible_check_mode
+  block:
+    # Without waiting, because a broker in a cluster becomes ready only after the others have started.
+    - name: Start the broker
+      ansible.builtin.systemd_service:
+        name: lockgate
+        state: started
+        daemon_reload: true
+        no_block: true
+
+    - name: Wait until the broker is ready
+      ansible.builtin.import_tasks: ready.yml
+      when: not ansible_check_mode
+
+    # Last, so that a broker counts as new until it has been ready.
+    - name: Start the broker at boot
+      ansible.builtin.systemd_service:
+        name: lockgate
+        enabled: true
+  rescue:
+    - name: Keep the reason of the failure
+      ansible.builtin.set_fact:
+        broker_failure: "{{ ansible_failed_result.msg | default('') }}"
+
+    - name: Stop a new broker that did not become ready
+      ansible.builtin.systemd_service:
+        name: lockgate
+        state: stopped
+      when: broker_is_new
+
+    - name: Report the failure
+      ansible.builtin.fail:
+        msg: "{{ broker_failure }}{{ ' The new broker was stopped. Fix the cause and run the playbook again.' if broker_is_new else '' }}"

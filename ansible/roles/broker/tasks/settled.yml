@@ -6,6 +6,6 @@
 - name: Wait until the shards are balanced
   ansible.builtin.command: >-
     {{ broker_lockgate }} cluster status --wait-balanced
-    --brokers {{ broker_members | length }} --timeout {{ broker_ready_timeout }}
+    --brokers {{ broker_members | length }} --timeout {{ broker_ready_timeout | int }}
   changed_when: false
   when: broker_cluster_url | length > 0

@@ -1,9 +1,12 @@
 ---
+- name: Get the state of the broker's service
+  ansible.builtin.import_tasks: service.yml
+
 - name: Get the status from the first reachable broker of each cluster
   ansible.builtin.command: "{{ broker_lockgate }} cluster status"
   register: broker_status
   changed_when: false
-  when: inventory_hostname == broker_members | intersect(ansible_play_hosts) | first
+  when: inventory_hostname == broker_first_member
 
 - name: Show the status
   ansible.builtin.debug:

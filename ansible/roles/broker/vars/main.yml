@@ -1,6 +1,10 @@
 ---
-# URL of the cluster for the command line.
-broker_url: "{{ broker_cluster_url or ('file://' ~ broker_data) }}"
+# URL of the cluster for the command line. A running broker keeps its URL until it is restarted.
+broker_url: "{{ broker_service.running.url | default('') or broker_cluster_url or ('file://' ~ broker_data) }}"
+# Ansible itself would search for a relative path inside the collection.
+broker_package_file: >-
+  {{ [broker_package | realpath, inventory_dir | default('.', true) ~ '/' ~ broker_package] | select('file') | first | default(broker_package) }}
+broker_is_upgrade: "{{ broker_newest | default(false) | bool }}"
 # The command reads the service's credentials from its own file, because environment variables set by Ansible are visible in `ps`
 # and in logs.
 broker_lockgate: >-
@@ -11,3 +15,10 @@ broker_members: >-
   {{ (groups['lockgate_brokers'] | map('extract', hostvars) | selectattr('broker_cluster_url', 'defined')
       | selectattr('broker_cluster_url', 'equalto', broker_cluster_url) | map(attribute='inventory_hostname') | list)
      if broker_cluster_url else [inventory_hostname] }}
+# The one of them that runs commands for the whole cluster.
+broker_first_member: "{{ broker_members | select('in', ansible_play_hosts) | first }}"
+broker_ports: >-
+  {{ {'broker_port': broker_port, 'broker_http_port': broker_http_port}
+     | combine({'broker_peer_port': broker_peer_port} if broker_cluster_url else {}) }}
+broker_chosen_steps: "{{ broker_rotation_steps | default(['begin', 'switch', 'finish']) | lockgate.cluster.as_list }}"
+broker_apt_name: "{{ 'lockgate=' ~ broker_package_version if broker_package_version else 'lockgate' }}"

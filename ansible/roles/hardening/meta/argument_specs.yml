@@ -4,18 +4,19 @@ argument_specs:
     short_description: Firewall for a broker's ports, SSH without passwords, and kernel settings
     description:
       - Replaces C(/etc/nftables.conf). The ports are those of the role C(broker).
+      - New settings become permanent only after a new SSH connection has succeeded with them.
       - Sources are addresses or networks (C(10.0.0.0/16)) of either family.
-    options:
+    options: &options
       broker_port: &port
         description: The same as in the role C(broker).
         type: int
       broker_peer_port: *port
       broker_http_port: *port
       hardening_ssh_port:
-        description: Port of this machine's SSH server. By default C(ansible_port) or 22; set it if that port is forwarded.
+        description: Port of this machine's SSH server. By default that of Ansible's connection, as this machine sees it.
         type: int
       hardening_ssh_sources:
-        description: Sources that may connect to SSH. They must include the Ansible controller.
+        description: Sources that may connect to SSH. They must include the Ansible controller, or its last jump host.
         type: list
         elements: str
         default: ["0.0.0.0/0", "::/0"]
@@ -44,3 +45,6 @@ argument_specs:
         type: list
         elements: str
         default: []
+  check:
+    short_description: Checks the variables and changes nothing
+    options: *options

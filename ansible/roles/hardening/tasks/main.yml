@@ -1,28 +1,19 @@
 ---
-- name: Refuse to disable passwords while Ansible uses one
-  ansible.builtin.assert:
-    that: ansible_password is not defined and ansible_ssh_pass is not defined
-    fail_msg: >-
-      Ansible connects to this machine with a password, but this role disables password authentication.
-      Install an SSH key first, or set hardening_enabled to false.
-    quiet: true
-
-- name: Check that all sources are IP addresses or CIDR blocks
-  ansible.builtin.assert:
-    that: item.value | reject('match', '^[0-9a-fA-F:.]+(/[0-9]+)?$') | list | length == 0
-    fail_msg: >-
-      {{ item.key }} is {{ item.value | to_json }}: every item has to be an address or a network. The default uses ansible_host of
-      the hosts in the inventory: set it to an address for each host, or set the variable.
-    quiet: true
-  loop: "{{ hardening_sources | dict2items }}"
-  loop_control:
-    label: "{{ item.key }}"
+- name: Check the variables
+  ansible.builtin.import_tasks: check.yml
 
 # Most machines have nftables already, and may have no access to a package repository.
 - name: Check whether nftables is installed
   ansible.builtin.stat:
     path: /usr/sbin/nft
   register: hardening_nft
+
+- name: Get the package lists if they are missing
+  lockgate.cluster.apt_lists:
+    packages: [nftables]
+  when:
+    - ansible_facts.os_family == "Debian"
+    - not hardening_nft.stat.exists
 
 - name: Install nftables on Debian and Ubuntu
   ansible.builtin.apt:
@@ -41,17 +32,21 @@
     - ansible_facts.os_family == "RedHat"
     - not hardening_nft.stat.exists
 
-- name: Check for other firewalls
-  ansible.builtin.service_facts:
+- name: Check for an SSH server
+  ansible.builtin.stat:
+    path: /etc/ssh/sshd_config.d
+  register: hardening_sshd
+
+- name: Get the ports on which the broker listens until its restart
+  lockgate.cluster.broker_facts:
+  register: hardening_broker
+
+- name: Try the new settings
+  ansible.builtin.import_tasks: trial.yml
+  when: not ansible_check_mode
 
 - name: Disable other firewalls
-  ansible.builtin.systemd_service:
-    name: "{{ item }}"
-    state: stopped
-    enabled: false
-    masked: true
-  loop: [firewalld, ufw]
-  when: ansible_facts.services[item ~ '.service'].status | default('not-found') not in ['not-found', 'masked']
+  ansible.builtin.import_tasks: other_firewalls.yml
 
 - name: Validate and write the firewall rules
   ansible.builtin.template:
@@ -67,25 +62,20 @@
     name: nftables
     enabled: true
     state: started
+  when: hardening_nft.stat.exists or not ansible_check_mode
 
 - name: Write the sysctl settings
   ansible.builtin.copy:
     src: sysctl.conf
-    dest: /etc/sysctl.d/60-lockgate.conf
+    dest: "{{ hardening_sysctl_file }}"
     owner: root
     group: root
     mode: "0644"
 
-- name: Check for an SSH server
-  ansible.builtin.stat:
-    path: /etc/ssh/sshd_config.d
-  register: hardening_sshd
-
-# The first value of a setting applies, and cloud-init also has a file.
 - name: Disable SSH password authentication
   ansible.builtin.copy:
     src: sshd.conf
-    dest: /etc/ssh/sshd_config.d/00-lockgate.conf
+    dest: "{{ hardening_sshd_file }}"
     owner: root
     group: root
     mode: "0600"
@@ -98,13 +88,13 @@
 
 # In containers, some settings belong to the host and cannot be changed.
 - name: Load the sysctl settings
-  ansible.builtin.command: sysctl --ignore --load /etc/sysctl.d/60-lockgate.conf
+  ansible.builtin.command: sysctl --ignore --load {{ hardening_sysctl_file }}
   changed_when: false
   failed_when: false
 
 - name: Reload the SSH server
   ansible.builtin.systemd_service:
-    name: "{{ 'ssh' if ansible_facts.os_family == 'Debian' else 'sshd' }}"
+    name: "{{ hardening_ssh_unit }}"
     state: reloaded
   changed_when: false
   when: hardening_sshd.stat.exists

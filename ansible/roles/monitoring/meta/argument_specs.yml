@@ -5,7 +5,7 @@ argument_specs:
     description:
       - Monitors the hosts of the group C(lockgate_brokers), with C(broker_metrics_token) of the role C(broker).
       - Prometheus and Alertmanager listen on loopback only.
-    options:
+    options: &options
       monitoring_retention:
         description: Time for which Prometheus keeps its data, such as C(30d).
         type: str
@@ -33,6 +33,9 @@ argument_specs:
         description: URL of Grafana's package repository.
         type: str
         default: https://apt.grafana.com
+  check:
+    short_description: Checks the variables and changes nothing
+    options: *options
   exporter:
     short_description: Node exporter for Prometheus on another machine
     description: RHEL-compatible systems need the EPEL repository. Machines without it are reported and get no node exporter.

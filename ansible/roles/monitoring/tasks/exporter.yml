@@ -1,4 +1,9 @@
 ---
+- name: Get the package lists if they are missing
+  lockgate.cluster.apt_lists:
+    packages: [prometheus-node-exporter]
+  when: ansible_facts.os_family == "Debian"
+
 - name: Install the node exporter on Debian and Ubuntu
   ansible.builtin.apt:
     lock_timeout: 600

@@ -1,10 +1,11 @@
 ---
-- name: Check that the brokers' metrics are accessible from other machines
-  ansible.builtin.assert:
-    that: hostvars[item].broker_metrics_token | default('') | length > 0
-    fail_msg: "{{ item }} has no broker_metrics_token, so other machines cannot read its metrics. Set one for all hosts."
-    quiet: true
-  loop: "{{ monitoring_brokers }}"
+- name: Check the variables
+  ansible.builtin.import_tasks: check.yml
+
+- name: Get the package lists if they are missing
+  lockgate.cluster.apt_lists:
+    packages: [prometheus, prometheus-alertmanager]
+  tags: [install]
 
 - name: Install Prometheus and Alertmanager
   ansible.builtin.apt:
@@ -23,7 +24,7 @@
 
 - name: Write the token for the brokers' metrics
   ansible.builtin.copy:
-    content: "{{ hostvars[monitoring_brokers | first].broker_metrics_token }}"
+    content: "{{ hostvars[monitoring_brokers | first].broker_metrics_token | string }}"
     dest: /etc/prometheus/lockgate.token
     owner: root
     group: prometheus
@@ -46,7 +47,7 @@
   ansible.builtin.stat:
     path: /usr/bin/prometheus-node-exporter
   delegate_to: "{{ item }}"
-  loop: "{{ monitoring_targets | rejectattr('debian') | map(attribute='host') }}"
+  loop: "{{ monitoring_targets | selectattr('reachable') | rejectattr('debian') | map(attribute='host') }}"
   register: monitoring_exporters
   ignore_unreachable: true
 

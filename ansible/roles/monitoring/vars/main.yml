@@ -1,21 +1,30 @@
 ---
 monitoring_brokers: "{{ groups['lockgate_brokers'] | default([]) }}"
-# For each broker its cluster's name and the address of its metrics.
+# For each broker its cluster's name and the address of its metrics. A running broker keeps its address until it is restarted.
 monitoring_targets: >-
   {%- set found = [] -%}
   {%- for host in monitoring_brokers -%}
   {%- set vars = hostvars[host] -%}
-  {%- set name = vars.broker_host | default((vars.ansible_facts | default({})).fqdn | default(host)) -%}
+  {%- set service = monitoring_states.results | default([]) | selectattr('item', 'equalto', host) | first | default({}) -%}
+  {%- set running = service.running | default({}) -%}
+  {%- set name = running.host if running.metrics_address | default('')
+        else vars.broker_host | default((vars.ansible_facts | default({})).fqdn | default(host)) | lockgate.cluster.bare_host -%}
   {%- set _ = found.append({
         'host': host,
         'cluster': vars.broker_cluster_url | default('', true) or host,
-        'alone': not (vars.broker_cluster_url | default('', true)),
+        'url': running.url | default('') or vars.broker_cluster_url | default('') or 'file://' ~ vars.broker_data | default('/var/lib/lockgate'),
+        'reachable': service.installed is defined,
+        'rank': 0 if service.active | default(false) else 1 if service.installed | default(false) else 2,
         'name': name,
-        'metrics': name ~ ':' ~ (vars.broker_http_port | default(9644)),
+        'metrics': running.metrics_address | default('') or name | lockgate.cluster.with_port(vars.broker_http_port | default(9644)),
         'debian': (vars.ansible_facts | default({})).os_family | default('') == 'Debian',
       }) -%}
   {%- endfor -%}
   {{ found }}
+# For each cluster the broker that is asked for its certificate authority, if possible a running one.
+monitoring_asked: "{{ monitoring_targets | selectattr('reachable') | sort(attribute='rank') | unique(attribute='cluster') }}"
+monitoring_unreachable_clusters: >-
+  {{ monitoring_targets | map(attribute='cluster') | unique | reject('in', monitoring_asked | map(attribute='cluster') | list) | list }}
 # Brokers whose machines have no node exporter. Unreachable ones count as machines with one.
 monitoring_without_exporter: >-
   {{ monitoring_exporters.results | default([]) | selectattr('stat', 'defined') | rejectattr('stat.exists') | map(attribute='item') }}

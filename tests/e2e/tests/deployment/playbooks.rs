@@ -1,7 +1,11 @@
 //! Machines that are set up and operated with the playbooks, as described in docs/ansible.md.
 
+mod manual;
+mod mistakes;
+
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,6 +34,30 @@ fn reaches(from: &Machine, to: &Machine, port: u16) -> bool {
     from.run(&format!("timeout 1 bash -c '</dev/tcp/{}/{port}'", to.address)).is_ok()
 }
 
+/// Whether the recap of a playbook has no change on any machine.
+fn changed_nothing(text: &str) -> bool {
+    text.contains("changed=0") && text.matches("changed=").count() == text.matches("changed=0").count()
+}
+
+fn installed_version(machine: &Machine) -> Result<String> {
+    machine.run("dpkg-query --show --showformat '${Version}' lockgate")
+}
+
+/// Replaces the machine's package sources by a folder with the packages that it has, and empties its lists.
+fn use_local_repository(machine: &Machine) -> Result<()> {
+    let script = r#"set -e
+        mkdir -p /srv/repository && cd /srv/repository
+        find /var/cache/apt/archives -name '*.deb' -exec mv {} . ';'
+        for file in *.deb; do
+            case $file in *%*) mv "$file" "${file//%/_}" && file=${file//%/_} ;; esac
+            dpkg-deb --field "$file"
+            printf 'Filename: ./%s\nSize: %s\nSHA256: %s\n\n' "$file" "$(stat -c %s "$file")" "$(sha256sum <"$file" | cut -c -64)"
+        done >Packages
+        rm -rf /etc/apt/sources.list.d/* /var/lib/apt/lists/*
+        echo 'deb [trusted=yes] copy:/srv/repository ./' >/etc/apt/sources.list"#;
+    machine.run(script).map(drop)
+}
+
 /// Lines that `--diff` shows as removed or added, without empty ones.
 fn differences(text: &str) -> Vec<&str> {
     let changed = text.lines().filter(|line| line.starts_with(['+', '-']) && line.len() > 1);
@@ -47,7 +75,7 @@ fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
     let (alone, watch) = (lab.machine("alone"), lab.machine("watch"));
 
     let wrong = lab.refused("site", &["-e", "broker_port=many"])?;
-    ensure!(wrong.contains("broker_port") && wrong.contains("changed=0"), "{wrong}");
+    ensure!(wrong.contains("broker_port") && changed_nothing(&wrong), "{wrong}");
     lab.play("site", &["--check", "--diff"])?;
     ensure!(alone.run("ls /etc/lockgate").is_err(), "a check has changed the machine");
     alone.run("echo 'PasswordAuthentication yes' >/etc/ssh/sshd_config.d/50-cloud-init.conf")?;
@@ -107,18 +135,20 @@ fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
 fn playbooks_operate_independent_brokers() -> Result<()> {
     let Some(lab) = Lab::boot(&["one", "other"])? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
-    for version in ["0.0.1", "0.0.2"] {
-        let package = packages::build(&folder.path().join(version), Some(version))?.deb;
-        lab.inventory(&["one", "other"], &[], &json!({"broker_package": package}))?;
-        lab.play(if version == "0.0.1" { "site" } else { "upgrade" }, &[])?;
-    }
+    let [old, new] = ["0.0.1", "0.0.2"].map(|version| packages::build(&folder.path().join(version), Some(version)));
+    let (old, new) = (old?.deb, new?.deb);
+    lab.inventory(&["one", "other"], &[], &json!({"broker_package": old}))?;
+    lab.play("site", &[])?;
+    lab.inventory(&["one", "other"], &[], &json!({"broker_package": new}))?;
+    check_shows_upgrade(&lab, &new)?;
+    lab.play("upgrade", &[])?;
     let clusters = ["one", "other"].map(|name| lab.machine(name).run("cat /var/lib/lockgate/public/cluster.json"));
     let [one, other] = clusters;
     ensure!(one? != other?, "the brokers are not independent");
     let other = lab.machine("other");
     // A replaced file has another name in the output.
     let running = other.run("readlink /proc/$(systemctl show --value --property MainPID lockgate)/exe")?;
-    let installed = other.run("dpkg-query --show --showformat '${Version}' lockgate")?;
+    let installed = installed_version(other)?;
     ensure!(running.trim() == "/usr/bin/lockgate" && installed.contains("0.0.2"), "{running} {installed}");
     let secrets = || other.run("cd /var/lib/lockgate; sha256sum public/ca.pem admin/admin.json");
     let before = secrets()?;
@@ -132,6 +162,32 @@ fn playbooks_operate_independent_brokers() -> Result<()> {
     ensure!(status.matches("BROKER").count() == 2, "{status}");
     let last = lab.refused("remove_broker", &["--limit", "one"])?;
     ensure!(last.contains("is the last broker of its cluster"), "{last}");
+
+    let downgrade = ["--limit", "other", "-e", &format!("broker_package={}", old.display())];
+    let running = lab.refused("upgrade", &downgrade)?;
+    ensure!(running.contains("restore the copy of") && installed_version(other)? == "0.0.2", "{running}");
+    other.run("systemctl stop lockgate")?;
+    lab.play("upgrade", &downgrade)?;
+    ensure!(installed_version(other)? == "0.0.1", "the stopped broker was not downgraded");
+    other.run("systemctl is-active lockgate").map(drop)
+}
+
+/// The machine `one` gets the package from a repository, `other` as a file.
+fn check_shows_upgrade(lab: &Lab, package: &Path) -> Result<()> {
+    let (one, other) = (lab.machine("one"), lab.machine("other"));
+    one.send(package, "/var/cache/apt/archives/")?;
+    use_local_repository(one)?;
+    let state = || anyhow::Ok((started(one)?, installed_version(one)?, started(other)?, other.run("ls /var/cache")?));
+    let before = state()?;
+    let source =
+        json!({"broker_package": format!("{{{{ '' if inventory_hostname == 'one' else {} }}}}", json!(package))});
+    let checked = lab.play("upgrade", &["--check", "--diff", "-e", &source.to_string()])?.text;
+    ensure!(checked.contains("Would install lockgate 0.0.2 on other, which has 0.0.1"), "{checked}");
+    ensure!(checked.contains("The following packages will be upgraded:\n  lockgate"), "{checked}");
+    let restarts =
+        checked.split("TASK [").filter(|task| task.starts_with("lockgate.cluster.broker : Restart the broker]"));
+    ensure!(restarts.filter(|task| task.contains("changed: ")).count() == 2, "{checked}");
+    ensure!(state()? == before, "a check has changed a machine");
     Ok(())
 }
 
@@ -174,8 +230,8 @@ impl MonitoredCluster {
         Ok(Some(Self { operator: Operator::start()?, cluster }))
     }
 
-    /// Sets the brokers of the inventory and their package.
-    fn inventory(&self, brokers: &[&str], version: Option<&str>) -> Result<()> {
+    /// Sets the brokers of the inventory and their package, and returns the variables.
+    fn inventory(&self, brokers: &[&str], version: Option<&str>) -> Result<Value> {
         let folder = self.cluster.folder.path().join(version.unwrap_or("current"));
         let vars = json!({
             "broker_package": packages::build(&folder, version)?.deb,
@@ -184,7 +240,8 @@ impl MonitoredCluster {
             "broker_metrics_token": "for Prometheus alone",
             "monitoring_receiver": {"webhook_configs": [{"url": format!("http://{}", self.operator.address)}]},
         });
-        self.cluster.lab.inventory(brokers, &["watch"], &vars)
+        self.cluster.lab.inventory(brokers, &["watch"], &vars)?;
+        Ok(vars)
     }
 
     /// Waits until Prometheus scrapes this many brokers, their machines, and itself.
@@ -216,8 +273,8 @@ impl MonitoredCluster {
 fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
     let Some(monitored) = MonitoredCluster::boot()? else { return Ok(()) };
     let (cluster, lab) = (&monitored.cluster, &monitored.cluster.lab);
-    monitored.inventory(&LabCluster::BROKERS, Some("0.0.1"))?;
-    lab.play("site", &[])?;
+    let first = monitored.inventory(&LabCluster::BROKERS, Some("0.0.1"))?;
+    manual::install(lab, &first)?;
     let again = lab.play("site", &[])?;
     ensure!(again.changes == 0, "the second run changes something:\n{}", again.text);
     let [b1, b2, watch] = ["b1", "b2", "watch"].map(|name| lab.machine(name));
@@ -254,18 +311,32 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
         (status["brokers"].as_array()?.len() == 2).then_some(())
     })?;
     cluster.balanced("2")?;
+    let trusted = watch.run("cat /etc/prometheus/lockgate-ca.pem")?;
+    lab.play("site", &["--limit", "lockgate_monitoring", "-e", "monitoring_retention=7d"])?;
+    watch.run("pgrep --full '[r]etention.time=7d' && grep -F 10.77.0.11:9644 /etc/prometheus/prometheus.yml")?;
+    ensure!(watch.run("cat /etc/prometheus/lockgate-ca.pem")? == trusted, "Prometheus trusts other authorities");
     b1.connect(true)?;
     cluster.balanced("3")?;
 
-    lab.play("remove_broker", &["--limit", "b3"])?;
+    // The broker is found at the port that it uses, although the inventory has another one.
+    let removed = lab.play("remove_broker", &["--limit", "b3", "-e", "broker_peer_port=9194"])?;
+    ensure!(removed.changes == 2, "the broker was not both drained and stopped:\n{}", removed.text);
     cluster.balanced("2")?;
     monitored.inventory(&["b1", "b2"], None)?;
     lab.play("site", &["--limit", "watch", "-e", "monitoring_discovery=brokers"])?;
     monitored.watches(2)?;
     monitored.inventory(&["b1", "b2", "b4"], None)?;
+    let b4 = lab.machine("b4");
+    let limited = lab.refused("add_broker", &["--limit", "b4"])?;
+    ensure!(limited.contains("cannot connect to the broker at 10.77.0.11:9094"), "{limited}");
+    ensure!(limited.contains("without --limit") && started(b4)?.trim() == "0", "{limited}");
     lab.play("add_broker", &["-e", "monitoring_discovery=brokers"])?;
     monitored.watches(3)?;
     lab.play("status", &[])?;
+
+    let (before, older) = (started(b4)?, json!({"broker_package": first["broker_package"]}));
+    lab.play("upgrade", &["--limit", "b4", "-e", &older.to_string()])?;
+    ensure!(installed_version(b4)? == "0.0.1" && started(b4)? != before, "the broker was not downgraded");
 
     cluster.delivered(flow)
 }

@@ -1,0 +1,40 @@
+#!/usr/bin/python
+
+DOCUMENTATION = """
+module: apt_lists
+short_description: Download apt's package lists if packages cannot be installed without them
+description:
+  - For the roles of this collection. The module C(apt) takes empty lists for current ones if their folder is new.
+  - It also runs in check mode, which otherwise could not tell what would be installed.
+options:
+  packages: {description: Names or paths of packages., type: list, elements: str, required: true}
+  force: {description: Download the lists in any case., type: bool, default: false}
+author: The Lockgate developers
+"""
+
+from ansible.module_utils.basic import AnsibleModule
+
+
+def are_installable(module, packages):
+    status, states, _ = module.run_command(["dpkg-query", "--show", "--showformat", "${db:Status-Status}\n", *packages])
+    if status == 0 and set(states.split()) == {"installed"}:
+        return True
+    simulation = ["apt-get", "install", "--simulate", "--allow-downgrades", "--no-install-recommends", *packages]
+    return module.run_command(simulation)[0] == 0
+
+
+def main():
+    module = AnsibleModule(
+        argument_spec={"packages": {"type": "list", "elements": "str", "required": True}, "force": {"type": "bool", "default": False}},
+        supports_check_mode=True,
+    )
+    if module.params["force"] or not are_installable(module, module.params["packages"]):
+        status, _, errors = module.run_command(["apt-get", "update", "--quiet"])
+        # One repository may fail while another has the packages.
+        if status != 0:
+            module.warn(f"apt-get update failed: {errors.strip()}")
+    module.exit_json()
+
+
+if __name__ == "__main__":
+    main()

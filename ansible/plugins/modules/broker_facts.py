@@ -1,0 +1,28 @@
+#!/usr/bin/python
+
+DOCUMENTATION = """
+module: broker_facts
+short_description: State of the broker's service, and the settings that are in effect
+description:
+  - For the roles of this collection. A broker keeps the settings of its start, even if its configuration is replaced.
+author: The Lockgate developers
+"""
+
+RETURN = """
+installed: {description: Whether the program exists., type: bool, returned: always}
+enabled: {description: Whether the service starts at boot., type: bool, returned: always}
+active: {description: Whether the broker has completed its start., type: bool, returned: always}
+running: {description: URL and addresses of the broker's process. Empty if there is none., type: dict, returned: always}
+"""
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.lockgate.cluster.plugins.module_utils.service import service_facts, unit_properties
+
+
+def main():
+    module = AnsibleModule(argument_spec={}, supports_check_mode=True)
+    module.exit_json(**service_facts(module, unit_properties(module)))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,89 @@
+"""Unit tests of the collection's plugins. ./local runs them."""
+
+import json
+import random
+import tomllib
+import unittest
+
+from ansible_collections.lockgate.cluster.plugins.filter.values import admits, as_list, is_boolean, is_port
+from ansible_collections.lockgate.cluster.plugins.module_utils.addresses import split, with_port
+from ansible_collections.lockgate.cluster.plugins.module_utils.service import parse_settings
+from ansible_collections.lockgate.cluster.plugins.modules.broker_requirements import data_problems
+from ansible_collections.lockgate.cluster.plugins.modules.ssh_connection import parse_connection
+
+
+class Values(unittest.TestCase):
+    def test_strings_mean_the_same_as_lists(self):
+        for text in ["10.0.0.0/8,::1", "10.0.0.0/8, ::1", "[10.0.0.0/8, ::1]", '["10.0.0.0/8", "::1"]', ["10.0.0.0/8", "::1"]]:
+            self.assertEqual(as_list(text), ["10.0.0.0/8", "::1"])
+        self.assertEqual([as_list(value) for value in ("8081", 8081, "", "[]", None)], [["8081"], [8081], [], [], []])
+
+    def test_sources_admit_addresses_of_their_family(self):
+        self.assertTrue(admits(["db", "10.1.2.3/16"], "10.1.9.9") and admits(["::/0"], "fd00::1"))
+        self.assertFalse(admits(["::/0", "10.1.0.0/16", "10.2.0.10"], "10.2.0.1") or admits(["0.0.0.0/0"], "fd00::1"))
+
+    def test_ports_and_booleans_have_one_meaning(self):
+        self.assertEqual([port for port in (1, "65535", 0, 65536, "022", "1e3", "22.0", True, "22\n") if is_port(port)], [1, "65535"])
+        self.assertEqual([value for value in (False, "Yes", 0, "y", "flase", "") if is_boolean(value)], [False, "Yes", 0])
+
+
+class Machine(unittest.TestCase):
+    def test_connection_is_as_the_firewall_sees_it(self):
+        expected = {"client": "10.0.0.1", "client_port": 5, "port": 2222, "loopback": False}
+        self.assertEqual(parse_connection("::ffff:10.0.0.1 5 ::ffff:10.0.0.2 2222"), expected)
+        self.assertEqual(parse_connection("fe80::1%eth0 5 fe80::2%eth0 22")["client"], "fe80::1")
+        self.assertTrue(parse_connection("::1 5 ::1 22")["loopback"] and parse_connection("10.0.0.2 5 10.0.0.2 22")["loopback"])
+        self.assertEqual([parse_connection(text) for text in ("", "UNKNOWN 65535 UNKNOWN 65535")], [{}, {}])
+
+    def test_hidden_data_folders_are_refused_unless_a_drop_in_shows_them(self):
+        folders = ["/home", "/srv/../root/kafka", "/var/tmp/kafka", "kafka", "/homes", "/srv/home"]
+        self.assertEqual([folder for folder in folders if list(data_problems(folder, set()))], folders[:4])
+        self.assertEqual([folder for folder in folders if list(data_problems(folder, {"ProtectHome"}))], folders[2:4])
+
+
+class Settings(unittest.TestCase):
+    def configuration(self, rng):
+        """In the form that the role writes, or with sections."""
+        host = rng.choice(["kafka", "10.0.0.1", "fd00::1"])
+        address = lambda name: json.dumps(with_port(name, rng.randint(1, 65535)))
+        url = json.dumps("s3://" + "".join(rng.choices('ab"\\#=[ é', k=6)))
+        tables = {"http": [f"bind = {address('::')}", f"tls = {rng.choice(['true', 'false'])}"]}
+        tables["cluster"] = [f"url={url} # comment", f"bind = {address('0.0.0.0')}", f"advertised = {address(host)}"]
+        if rng.random() < 0.5:
+            lines = [f"{name}.{line}" for name, table in tables.items() for line in table]
+        else:
+            lines = [line for name, table in tables.items() for line in [f"[{name}]", *table]]
+        for name in rng.sample(["clients", "other", "third"], 3):
+            lines += ["[[listeners]]", *rng.sample([f"name = '{name}'", f"bind = {address('::')}", f"advertised = {address(host)}"], 3)]
+        return "\n".join(lines)
+
+    def test_settings_are_those_that_a_toml_parser_reads(self):
+        rng = random.Random(1)
+        for _ in range(300):
+            text = self.configuration(rng)
+            config = tomllib.loads(text)
+            clients = next(listener for listener in config["listeners"] if listener["name"] == "clients")
+            host, http_port = split(clients["advertised"])[0], split(config["http"]["bind"])[1]
+            expected = {
+                "url": config["cluster"]["url"],
+                "host": host,
+                "port": split(clients["bind"])[1],
+                "peer_port": split(config["cluster"]["bind"])[1],
+                "peer_address": config["cluster"]["advertised"],
+                "http_port": http_port,
+                "http_tls": config["http"]["tls"],
+                "metrics_address": with_port(host, http_port) if config["http"]["tls"] else None,
+            }
+            self.assertEqual(parse_settings(text), expected, text)
+
+    def test_damaged_configurations_cause_no_exception(self):
+        rng = random.Random(2)
+        for _ in range(2000):
+            text = list(self.configuration(rng))
+            for _ in range(rng.randint(1, 8)):
+                text[rng.randrange(len(text))] = rng.choice(["", "\n", "true", "²", *"\"'[]\\:=."])
+            self.assertIsInstance(parse_settings("".join(text)), (dict, type(None)))
+
+
+if __name__ == "__main__":
+    unittest.main()
