@@ -196,6 +196,8 @@ impl Lab {
             .env("PATH", path)
             .env("ANSIBLE_COLLECTIONS_PATH", installed("ansible/collections")?)
             .env("ANSIBLE_HOME", self.folder.path().join("ansible"))
+            // All labs have the same addresses, so a shared connection could lead to a machine of another one.
+            .env("ANSIBLE_SSH_CONTROL_PATH_DIR", self.folder.path().join("ssh"))
             .env("ANSIBLE_HOST_KEY_CHECKING", "false")
             .env("ANSIBLE_PIPELINING", "true")
             .env("ANSIBLE_NOCOLOR", "true")
