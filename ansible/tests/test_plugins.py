@@ -1,13 +1,17 @@
 """Unit tests of the collection's plugins. ./local runs them."""
 
+import http.server
 import json
 import random
+import threading
 import tomllib
 import unittest
+from unittest import mock
 
 from ansible_collections.lockgate.cluster.plugins.filter.values import admits, as_list, is_boolean, is_port
 from ansible_collections.lockgate.cluster.plugins.module_utils.addresses import split, with_port
 from ansible_collections.lockgate.cluster.plugins.module_utils.service import parse_settings
+from ansible_collections.lockgate.cluster.plugins.modules import broker_ready
 from ansible_collections.lockgate.cluster.plugins.modules.broker_requirements import data_problems
 from ansible_collections.lockgate.cluster.plugins.modules.ssh_connection import parse_connection
 
@@ -39,6 +43,32 @@ class Machine(unittest.TestCase):
         folders = ["/home", "/srv/../root/kafka", "/var/tmp/kafka", "kafka", "/homes", "/srv/home"]
         self.assertEqual([folder for folder in folders if list(data_problems(folder, set()))], folders[:4])
         self.assertEqual([folder for folder in folders if list(data_problems(folder, {"ProtectHome"}))], folders[2:4])
+
+
+class Readiness(unittest.TestCase):
+    REASON = "10.0.0.4:9094 cannot be reached"
+    UNIT = {"ActiveState": "active", "ExecMainStatus": "0", "Job": "", "StatusText": "ready"}
+
+    def not_ready(self, settings, **unit):
+        with mock.patch.object(broker_ready, "running_settings", return_value=settings):
+            return broker_ready.not_ready(None, {**self.UNIT, **unit})
+
+    def test_reason_is_the_text_of_readyz(self):
+        class Broker(http.server.BaseHTTPRequestHandler):
+            def do_GET(self):
+                self.send_response_only(503)
+                self.end_headers()
+                self.wfile.write(f"{Readiness.REASON}\n".encode())
+
+        with http.server.HTTPServer(("127.0.0.1", 0), Broker) as server:
+            threading.Thread(target=server.handle_request, daemon=True).start()
+            settings = {"http_port": server.server_port, "http_tls": False}
+            self.assertEqual(self.not_ready(settings, ActiveState="activating", StatusText=""), self.REASON)
+
+    def test_systemd_decides_without_an_answer(self):
+        self.assertIsNone(self.not_ready({}))
+        self.assertEqual(self.not_ready({}, StatusText=self.REASON), self.REASON)
+        self.assertIsNotNone(self.not_ready({}, Job="7"), "the old process counts as ready during a restart")
 
 
 class Settings(unittest.TestCase):

@@ -96,7 +96,7 @@ def start(module):
 def confirm(module):
     stop_timer(module)
     if not os.path.exists(REVERT):
-        module.fail_json(msg=f"The new settings were reverted after {TRIAL_SECONDS} s without confirmation. Run the playbook with more --forks.")
+        module.fail_json(msg=f"The new settings were not confirmed within {TRIAL_SECONDS} s, and were reverted. Use more --forks.")
     shutil.rmtree(FOLDER)
 
 

@@ -51,7 +51,8 @@ def parse_connection(text):
     try:
         client, client_port, server, port = text.split()
         client, server = parse_address(client), parse_address(server)
-        return {"client": str(client), "client_port": int(client_port), "port": int(port), "loopback": client.is_loopback or client == server}
+        loopback = client.is_loopback or client == server
+        return {"client": str(client), "client_port": int(client_port), "port": int(port), "loopback": loopback}
     except ValueError:
         return {}
 
