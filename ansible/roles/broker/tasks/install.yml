@@ -17,7 +17,7 @@
       tags: [install]
   when:
     - broker_is_upgrade or ansible_check_mode
-    - broker_package or broker_package_version
+    - broker_package is truthy or broker_package_version is truthy
 
 # `lockgate fleet` can install the program without a package. Such a program stays, unless a package is named.
 - name: Check whether the program was installed without a package
