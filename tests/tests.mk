@@ -91,7 +91,7 @@ $(SERIALIZERS)/java.done: $(wildcard $(CLIENTS)/serializers/java/*) | requiremen
 
 .PHONY: lint-python
 lint-python: $(SERIALIZERS)/python.done ## Lint the Python programs of the tests
-	$(SERIALIZERS)/python/bin/ruff check --no-cache --select E9,F tests packaging scripts/version scripts/module-tables
+	$(SERIALIZERS)/python/bin/ruff check --no-cache --select E9,F ansible tests packaging scripts/version scripts/module-tables
 
 .PHONY: interfaces
 interfaces: requirements-dist ## Add new interfaces to the lists of released ones, see CONTRIBUTING.md
@@ -232,7 +232,7 @@ provider-size: requirements-terraform ## Measure the Terraform provider with 10,
 
 # Seconds for each fuzz target.
 FUZZ_SECONDS ?= 60
-FUZZ_TARGETS := request record_batch records group_records txn_records catalog_record sasl oauthbearer store_files client_files known_hosts journal schemas record_text
+FUZZ_TARGETS := request record_batch records group_records txn_records catalog_record sasl oauthbearer store_files client_files known_hosts ssh_tokens journal schemas record_text
 
 .PHONY: fuzz
 fuzz: ## Feed random input to all parsers; FUZZ_SECONDS=60 for each, needs the nightly compiler

@@ -4,7 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use lockgate_registry::{RegistryRecord, RegistryState, Request};
-use lockgate_schema::{Budget, Schema, SchemaType, framing};
+use lockgate_schema::{Budget, Notation, Schema, SchemaType, framing};
 
 fuzz_target!(|input: (&str, &[u8])| {
     let (text, bytes) = input;
@@ -15,7 +15,11 @@ fuzz_target!(|input: (&str, &[u8])| {
     for kind in SchemaType::ALL {
         let budget = Budget::for_request();
         let Ok(schema) = Schema::parse(kind, text, &[], &budget) else { continue };
-        let _ = (schema.validate(&budget), schema.decode(bytes));
+        let _ = schema.validate(&budget);
+        for notation in [Notation::Underlying, Notation::Logical] {
+            let _ = schema.decode_text(bytes, notation);
+            let _ = schema.encode_text(&String::from_utf8_lossy(bytes), None, notation);
+        }
         if let Ok(other) = Schema::parse(kind, &String::from_utf8_lossy(bytes), &[], &budget) {
             let _ = schema.reading_problems(&other, &budget);
         }
