@@ -184,10 +184,8 @@ fn expensive_schemas_need_no_more_memory_than_they_reserve() {
         let outcome = result.as_ref().map_or_else(ToString::to_string, |()| "accepted".to_owned());
         println!("{}: {} KiB, {outcome:.80}", input.name, peak >> 10);
         if !matches!(result, Err(SchemaError::TooMuchMemory { .. } | SchemaError::TooMuchWork { .. })) {
-            // Avro's estimate leaves out the spare room of growing lists, so it can be half of what is allocated.
-            let bytes = if input.kind == Avro { peak / 2 } else { peak };
-            let with_less = input.register(&Budget::with_limits(usize::MAX, bytes));
-            underestimated.extend((with_less != Err(SchemaError::TooMuchMemory { bytes })).then_some(input.name));
+            let with_less = input.register(&Budget::with_limits(usize::MAX, peak));
+            underestimated.extend((with_less != Err(SchemaError::TooMuchMemory { bytes: peak })).then_some(input.name));
         }
     }
     assert!(underestimated.is_empty(), "{underestimated:?}");
