@@ -74,6 +74,11 @@ impl<'a> Node<'a> {
             .map(move |(key, value)| (key.as_str(), self.with(value)))
     }
 
+    /// The schema of `contains`, in the drafts where the items that satisfy it count as evaluated.
+    pub(super) fn evaluating_contains(self) -> Option<Self> {
+        self.child("contains").filter(|_| self.dialect >= Dialect::Draft2020)
+    }
+
     /// Whether it has keywords that count only because no draft is declared for it.
     pub(super) fn depends_on_draft(self) -> bool {
         let mut keywords = scalars::assertions().chain(APPLICATORS);

@@ -27,13 +27,17 @@ impl ProtobufSchema {
         Ok(bytes)
     }
 
-    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Value, SchemaError> {
+    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<String, SchemaError> {
         let message = self.decode_message(bytes)?;
         let options = SerializeOptions::new().use_proto_field_name(true);
         if self.is_too_deep(&message, 0) {
             return Err(SchemaError::new(format!("the record has more than {MAX_DEPTH} levels")));
         }
-        message.serialize_with_options(serde_json::value::Serializer, &options).map_err(SchemaError::new)
+        // A `Value` would turn the float 0.1 into 0.10000000149011612.
+        let mut text = Vec::new();
+        let mut printer = serde_json::Serializer::new(&mut text);
+        message.serialize_with_options(&mut printer, &options).map_err(SchemaError::new)?;
+        String::from_utf8(text).map_err(SchemaError::new)
     }
 
     fn is_too_deep(&self, message: &DynamicMessage, depth: usize) -> bool {

@@ -57,7 +57,7 @@ impl Parser<'_> {
         let text = match field.r#type.map(|_| field.r#type()) {
             None | Some(Type::Bool) => value.identifier_value,
             Some(Type::String) => value.string_value.and_then(|bytes| String::from_utf8(bytes).ok()),
-            Some(Type::Bytes) => value.string_value.map(|bytes| bytes.escape_ascii().to_string()),
+            Some(Type::Bytes) => value.string_value.map(|bytes| bytes.into_iter().map(escaped).collect()),
             Some(Type::Float | Type::Double) => {
                 let number = value.double_value.or(integer.map(|integer| integer as f64));
                 number.map(|number| number.to_string().to_ascii_lowercase())
@@ -96,11 +96,7 @@ impl Parser<'_> {
             (Token::Quoted(_), _) => value.string_value = Some(self.bytes()?),
             (_, "{") => value.aggregate_value = Some(self.text_format("{", "}")?),
             (_, "[") => {
-                // Confluent's registry stores such lists.
-                if self.defect.is_none() {
-                    self.defect =
-                        Some(self.lexer.error("an option cannot be a list; repeat the option for each value"));
-                }
+                self.tolerate(self.lexer.start, "an option cannot be a list; repeat the option for each value");
                 value.aggregate_value = Some(format!("[{}]", self.text_format("[", "]")?));
             }
             (Token::Word, word) => {
@@ -154,6 +150,14 @@ impl Parser<'_> {
         self.lexer.advance()?;
         text.pop();
         Ok(text)
+    }
+}
+
+/// As `protoc` writes it.
+fn escaped(byte: u8) -> String {
+    match byte {
+        b' '..=b'~' | b'\t' | b'\n' | b'\r' => byte.escape_ascii().to_string(),
+        _ => format!("\\{byte:03o}"),
     }
 }
 

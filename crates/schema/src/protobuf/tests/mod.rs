@@ -103,6 +103,7 @@ fn files_that_only_other_registries_accept_are_usable() {
     let cases = [
         ("import \"unused.proto\";", "import \"unused.proto\" was not found; add it to the schema's references"),
         ("enum A { NONE = 0; } enum B { NONE = 0; }", "line 1:80: name 'NONE' is defined twice"),
+        ("message N { reserved 1, \"a\"; }", "line 1:62: reserved names and numbers need separate statements"),
         ("option unknown = 1;", "line 1:50: option field 'unknown' is not defined"),
         ("option (list) = [1, 2];", "line 1:66: an option cannot be a list; repeat the option for each value"),
     ];
@@ -113,7 +114,7 @@ fn files_that_only_other_registries_accept_are_usable() {
         assert_eq!(stored.decode(&[0, 8, 1]), Ok(json!({"n": 1})));
         let changed = load(&text.replace("int32", "string"), &[]).expect("usable");
         assert_eq!(changed.reading_problems(&stored, &Budget::for_request()).map(|problems| problems.len()), Ok(1));
-        accept("import \"stored\"; message N { optional M m = 1; }", &[("stored", &text)])
+        accept("import \"stored\"; message O { optional M m = 1; }", &[("stored", &text)])
             .expect("usable as a reference");
     }
 }
