@@ -50,6 +50,8 @@ fn topic_of_another_registry_is_read_only_until_it_is_taken_over() -> Result<()>
     write_versions(&fixture, [("late".to_owned(), 1, 44, record_schema("Late"))])?;
     assert_fails(admin.register("newest", "Newest"), "Another registry has written");
     assert_topic_is_protected(&fixture)?;
+    // Until a take-over, the ids of another registry reach the catalog only within a second.
+    fixture.lockgate("schema take-over --yes")?;
 
     restart_with_registry(&mut fixture, false)?;
     fixture.lockgate("topic delete _schemas --yes")?;
