@@ -39,6 +39,14 @@ fn changed_nothing(text: &str) -> bool {
     text.contains("changed=0") && text.matches("changed=").count() == text.matches("changed=0").count()
 }
 
+/// Runs `site` for the monitoring machine while a broker's machine is disconnected.
+fn change_monitoring(lab: &Lab, variable: &str) -> Result<()> {
+    // A shared connection of an earlier run would wait for that machine until TCP gives up.
+    let connections = tempfile::tempdir()?;
+    let unshared = format!("ansible_control_path_dir={}", connections.path().display());
+    lab.play("site", &["--limit", "lockgate_monitoring", "-e", &unshared, "-e", variable]).map(drop)
+}
+
 fn installed_version(machine: &Machine) -> Result<String> {
     machine.run("dpkg-query --show --showformat '${Version}' lockgate")
 }
@@ -312,7 +320,7 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
     })?;
     cluster.balanced("2")?;
     let trusted = watch.run("cat /etc/prometheus/lockgate-ca.pem")?;
-    lab.play("site", &["--limit", "lockgate_monitoring", "-e", "monitoring_retention=7d"])?;
+    change_monitoring(lab, "monitoring_retention=7d")?;
     watch.run("pgrep --full '[r]etention.time=7d' && grep -F 10.77.0.11:9644 /etc/prometheus/prometheus.yml")?;
     ensure!(watch.run("cat /etc/prometheus/lockgate-ca.pem")? == trusted, "Prometheus trusts other authorities");
     b1.connect(true)?;

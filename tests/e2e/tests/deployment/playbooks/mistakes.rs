@@ -13,7 +13,7 @@ use lockgate_harness::lab_cluster::started;
 use lockgate_harness::{packages, until};
 use serde_json::{Value, json};
 
-use super::{CLIENTS, METRICS, changed_nothing, use_local_repository};
+use super::{CLIENTS, METRICS, change_monitoring, changed_nothing, use_local_repository};
 
 const SSH: u16 = 2222;
 const TOKEN: &str = "/etc/lockgate/secrets/metrics.token";
@@ -166,10 +166,9 @@ fn changes_take_effect_at_restart() -> Result<()> {
 
     // The only broker's machine is down, so its certificate authority has to be kept.
     let trusted = watch.run("cat /etc/prometheus/lockgate-ca.pem")?;
-    vars["broker_metrics_token"] = json!("another");
     lab.inventory(&["broker"], &["watch"], &vars)?;
     broker.connect(false)?;
-    lab.play("site", &["--limit", "lockgate_monitoring"])?;
+    change_monitoring(&lab, "broker_metrics_token=another")?;
     ensure!(watch.run("cat /etc/prometheus/lockgate.token")? == "another", "monitoring was not changed");
     ensure!(trusted.contains("CERTIFICATE") && watch.run("cat /etc/prometheus/lockgate-ca.pem")? == trusted);
     Ok(())
