@@ -72,7 +72,7 @@ pub(crate) struct SshHost {
 
 /// Where scripts run.
 enum Connection {
-    Ssh(SshSession),
+    Ssh(Box<SshSession>),
     /// On this machine.
     #[cfg(test)]
     Shell(tests::LocalShell),
@@ -141,7 +141,7 @@ impl SshHost {
         }
         let session = self.open_session().await?;
         let _ = self.host_key.set(session.host_key().to_owned());
-        Ok(connection.insert(Arc::new(Connection::Ssh(session))).clone())
+        Ok(connection.insert(Arc::new(Connection::Ssh(Box::new(session)))).clone())
     }
 
     async fn open_session(&self) -> HostResult<SshSession> {

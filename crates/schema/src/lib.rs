@@ -147,7 +147,7 @@ pub struct Schema(Format);
 enum Format {
     Avro(Box<avro::AvroSchema>),
     Json(Box<json::JsonSchema>),
-    Protobuf(protobuf::ProtobufSchema),
+    Protobuf(Box<protobuf::ProtobufSchema>),
 }
 
 impl Schema {
@@ -170,7 +170,9 @@ impl Schema {
             Ok(Self(match kind {
                 SchemaType::Avro => Format::Avro(Box::new(avro::AvroSchema::parse(text, references, budget)?)),
                 SchemaType::Json => Format::Json(Box::new(json::JsonSchema::parse(text, references, budget)?)),
-                SchemaType::Protobuf => Format::Protobuf(protobuf::ProtobufSchema::parse(text, references, budget)?),
+                SchemaType::Protobuf => {
+                    Format::Protobuf(Box::new(protobuf::ProtobufSchema::parse(text, references, budget)?))
+                }
             }))
         })?
     }

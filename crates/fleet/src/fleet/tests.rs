@@ -76,7 +76,8 @@ fn default_jump_host_applies_unless_the_definition_has_jump_hosts() {
 fn files_are_read_as_editors_save_them() {
     let utf16 =
         |text: &str, bytes: fn(u16) -> [u8; 2]| format!("\u{feff}{text}").encode_utf16().flat_map(bytes).collect();
-    let encodings: [&dyn Fn(&str) -> Vec<u8>; 5] = [
+    type Encoding<'a> = &'a dyn Fn(&str) -> Vec<u8>;
+    let encodings: [Encoding<'_>; 5] = [
         &|text| text.into(),
         &|text| format!("\u{feff}{text}\n\n").into(),
         &|text| format!("{text}\n\n").replace('\n', "\r\n").into(),

@@ -132,11 +132,8 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
         let (own, written) = (&self.readers[reader], &self.writers[writer]);
         self.budget.spend(written.steps)?;
         match (&own.kind, &written.kind) {
-            (_, Kind::Union(branches)) => {
-                if !self.rules.needs_no_resolution(reader, writer)? {
-                    branches.iter().try_for_each(|branch| self.enqueue(reader, *branch, path))?;
-                }
-            }
+            (_, Kind::Union(_)) if self.rules.needs_no_resolution(reader, writer)? => {}
+            (_, Kind::Union(branches)) => branches.iter().try_for_each(|branch| self.enqueue(reader, *branch, path))?,
             (Kind::Union(_), _) => match self.rules.branch(reader, writer)? {
                 Some(branch) => self.enqueue(branch, writer, path)?,
                 None => {
