@@ -14,18 +14,29 @@ pub struct Packages {
     pub rpm: PathBuf,
 }
 
-/// Builds them into `folder`, with this version or that of the sources.
-pub fn build(folder: &Path, version: Option<&str>) -> Result<Packages> {
+/// Builds both into `folder`.
+pub fn build(folder: &Path) -> Result<Packages> {
+    stdout_of(&mut command(folder)?)?;
+    Ok(Packages { deb: find(folder, "deb")?, rpm: find(folder, "rpm")? })
+}
+
+/// Builds only the deb, with this version or that of the sources. The rpm takes much longer.
+pub fn deb(folder: &Path, version: Option<&str>) -> Result<PathBuf> {
+    stdout_of(command(folder)?.env("RPM", "no").envs(version.map(|version| ("PACKAGE_VERSION", version))))?;
+    find(folder, "deb")
+}
+
+fn command(folder: &Path) -> Result<Command> {
     let built = binary("lockgate")?;
     let mut command = Command::new(workspace().join("scripts/package"));
     command.env("DIST", folder).env("LOCKGATE_BIN", built.parent().context("the program has no parent folder")?);
     // A development build is large.
     command.env("COMPRESSION", "0");
-    stdout_of(command.envs(version.map(|version| ("PACKAGE_VERSION", version))))?;
+    Ok(command)
+}
+
+fn find(folder: &Path, extension: &str) -> Result<PathBuf> {
     let made = std::fs::read_dir(folder.join("packages"))?.collect::<std::io::Result<Vec<_>>>()?;
-    let of_kind = |kind: &str| {
-        let found = made.iter().map(|entry| entry.path()).find(|path| path.extension().is_some_and(|end| end == kind));
-        found.with_context(|| format!("no {kind}"))
-    };
-    Ok(Packages { deb: of_kind("deb")?, rpm: of_kind("rpm")? })
+    let found = made.iter().map(|entry| entry.path()).find(|path| path.extension().is_some_and(|end| end == extension));
+    found.with_context(|| format!("no {extension}"))
 }

@@ -68,7 +68,7 @@ struct CloudMachines {
 impl CloudMachines {
     fn new(lab: Lab, url: String, login: String, broker_login: String) -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        let package = packages::build(folder.path(), None)?.deb;
+        let package = packages::deb(folder.path(), None)?;
         Ok(Self { lab, cloud: Cloud::start(std::fs::read(&package)?)?, url, login, broker_login, package, folder })
     }
 

@@ -266,7 +266,7 @@ fn fleet_continues_after_it_was_killed() -> Result<()> {
 fn playbooks_and_fleet_configure_hosts_identically() -> Result<()> {
     let Some(cluster) = LabCluster::boot(&LabCluster::BROKERS)? else { return Ok(()) };
     let lab = &cluster.lab;
-    let package = packages::build(cluster.folder.path(), None)?.deb;
+    let package = packages::deb(cluster.folder.path(), None)?;
     let inventory = |package: Value| {
         let environment = json!({"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": SECRET});
         let vars = json!({

@@ -16,7 +16,7 @@ fn judged(program: &str, args: &[&str], file: &Path) -> Result<String> {
 #[test]
 fn packages_contain_service_with_safe_systemd_score() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let Packages { deb, rpm } = packages::build(folder.path(), None)?;
+    let Packages { deb, rpm } = packages::build(folder.path())?;
     let tree = folder.path().join("tree");
     stdout_of(Command::new("dpkg-deb").arg("--extract").arg(&deb).arg(&tree))?;
 

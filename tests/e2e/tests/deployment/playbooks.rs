@@ -77,7 +77,7 @@ fn differences(text: &str) -> Vec<&str> {
 fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
     let Some(lab) = Lab::boot(&["alone", "watch"])? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
-    let package = packages::build(folder.path(), None)?.deb;
+    let package = packages::deb(folder.path(), None)?;
     let vars = json!({"broker_package": package, "broker_metrics_token": "for Prometheus alone"});
     lab.inventory(&["alone"], &["watch"], &vars)?;
     let (alone, watch) = (lab.machine("alone"), lab.machine("watch"));
@@ -143,8 +143,8 @@ fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
 fn playbooks_operate_independent_brokers() -> Result<()> {
     let Some(lab) = Lab::boot(&["one", "other"])? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
-    let [old, new] = ["0.0.1", "0.0.2"].map(|version| packages::build(&folder.path().join(version), Some(version)));
-    let (old, new) = (old?.deb, new?.deb);
+    let [old, new] = ["0.0.1", "0.0.2"].map(|version| packages::deb(&folder.path().join(version), Some(version)));
+    let (old, new) = (old?, new?);
     lab.inventory(&["one", "other"], &[], &json!({"broker_package": old}))?;
     lab.play("site", &[])?;
     lab.inventory(&["one", "other"], &[], &json!({"broker_package": new}))?;
@@ -242,7 +242,7 @@ impl MonitoredCluster {
     fn inventory(&self, brokers: &[&str], version: Option<&str>) -> Result<Value> {
         let folder = self.cluster.folder.path().join(version.unwrap_or("current"));
         let vars = json!({
-            "broker_package": packages::build(&folder, version)?.deb,
+            "broker_package": packages::deb(&folder, version)?,
             "broker_cluster_url": self.cluster.url(),
             "broker_environment": {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"},
             "broker_metrics_token": "for Prometheus alone",
@@ -427,7 +427,7 @@ fn secrets_are_replaced(cluster: &LabCluster) -> Result<()> {
 fn image_steps_work_on_running_machine() -> Result<()> {
     let Some(lab) = Lab::boot(&["image", "watch"])? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
-    let package = packages::build(folder.path(), None)?.deb.display().to_string();
+    let package = packages::deb(folder.path(), None)?.display().to_string();
     let checksum = stdout_of(Command::new("sha256sum").arg(&package))?;
     let checksum = checksum.split(' ').next().context("no checksum")?;
     let path = format!("{}:{}", installed("ansible/bin")?.display(), std::env::var("PATH")?);

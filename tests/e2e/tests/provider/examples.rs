@@ -122,11 +122,22 @@ impl Fixture {
         commit(&mut connection, "billing", "orders", 1)
     }
 
-    /// Deletes all topics, ACLs, users and quotas that examples have made.
+    /// Deletes all topics, subjects, ACLs, users and quotas that examples have made.
     fn clear(&self) -> Result<()> {
         let (operator, admin) = (&self.operator, self.operator.admin());
         let topics = operator.wait(admin.list_topics())?;
-        let names: Vec<&str> = topics.iter().filter(|t| !t.internal).map(|t| t.name.as_str()).collect();
+        let registry = admin.schema_registry();
+        // Schemas that refer to others are deleted first, so a second round deletes the rest.
+        for is_last_round in [false, true] {
+            for subject in operator.wait(registry.subjects(true))? {
+                // Fails if it is soft-deleted already.
+                let _ = operator.wait(registry.delete(&subject, None, false));
+                let deleted = operator.wait(registry.delete(&subject, None, true));
+                ensure!(deleted.is_ok() || !is_last_round, "{subject}: {deleted:?}");
+            }
+        }
+        let names: Vec<&str> =
+            topics.iter().filter(|t| !t.internal && t.name != "_schemas").map(|t| t.name.as_str()).collect();
         for result in operator.wait(admin.delete_topics(&names))?.into_values() {
             result?;
         }

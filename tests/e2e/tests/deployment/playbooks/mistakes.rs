@@ -36,7 +36,7 @@ fn site_leaves_used_machine_reachable_and_working() -> Result<()> {
     used.move_ssh(SSH)?;
     let config = folder.path().join("ssh_config");
     std::fs::write(&config, format!("Host {}\n  Port {SSH}\n", used.address))?;
-    let package = packages::build(folder.path(), None)?.deb;
+    let package = packages::deb(folder.path(), None)?;
     let vars = json!({"broker_package": package, "ansible_ssh_common_args": format!("-F {}", config.display())});
 
     // A run that ends during its trial. The timer runs during the other steps.
@@ -116,7 +116,7 @@ fn changes_take_effect_at_restart() -> Result<()> {
     let Some(lab) = Lab::boot(&["broker", "watch"])? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let (broker, watch) = (lab.machine("broker"), lab.machine("watch"));
-    let mut vars = json!({"broker_package": packages::build(folder.path(), None)?.deb, "broker_ready_timeout": 60});
+    let mut vars = json!({"broker_package": packages::deb(folder.path(), None)?, "broker_ready_timeout": 60});
     let mut site = |monitoring: &[&str], changes: Value| {
         for (name, value) in changes.as_object().into_iter().flatten() {
             vars[name] = value.clone();
