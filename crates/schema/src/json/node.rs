@@ -81,7 +81,8 @@ impl<'a> Node<'a> {
 
     /// Whether it has keywords that count only because no draft is declared for it.
     pub(super) fn depends_on_draft(self) -> bool {
-        let mut keywords = scalars::assertions().chain(APPLICATORS);
+        let others = REFERENCE_KEYWORDS.into_iter().chain(["minContains", "maxContains"]);
+        let mut keywords = scalars::assertions().chain(APPLICATORS).chain(others);
         self.dialect == Dialect::AllKeywords
             && keywords.any(|keyword| self.get(keyword).is_some() && !Dialect::Draft7.applies(keyword, self.value))
     }
