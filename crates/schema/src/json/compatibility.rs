@@ -1,7 +1,8 @@
 //! Whether a reader's JSON Schema accepts all that a writer's allows, judged by their structure.
 //!
 //! A schema is a list of constraints that all hold: its own keywords, those of `$ref` and `allOf`, and the choices of `anyOf` and
-//! `oneOf`. Each constraint of the reader has to follow from one of the writer. What cannot be shown this way is incompatible.
+//! `oneOf`. Each constraint of the reader has to follow from one of the writer. What cannot be shown this way, or by the
+//! search in [`exhaustive`], is incompatible.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -11,6 +12,7 @@ use indexmap::IndexSet;
 use super::JsonSchema;
 use super::dialect::Dialect;
 use super::documents::address;
+use super::exhaustive;
 use super::node::{Node, REFERENCE_KEYWORDS};
 use super::patterns::Patterns;
 use super::scalars::{self, Types};
@@ -35,6 +37,9 @@ pub(crate) fn compare(reader: &JsonSchema, writer: &JsonSchema, budget: &Budget)
         let [reader, writer] = [reader, writer].map(|schema| schema.documents.root(undeclared));
         match budget.temporarily(|| Comparison::new(budget).schemas(reader, writer, "#")) {
             Err(SchemaError::Invalid(reason)) => Ok(vec![Incompatibility::new("#", reason)]),
+            Ok(problems) if !problems.is_empty() && exhaustive::is_compatible(reader, writer, budget)? => {
+                Ok(Problems::new())
+            }
             checked => checked,
         }
     };
@@ -87,7 +92,7 @@ pub(super) struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    fn new(budget: &'a Budget) -> Self {
+    pub(super) fn new(budget: &'a Budget) -> Self {
         let (assumed, failed, patterns) = (IndexSet::new(), HashMap::new(), Patterns::new(budget));
         Self { assumed, failed, evaluators: HashMap::new(), patterns, budget, is_exact: false, depth: 0, held_bytes: 0 }
     }

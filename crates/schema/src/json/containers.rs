@@ -58,7 +58,7 @@ impl<'a> Comparison<'a> {
         let is_unrestricted = written.iter().flat_map(|case| &case.schemas).all(|schema| *schema.value == true);
         let lacks = |node: Node<'_>| node.keyword("properties").get(text).is_none();
         let reason = if !applying.possible.is_empty() || written.iter().any(|case| case.pattern.is_some()) {
-            "a pattern that cannot be evaluated may match this property; write it without lookbehinds, backreferences and inner lookaheads"
+            "a pattern that cannot be evaluated may match this property; write it without backreferences, and without lookarounds in groups or alternatives"
         } else if lacks(writer.node) && is_unrestricted && writer.closing.is_none() {
             "only the reader has this property, and the writer allows any value for it, because it lacks \"additionalProperties\": false"
         } else if applying.additional.is_some_and(|node| *node.value == false) {

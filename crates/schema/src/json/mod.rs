@@ -4,6 +4,7 @@ mod compatibility;
 mod containers;
 mod dialect;
 mod documents;
+mod exhaustive;
 mod members;
 mod node;
 mod patterns;

@@ -1,9 +1,9 @@
 //! The patterns of `patternProperties`: which names they match, and whether two of them can match the same name.
 //!
-//! A pattern becomes automata, so nothing backtracks. Of what regular expressions cannot do, only lookaheads at the start are
-//! understood, as in `^(?!x-)`. For other patterns the answer is "maybe".
+//! A pattern becomes automata, so nothing backtracks. Of what regular expressions cannot do, lookaheads at the start are
+//! understood, as in `^(?!x-)`, and for a given name all lookarounds outside of groups and alternatives. Otherwise the answer is "maybe".
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use regex_automata::Anchored;
 use regex_automata::hybrid::LazyStateID;
@@ -38,9 +38,26 @@ struct Automaton {
     steps: usize,
 }
 
+/// A part of a pattern: a lookaround, with whether it has to match, or the text between two of them.
+#[derive(Clone, Copy)]
+enum Piece {
+    Plain,
+    Ahead(bool),
+    Behind(bool),
+}
+
+const LOOKAROUNDS: [(&str, Piece); 4] = [
+    ("(?=", Piece::Ahead(true)),
+    ("(?!", Piece::Ahead(false)),
+    ("(?<=", Piece::Behind(true)),
+    ("(?<!", Piece::Behind(false)),
+];
+
 pub(super) struct Patterns<'a> {
     /// The indexes of each pattern's automata. `None` if it is not understood.
     compiled: HashMap<&'a str, Option<Vec<usize>>>,
+    /// For patterns that are not understood as a whole: each piece with its automaton.
+    pieces: HashMap<&'a str, Option<Vec<(Piece, usize)>>>,
     automata: Vec<Automaton>,
     overlaps: HashMap<[&'a str; 2], bool>,
     budget: &'a Budget,
@@ -48,11 +65,17 @@ pub(super) struct Patterns<'a> {
 
 impl<'a> Patterns<'a> {
     pub(super) fn new(budget: &'a Budget) -> Self {
-        Self { compiled: HashMap::new(), automata: Vec::new(), overlaps: HashMap::new(), budget }
+        Self {
+            compiled: HashMap::new(),
+            pieces: HashMap::new(),
+            automata: Vec::new(),
+            overlaps: HashMap::new(),
+            budget,
+        }
     }
 
     pub(super) fn matches(&mut self, pattern: &'a str, name: &str) -> Result<Match, SchemaError> {
-        let Some(parts) = self.compile(pattern)? else { return Ok(Match::Maybe) };
+        let Some(parts) = self.compile(pattern)? else { return self.matches_pieces(pattern, name) };
         self.budget.spend(self.steps(&parts) * (1 + name.len()) / 4)?;
         let end = self
             .start(&parts)
@@ -62,6 +85,44 @@ impl<'a> Patterns<'a> {
             Some(false) => Match::No,
             None => Match::Maybe,
         })
+    }
+
+    /// Follows the offsets in the name that can be reached after each piece.
+    fn matches_pieces(&mut self, pattern: &'a str, name: &str) -> Result<Match, SchemaError> {
+        let Some(pieces) = self.compile_pieces(pattern)? else { return Ok(Match::Maybe) };
+        let offsets = || (0..=name.len()).filter(|offset| name.is_char_boundary(*offset));
+        let mut reached: BTreeSet<_> = offsets().collect();
+        for (piece, part) in pieces {
+            self.budget.spend(self.steps(&[part]) * (2 + name.len()).pow(2) / 2)?;
+            let (mut starts, mut ends) = (BTreeSet::new(), BTreeSet::new());
+            for start in offsets().filter(|start| matches!(piece, Piece::Behind(_)) || reached.contains(start)) {
+                let Some(found) = self.ends(part, name.as_bytes(), start) else { return Ok(Match::Maybe) };
+                starts.extend((!found.is_empty()).then_some(start));
+                ends.extend(found);
+            }
+            match piece {
+                Piece::Plain => reached = ends,
+                Piece::Ahead(must_match) => reached.retain(|offset| starts.contains(offset) == must_match),
+                Piece::Behind(must_match) => reached.retain(|offset| ends.contains(offset) == must_match),
+            }
+        }
+        Ok(if reached.is_empty() { Match::No } else { Match::Yes })
+    }
+
+    /// The ends of all matches that begin at this offset.
+    fn ends(&mut self, part: usize, name: &[u8], offset: usize) -> Option<Vec<usize>> {
+        let Automaton { dfa, cache, .. } = &mut self.automata[part];
+        let config = start::Config::new().anchored(Anchored::Yes).look_behind(name[..offset].last().copied());
+        let (mut state, mut ends) = (dfa.start_state(cache, &config).ok()?, Vec::new());
+        for end in offset..=name.len() {
+            // An automaton reports a match one byte late.
+            state = match name.get(end) {
+                Some(byte) => dfa.next_state(cache, state, *byte).ok()?,
+                None => dfa.next_eoi_state(cache, state).ok()?,
+            };
+            ends.extend(state.is_match().then_some(end));
+        }
+        Some(ends)
     }
 
     /// False only if no name matches both.
@@ -76,12 +137,62 @@ impl<'a> Patterns<'a> {
         Ok(overlaps)
     }
 
-    fn may_all_accept(&mut self, parts: &[usize]) -> Result<bool, SchemaError> {
-        let class =
-            |byte| parts.iter().map(|part| self.automata[*part].dfa.byte_classes().get(byte)).collect::<Vec<_>>();
-        let mut bytes: Vec<_> = (0..=u8::MAX).collect();
-        bytes.dedup_by_key(|byte| class(*byte));
+    /// Lists which of the patterns a name matches, for all names. In doubt, a combination is listed.
+    pub(super) fn combinations(&mut self, patterns: &[&'a str]) -> Result<Vec<Vec<bool>>, SchemaError> {
+        let compiled = patterns.iter().map(|pattern| self.compile(pattern)).collect::<Result<Vec<_>, _>>()?;
+        let mut all = self.reachable(&compiled)?.unwrap_or_else(|| vec![vec![None; patterns.len()]]);
+        for index in 0..patterns.len() {
+            self.budget.spend(all.len() * (4 + patterns.len()))?;
+            let mut matching: Vec<_> = all.iter().filter(|one| one[index].is_none()).cloned().collect();
+            matching.iter_mut().for_each(|one| one[index] = Some(true));
+            all.extend(matching);
+        }
+        Ok(all.into_iter().map(|one| one.into_iter().map(Option::unwrap_or_default).collect()).collect())
+    }
+
+    /// The combinations of the patterns that are understood. `None` if their automata have too many states.
+    fn reachable(&mut self, compiled: &[Option<Vec<usize>>]) -> Result<Option<Vec<Vec<Option<bool>>>>, SchemaError> {
+        let parts: Vec<_> = compiled.iter().flatten().flatten().copied().collect();
+        let (bytes, mut found) = (self.distinct_bytes(&parts)?, BTreeSet::new());
+        let Some(start) = self.start(&parts) else { return Ok(None) };
+        let (mut seen, mut pending) = (HashSet::from([(start.clone(), 0)]), vec![(start, Vec::new())]);
+        // With each state goes the start of a character that is not complete yet.
+        while let Some((states, unfinished)) = pending.pop() {
+            self.budget.spend(compiled.len() + self.steps(&parts) * bytes.len() / 2)?;
+            let (mut rest, mut combination) = (&states[..], Vec::new());
+            for own in compiled {
+                let (first, others) = rest.split_at(own.as_ref().map_or(0, Vec::len));
+                combination.push(own.as_ref().and_then(|own| self.accepts(own, first)));
+                rest = others;
+            }
+            found.extend(unfinished.is_empty().then_some(combination));
+            for byte in &bytes {
+                let mut character = [&unfinished[..], &[*byte]].concat();
+                match str::from_utf8(&character) {
+                    Ok(_) => character.clear(),
+                    Err(error) if error.error_len().is_some() => continue,
+                    Err(_) => {}
+                }
+                match self.next(&parts, &states, *byte).filter(|_| seen.len() <= MAX_SEARCHED_STATES) {
+                    Some(next) if seen.insert((next.clone(), character.len())) => pending.push((next, character)),
+                    Some(_) => {}
+                    None => return Ok(None),
+                }
+            }
+        }
+        Ok(Some(found.into_iter().collect()))
+    }
+
+    /// One byte of each range that all these automata treat alike.
+    fn distinct_bytes(&self, parts: &[usize]) -> Result<Vec<u8>, SchemaError> {
         self.budget.spend(256 * parts.len())?;
+        let classes = || parts.iter().map(|part| self.automata[*part].dfa.byte_classes());
+        let starts_range = |byte: &u8| *byte == 0 || classes().any(|class| class.get(*byte) != class.get(byte - 1));
+        Ok((0..=u8::MAX).filter(starts_range).collect())
+    }
+
+    fn may_all_accept(&mut self, parts: &[usize]) -> Result<bool, SchemaError> {
+        let bytes = self.distinct_bytes(parts)?;
         let Some(start) = self.start(parts) else { return Ok(true) };
         let (mut seen, mut pending) = (HashSet::from([start.clone()]), vec![start]);
         while let Some(states) = pending.pop() {
@@ -137,15 +248,31 @@ impl<'a> Patterns<'a> {
         }
         if !self.compiled.contains_key(pattern) {
             self.budget.spend(translation_steps(pattern))?;
-            let parts = without_lookaheads(pattern).into_iter().map(|(part, must_match)| self.add(&part, must_match));
+            let parts = without_lookaheads(pattern)
+                .into_iter()
+                .map(|(part, must_match)| self.add(&part, "(?s:.*)", must_match));
             let indexes = parts.collect::<Result<_, _>>()?;
             self.compiled.insert(pattern, indexes);
         }
         Ok(self.compiled[pattern].clone())
     }
 
-    /// Adds an automaton that accepts all names in which the pattern is found, and returns its index.
-    fn add(&mut self, pattern: &str, must_match: bool) -> Result<Option<usize>, SchemaError> {
+    fn compile_pieces(&mut self, pattern: &'a str) -> Result<Option<Vec<(Piece, usize)>>, SchemaError> {
+        if pattern.len() > MAX_PATTERN_BYTES {
+            return Ok(None);
+        }
+        if !self.pieces.contains_key(pattern) {
+            self.budget.spend(translation_steps(pattern))?;
+            let add = |(piece, text)| Ok(self.add(text, "", true)?.map(|part| (piece, part)));
+            let added = pieces(pattern)
+                .map_or(Ok(None), |pieces| pieces.into_iter().map(add).collect::<Result<_, SchemaError>>())?;
+            self.pieces.insert(pattern, added);
+        }
+        Ok(self.pieces[pattern].clone())
+    }
+
+    /// Adds an automaton for the pattern with `around` on both sides, and returns its index.
+    fn add(&mut self, pattern: &str, around: &str, must_match: bool) -> Result<Option<usize>, SchemaError> {
         self.budget.spend(COMPILATION_STEPS + 50 * pattern.len())?;
         let Ok(translated) = jsonschema_regex::to_rust_regex(pattern) else { return Ok(None) };
         // Clearing the cache would invalidate the states of a search.
@@ -153,7 +280,7 @@ impl<'a> Patterns<'a> {
         let built = DFA::builder()
             .configure(config.minimum_cache_clear_count(Some(0)))
             .thompson(thompson::Config::new().nfa_size_limit(Some(NFA_BYTES)))
-            .build(&format!("(?s:.*)(?:{translated})(?s:.*)"));
+            .build(&format!("{around}(?:{translated}){around}"));
         let Ok(dfa) = built else { return Ok(None) };
         self.budget.reserve(2 * dfa.get_nfa().memory_usage() + CACHE_BYTES)?;
         let (cache, steps) = (dfa.create_cache(), 2 + dfa.get_nfa().states().len() / 128);
@@ -181,6 +308,25 @@ fn without_lookaheads(pattern: &str) -> Vec<(String, bool)> {
         is_sequence.then_some(parts)
     };
     split().unwrap_or_else(|| vec![(pattern.to_owned(), true)])
+}
+
+/// Splits a pattern at the lookarounds that are in no group. `None` without any, or if the pieces depend on each other.
+fn pieces(pattern: &str) -> Option<Vec<(Piece, &str)>> {
+    let (mut found, mut plain_start, mut start) = (Vec::new(), 0, 0);
+    for (offset, byte) in outside_groups(pattern) {
+        let group = if byte == b')' { pattern.get(start..offset)? } else { "" };
+        let lookaround = LOOKAROUNDS.iter().find_map(|(opening, piece)| Some((*piece, group.strip_prefix(opening)?)));
+        if let Some(lookaround) = lookaround {
+            found.extend([(Piece::Plain, &pattern[plain_start..start]), lookaround]);
+            plain_start = offset + 1;
+        } else if byte == b'|' || group.starts_with("(?") && !group.contains([':', '<']) {
+            // Alternatives and flags reach across pieces.
+            return None;
+        }
+        start = offset + 1 + usize::from(byte == b'\\');
+    }
+    found.push((Piece::Plain, &pattern[plain_start..]));
+    (plain_start > 0).then_some(found)
 }
 
 /// The bytes of a pattern, with their offsets, that are not escaped and after which no group or class is open.

@@ -39,7 +39,7 @@ impl Types {
         Self(declared & listed.unwrap_or(Self::ALL.0))
     }
 
-    fn of_value(value: &Value) -> Self {
+    pub(super) fn of_value(value: &Value) -> Self {
         match value {
             Value::Null => Self(1),
             Value::Bool(_) => Self(1 << 1),
@@ -49,6 +49,12 @@ impl Types {
             Value::Array(_) => Self::ARRAY,
             Value::Object(_) => Self::OBJECT,
         }
+    }
+
+    /// All values, if this is the type null or boolean.
+    pub(super) fn values(self) -> Option<&'static [Value]> {
+        static FEW: [Value; 3] = [Value::Null, Value::Bool(false), Value::Bool(true)];
+        [&FEW[..1], &FEW[1..]].into_iter().find(|values| Self::of_value(&values[0]) == self)
     }
 
     pub(super) fn has(self, other: Self) -> bool {
@@ -77,6 +83,8 @@ const SIZES: [(&str, &str, Types); 3] = [
     ("minItems", "maxItems", Types::ARRAY),
     ("minProperties", "maxProperties", Types::OBJECT),
 ];
+/// Keywords for the limits of numbers, and the sign with which a greater limit is stricter.
+const BOUNDS: [([&str; 2], i8); 2] = [(["minimum", "exclusiveMinimum"], 1), (["maximum", "exclusiveMaximum"], -1)];
 /// The other keywords that restrict values, apart from references, `allOf`, `anyOf` and `oneOf`.
 const ASSERTIONS: [&str; 25] = [
     "additionalProperties",
@@ -114,7 +122,7 @@ pub(super) fn has_assertions(node: Node<'_>) -> bool {
     *node.value == false || node.value.is_object() && assertions().any(|keyword| node.get(keyword).is_some())
 }
 
-fn listed_values(schema: Node<'_>) -> Option<&[Value]> {
+pub(super) fn listed_values(schema: Node<'_>) -> Option<&[Value]> {
     schema.get("const").map(std::slice::from_ref).or(schema.keyword("enum").as_array().map(Vec::as_slice))
 }
 
@@ -151,7 +159,7 @@ pub(super) fn compare(reader: Node<'_>, writer: Node<'_>, types: Types, path: &s
         stricter.extend([(min, least > written_least), (max, most < written_most)]);
     }
     if types.has(Types::NUMBER) {
-        for (keywords, sign) in [(["minimum", "exclusiveMinimum"], 1), (["maximum", "exclusiveMaximum"], -1)] {
+        for (keywords, sign) in BOUNDS {
             let needed = bound(reader, keywords, sign);
             stricter.push((keywords[usize::from(needed.1)], needed > bound(writer, keywords, sign)));
         }
@@ -168,6 +176,29 @@ pub(super) fn compare(reader: Node<'_>, writer: Node<'_>, types: Types, path: &s
     let lists =
         ["const", "enum"].into_iter().filter_map(|keyword| compare_listed(reader, writer, keyword, types, path));
     limits.chain(lists).collect()
+}
+
+/// Whether a value satisfies the keywords without subschemas, apart from `type`. `None` if that is not certain.
+pub(super) fn accepts(schema: Node<'_>, value: &Value) -> Option<bool> {
+    let (is_within, unchecked) = match value {
+        Value::Null | Value::Bool(_) => (true, None),
+        Value::String(text) => {
+            let limit = |keyword, otherwise| schema.keyword(keyword).as_f64().unwrap_or(otherwise);
+            let lengths = limit("minLength", 0.0)..=limit("maxLength", f64::MAX);
+            (lengths.contains(&(text.chars().count() as f64)), schema.get("pattern"))
+        }
+        _ => {
+            let number = f64::from(i32::try_from(value.as_i64()?).ok()?);
+            let is_within = |(keywords, sign)| bound(schema, keywords, sign) <= ((number * f64::from(sign), 0), false);
+            let divides = number == 0.0 || is_multiple(&number.abs().into(), schema.keyword("multipleOf"));
+            (divides && BOUNDS.into_iter().all(is_within), None)
+        }
+    };
+    // 1 and 1.0 are the same value.
+    let is_same = |other: &Value| other == value || value.is_number() && other.as_f64() == value.as_f64();
+    let is_listed = schema.get("const").is_none_or(is_same)
+        && schema.keyword("enum").as_array().is_none_or(|listed| listed.iter().any(is_same));
+    Some(is_within && is_listed).filter(|accepts| !accepts || unchecked.is_none())
 }
 
 /// A limit of numbers and whether it is exclusive. With `sign`, a greater result is stricter. The limit is a float and, for integers

@@ -3,11 +3,14 @@
 use rand::prelude::*;
 use serde_json::{Value, json};
 
+use super::search::counterexample;
 use super::{DRAFT_7, DRAFT_2019, DRAFT_2020, in_draft, parse, problems};
 
 const NAMES: [&str; 3] = ["a", "b", "ab"];
 const TYPES: [&str; 6] = ["null", "integer", "number", "string", "object", "array"];
 const PATTERNS: [&str; 5] = ["^a", "b$", "^b", "^(?!a)", "(?<!a)b"];
+/// For each compatible pair, beside all small ones.
+const SEARCHED_DOCUMENTS: usize = 300;
 
 /// Makes the same schema again from the same seed, except for the one decision with the number `changed`.
 struct Generator {
@@ -165,9 +168,11 @@ fn validator_accepts_the_writers_documents_if_the_reader_is_compatible() {
                     };
                     options.build(text).expect("a valid schema")
                 });
-                let mut documents = documents[usize::from(for_arrays)].iter();
+                let (documents, writes, reads) =
+                    (&documents[usize::from(for_arrays)], &validators[writer], &validators[reader]);
+                let refused = documents.iter().find(|one| writes.is_valid(one) && !reads.is_valid(one)).cloned();
                 let refused =
-                    documents.find(|one| validators[writer].is_valid(one) && !validators[reader].is_valid(one));
+                    refused.or_else(|| counterexample(&texts, writes, reads, &documents[0], SEARCHED_DOCUMENTS));
                 assert_eq!(refused, None, "reader {}, writer {}", texts[reader], texts[writer]);
             }
         }

@@ -1,4 +1,6 @@
+mod exhaustive;
 mod generated;
+mod search;
 
 use serde_json::{Value, json};
 
@@ -104,6 +106,8 @@ fn patterns_of_properties_are_evaluated_or_assumed_to_match() {
         let reader = closed(json!({"id": text}), json!({pattern: number}));
         breaks("", closed(json!({"id": text}), json!({})), reader, json!({"id": "a"}), "#/properties/id");
     }
+    let private = json!({"(?<!_)id$": text});
+    passes("", closed(json!({}), private.clone()), closed(json!({"_id": number}), private));
     let extensions = json!({"^(?!x-)": text});
     passes("", closed(json!({}), extensions.clone()), closed(json!({"x-id": number}), extensions));
     let writer = closed(json!({}), json!({"^a": text}));
@@ -124,6 +128,14 @@ fn patterns_have_the_meaning_of_ecmascript() {
         ("^(?=a)(?![)a]b).c", "ac", Match::Yes),
         ("^(?=a)(?![)a]b)", "ab", Match::No),
         ("^(?!a)b|c", "ac", Match::Maybe),
+        ("(?<!a)b", "ab", Match::No),
+        ("(?<!a)b", "abéb", Match::Yes),
+        (r"(?<=^é)\((?!x$)[a-z]+$", "é(xy", Match::Yes),
+        (r"(?<=^é)\((?!x$)[a-z]+$", "é(x", Match::No),
+        (r"(?<=^é)\((?!x$)[a-z]+$", "aé(xy", Match::No),
+        ("a(?=b)*c", "ac", Match::Maybe),
+        ("(?i)a(?=b)", "AB", Match::Maybe),
+        ("(a(?!b))+", "a", Match::Maybe),
         ("(", "a", Match::Maybe),
         ("(a{1000}){1000}", "a", Match::Maybe),
     ];
@@ -169,6 +181,10 @@ fn keywords_count_only_where_their_draft_has_them() {
     let beside = json!({"$ref": "#/definitions/text", "maxLength": 1, "definitions": {"text": of_type("string")}});
     let inline = json!({"type": "string", "maxLength": 1});
     breaks(DRAFT_7, beside.clone(), inline, json!("ab"), "#/maxLength");
+    let optional = |item: Value| json!({"contains": item, "minContains": 0});
+    breaks("", optional(json!({})), optional(of_type("integer")), json!([null]), "#/contains");
+    let dynamic = json!({"$dynamicRef": "#/definitions/text", "definitions": {"text": of_type("string")}});
+    breaks("", dynamic, of_type("string"), json!(1), "#");
     passes(DRAFT_2020, beside, json!({"maxLength": 1}));
     breaks("http://json-schema.org/draft-04/schema#", json!({"const": 1}), json!({"enum": [1]}), json!(2), "#");
 }

@@ -1,0 +1,153 @@
+//! Formulas of propositional logic, and the search for truth values that satisfy one.
+
+use std::ops::Not;
+
+use indexmap::IndexSet;
+
+use crate::{Budget, SchemaError};
+
+/// A gate or its negation. Equal formulas are the same term.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(super) struct Term {
+    gate: usize,
+    is_negated: bool,
+}
+
+impl Term {
+    pub(super) const TRUE: Self = Self { gate: 0, is_negated: false };
+    pub(super) const FALSE: Self = Self { gate: 0, is_negated: true };
+
+    pub(super) fn constant(value: bool) -> Self {
+        if value { Self::TRUE } else { Self::FALSE }
+    }
+
+    fn value(self, values: &[Option<bool>]) -> Option<bool> {
+        values[self.gate].map(|value| value != self.is_negated)
+    }
+
+    fn set(self, values: &mut [Option<bool>], value: bool) {
+        values[self.gate] = Some(value != self.is_negated);
+    }
+}
+
+impl Not for Term {
+    type Output = Self;
+
+    fn not(self) -> Self {
+        Self { is_negated: !self.is_negated, ..self }
+    }
+}
+
+#[derive(PartialEq, Eq, Hash)]
+enum Gate {
+    Atom(usize),
+    /// Its inputs are earlier gates.
+    All(Vec<Term>),
+}
+
+pub(super) struct Formulas {
+    gates: IndexSet<Gate>,
+    /// Gates and their inputs.
+    size: usize,
+}
+
+impl Formulas {
+    pub(super) fn new() -> Self {
+        Self { gates: IndexSet::from([Gate::All(Vec::new())]), size: 1 }
+    }
+
+    fn add(&mut self, gate: Gate, inputs: usize) -> Term {
+        let (gate, is_new) = self.gates.insert_full(gate);
+        self.size += usize::from(is_new) * (1 + inputs);
+        Term { gate, is_negated: false }
+    }
+
+    pub(super) fn atom(&mut self, number: usize) -> Term {
+        self.add(Gate::Atom(number), 0)
+    }
+
+    pub(super) fn all(&mut self, terms: impl IntoIterator<Item = Term>) -> Term {
+        let mut inputs: Vec<_> = terms.into_iter().filter(|term| *term != Term::TRUE).collect();
+        inputs.sort_unstable();
+        inputs.dedup();
+        match inputs[..] {
+            [Term::FALSE, ..] => Term::FALSE,
+            [only] => only,
+            _ => {
+                let count = inputs.len();
+                self.add(Gate::All(inputs), count)
+            }
+        }
+    }
+
+    pub(super) fn any(&mut self, terms: impl IntoIterator<Item = Term>) -> Term {
+        !self.all(terms.into_iter().map(Term::not))
+    }
+
+    /// Whether `goal` is true for some values of atoms that `is_consistent` accepts. It also gets partial lists.
+    pub(super) fn is_satisfiable(
+        &self,
+        goal: Term,
+        budget: &Budget,
+        mut is_consistent: impl FnMut(&[(usize, bool)]) -> Result<bool, SchemaError>,
+    ) -> Result<bool, SchemaError> {
+        let mut pending = vec![vec![None; self.gates.len()]];
+        goal.set(&mut pending[0], true);
+        while let Some(mut values) = pending.pop() {
+            if !self.propagate(&mut values, budget)? {
+                continue;
+            }
+            let atoms = self.gates.iter().zip(&values).filter_map(|(gate, value)| match gate {
+                Gate::Atom(number) => value.map(|value| (*number, value)),
+                Gate::All(_) => None,
+            });
+            if !is_consistent(&atoms.collect::<Vec<_>>())? {
+                continue;
+            }
+            let Some(input) = self.undecided(&values) else { return Ok(true) };
+            for value in [true, false] {
+                input.set(&mut values, value);
+                pending.push(values.clone());
+            }
+        }
+        Ok(false)
+    }
+
+    /// An input of the last gate that has to be false, and has no false input yet.
+    fn undecided(&self, values: &[Option<bool>]) -> Option<Term> {
+        self.gates.iter().zip(values).rev().find_map(|(gate, value)| match gate {
+            Gate::All(inputs) if *value == Some(false) && inputs.iter().all(|one| one.value(values) != Some(false)) => {
+                inputs.iter().rfind(|input| input.value(values).is_none()).copied()
+            }
+            _ => None,
+        })
+    }
+
+    /// Sets the values that follow from the others. False if they contradict each other.
+    fn propagate(&self, values: &mut [Option<bool>], budget: &Budget) -> Result<bool, SchemaError> {
+        loop {
+            budget.spend(2 + self.size / 4)?;
+            let before = values.iter().flatten().count();
+            for index in (0..self.gates.len()).rev().chain(0..self.gates.len()) {
+                let Gate::All(inputs) = &self.gates[index] else { continue };
+                let (mut has_false, mut open, mut last_open) = (false, 0, Term::TRUE);
+                for input in inputs {
+                    match input.value(values) {
+                        Some(value) => has_false |= !value,
+                        None => (open, last_open) = (open + 1, *input),
+                    }
+                }
+                match (values[index], has_false || open == 0) {
+                    (Some(value), true) if value == has_false => return Ok(false),
+                    (_, true) => values[index] = Some(!has_false),
+                    (Some(true), false) => inputs.iter().for_each(|input| input.set(values, true)),
+                    (Some(false), false) if open == 1 => last_open.set(values, false),
+                    _ => {}
+                }
+            }
+            if values.iter().flatten().count() == before {
+                return Ok(true);
+            }
+        }
+    }
+}

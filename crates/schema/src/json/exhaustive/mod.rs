@@ -1,0 +1,205 @@
+//! A second way to show compatibility, for small schemas: no value can satisfy the writer and fail the reader.
+//!
+//! The comparison by structure takes one constraint of the writer at a time, so it misses what only several of them exclude together.
+//! Here, for each type, the schemas become one formula over statements such as "the property `a` fails this subschema". Statements
+//! about the same member have to fit together, which is the same question one level down. In doubt, a value counts as possible.
+
+mod formulas;
+mod translation;
+
+use std::collections::{BTreeMap, HashMap};
+
+use serde_json::Value;
+
+use super::compatibility::Comparison;
+use super::documents::address;
+use super::node::Node;
+use super::scalars::{self, Types};
+use crate::{Budget, SchemaError};
+use translation::{Atom, Group, Translation};
+
+/// Work (steps) of the first attempt, which is enough for most schemas, and of the second.
+const ATTEMPT_STEPS: [usize; 2] = [100_000, 800_000];
+/// Memory of an attempt (bytes) for each of its steps.
+const BYTES_PER_STEP: usize = 32;
+/// Levels of properties and items.
+const MAX_LEVELS: usize = 16;
+
+/// The number of a subschema, and whether a value satisfies it.
+type Literal = (usize, bool);
+
+/// Describes a value.
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Query {
+    holding: Vec<Literal>,
+    /// In each of these lists, at least one is wrong.
+    excluded: Vec<Vec<Literal>>,
+}
+
+impl Query {
+    fn exclude(&mut self, literals: &[Literal]) {
+        match literals {
+            [(schema, is_satisfied)] => self.holding.push((*schema, !is_satisfied)),
+            _ => self.excluded.push(literals.to_vec()),
+        }
+    }
+}
+
+/// False if there may be a document that only the writer accepts, or if the search is too long.
+pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget) -> Result<bool, SchemaError> {
+    for steps in ATTEMPT_STEPS {
+        budget.spend(steps)?;
+        budget.temporarily(|| budget.reserve(2 * BYTES_PER_STEP * steps))?;
+        // The formulas take memory in proportion to the steps; the other half is for patterns and comparisons.
+        let own = Budget::with_limits(steps, BYTES_PER_STEP * steps);
+        let mut search = Search {
+            comparison: Comparison::new(&own),
+            schemas: vec![writer, reader],
+            numbers: HashMap::new(),
+            by_text: HashMap::new(),
+            open: Vec::new(),
+        };
+        match search.is_possible(Query { holding: vec![(0, true), (1, false)], excluded: Vec::new() }) {
+            Ok(is_possible) => return Ok(!is_possible),
+            Err(SchemaError::Invalid(_)) => break,
+            Err(_) => {}
+        }
+    }
+    Ok(false)
+}
+
+struct Search<'a> {
+    comparison: Comparison<'a>,
+    schemas: Vec<Node<'a>>,
+    /// Indexes in `schemas`, by address and by content.
+    numbers: HashMap<usize, usize>,
+    by_text: HashMap<&'a Value, usize>,
+    /// The queries for the values around the current one.
+    open: Vec<Query>,
+}
+
+impl<'a> Search<'a> {
+    /// Unchanged subschemas get the same number on both sides, which makes most of the two formulas equal.
+    fn number(&mut self, schema: Node<'a>) -> Result<usize, SchemaError> {
+        if let Some(number) = self.numbers.get(&address(schema.value)) {
+            return Ok(*number);
+        }
+        self.comparison.budget.spend(5 + 2 * scalars::weight(schema.value))?;
+        let mut number = *self.by_text.entry(schema.value).or_insert(self.schemas.len());
+        let is_same = match self.schemas.get(number) {
+            Some(other) => self.comparison.implies(schema, *other)? && self.comparison.implies(*other, schema)?,
+            None => false,
+        };
+        if !is_same {
+            number = self.schemas.len();
+            self.schemas.push(schema);
+        }
+        self.numbers.insert(address(schema.value), number);
+        Ok(number)
+    }
+
+    fn is_possible(&mut self, mut query: Query) -> Result<bool, SchemaError> {
+        self.comparison.budget.spend(10 + query.holding.len().pow(2) + query.excluded.len())?;
+        query.holding.sort_unstable();
+        query.holding.dedup();
+        // The smallest value that fits a query has no member that fits it too.
+        if self.open.contains(&query) || !self.open.is_empty() && self.has_implied_failure(&query)? {
+            return Ok(false);
+        }
+        if self.open.len() == MAX_LEVELS {
+            return Ok(true);
+        }
+        self.open.push(query.clone());
+        let mut found = false;
+        for only in Types::ALL.each() {
+            found = found || self.is_possible_as(only, &query)?;
+        }
+        self.open.pop();
+        Ok(found)
+    }
+
+    fn has_implied_failure(&mut self, query: &Query) -> Result<bool, SchemaError> {
+        for (failed, _) in query.holding.iter().filter(|(_, is_satisfied)| !is_satisfied) {
+            for (known, _) in query.holding.iter().filter(|(_, is_satisfied)| *is_satisfied) {
+                if known == failed || self.comparison.implies(self.schemas[*known], self.schemas[*failed])? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    fn is_possible_as(&mut self, only: Types, query: &Query) -> Result<bool, SchemaError> {
+        let budget = self.comparison.budget;
+        let (goal, Translation { formulas, atoms, own, .. }) = Translation::of(self, only, query)?;
+        let mut known = HashMap::new();
+        formulas.is_satisfiable(goal, budget, |values| {
+            budget.spend(values.len())?;
+            let (mut keywords, mut groups) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+            for (atom, value) in values {
+                match &atoms[*atom] {
+                    Atom::Keywords(index) => keywords.push((own[*index], *value)),
+                    Atom::Members(group, literals, count) => {
+                        groups.entry(*group).or_default().push((literals.as_slice(), *count, *value));
+                    }
+                    Atom::Matches(..) => {}
+                }
+            }
+            for (group, statements) in groups.into_iter().filter(|(_, all)| all.iter().any(|(_, _, value)| *value)) {
+                let key = (matches!(group, Group::One(_)), statements);
+                let fits = match known.get(&key) {
+                    Some(fits) => *fits,
+                    None => self.members_fit(key.0, &key.1)?,
+                };
+                known.insert(key, fits);
+                if !fits {
+                    return Ok(false);
+                }
+            }
+            keywords_fit(&keywords, only, budget)
+        })
+    }
+
+    /// Each statement says whether a group has at least this number of members with these literals.
+    fn members_fit(&mut self, is_one: bool, statements: &[(&[Literal], u64, bool)]) -> Result<bool, SchemaError> {
+        let (present, absent): (Vec<&_>, Vec<_>) = statements.iter().partition(|(_, _, value)| *value);
+        let mut each = Query::default();
+        absent.iter().filter(|(_, count, _)| *count == 1).for_each(|(literals, ..)| each.exclude(literals));
+        if is_one {
+            each.holding.extend(present.iter().flat_map(|(literals, ..)| *literals));
+            return self.is_possible(each);
+        }
+        for (literals, count, _) in present {
+            let mut query = each.clone();
+            query.holding.extend(*literals);
+            // If fewer members are of another kind, one of these is not of that kind.
+            for (other, ..) in absent.iter().filter(|(_, limit, _)| (2..=*count).contains(limit)) {
+                let mut query = query.clone();
+                query.exclude(other);
+                if !self.is_possible(query)? {
+                    return Ok(false);
+                }
+            }
+            if !self.is_possible(query)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Whether a value of this type may satisfy and fail the keywords without subschemas as stated.
+fn keywords_fit(statements: &[(Node<'_>, bool)], only: Types, budget: &Budget) -> Result<bool, SchemaError> {
+    let steps: usize = statements.iter().map(|(schema, _)| 10 + scalars::steps(*schema)).sum();
+    let satisfied = statements.iter().filter(|(_, is_satisfied)| *is_satisfied).map(|(schema, _)| *schema);
+    budget.spend(steps * (1 + satisfied.clone().count()))?;
+    if let Some(values) = only.values().or_else(|| satisfied.clone().find_map(scalars::listed_values)) {
+        budget.spend(steps * values.len() / 4)?;
+        let fits = |value| statements.iter().all(|(schema, stated)| scalars::accepts(*schema, value) != Some(!stated));
+        if !values.iter().any(|value| only.has(Types::of_value(value)) && fits(value)) {
+            return Ok(false);
+        }
+    }
+    let is_implied = |failed| satisfied.clone().any(|known| scalars::compare(failed, known, only, "").is_empty());
+    Ok(!statements.iter().any(|(schema, is_satisfied)| !is_satisfied && is_implied(*schema)))
+}
