@@ -331,14 +331,16 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
     ensure!(removed.changes == 2, "the broker was not both drained and stopped:\n{}", removed.text);
     cluster.balanced("2")?;
     monitored.inventory(&["b1", "b2"], None)?;
-    lab.play("site", &["--limit", "watch", "-e", "monitoring_discovery=brokers"])?;
+    // Another retention would restart Prometheus, which then shows removed targets for five more minutes.
+    let discovery = "monitoring_discovery=brokers monitoring_retention=7d";
+    lab.play("site", &["--limit", "watch", "-e", discovery])?;
     monitored.watches(2)?;
     monitored.inventory(&["b1", "b2", "b4"], None)?;
     let b4 = lab.machine("b4");
     let limited = lab.refused("add_broker", &["--limit", "b4"])?;
     ensure!(limited.contains("cannot connect to the broker at 10.77.0.11:9094"), "{limited}");
     ensure!(limited.contains("without --limit") && started(b4)?.trim() == "0", "{limited}");
-    lab.play("add_broker", &["-e", "monitoring_discovery=brokers"])?;
+    lab.play("add_broker", &["-e", discovery])?;
     monitored.watches(3)?;
     lab.play("status", &[])?;
 
