@@ -1,13 +1,14 @@
-//! Writes from journal members, and the row that names them.
+//! Writes from journal members, the row that names them, and the rows and names of data objects.
 
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use lockgate_cluster_state::journal::JournalRow;
-use lockgate_storage::store::bucket::fuzz_journal_write;
+use lockgate_storage::store::bucket::{fuzz_journal_write, fuzz_object_layout};
 
 fuzz_target!(|input: &[u8]| {
     fuzz_journal_write(input);
+    fuzz_object_layout(input);
     if let Some(row) = JournalRow::decode(input) {
         assert_eq!(row.encode(), input);
     }

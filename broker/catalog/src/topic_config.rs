@@ -594,6 +594,7 @@ pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, 
             _ => TimestampType::CreateTime,
         },
         internal,
+        journaled: false,
     }
 }
 

@@ -47,6 +47,8 @@ features! {
     SubjectAcls = 1, "subject-acls";
     /// All brokers prove that they use the same bucket, and the controller responds to liveness requests.
     BucketCheck = 2, "bucket-check";
+    /// Format 5: shards write data objects, and each topic chooses what acknowledges its records.
+    DataObjects = 3, "data-objects";
 }
 
 /// The features that are sent as versions: [`Feature::Journal`] of the protocol, [`Feature::SubjectAcls`] of the catalog.

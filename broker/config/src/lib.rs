@@ -107,10 +107,14 @@ pub struct ClusterSettings {
     pub acknowledge: Acknowledgement,
     /// Whether a shard is opened when its owner and all journal members have failed.
     pub accept_journal_loss: bool,
+    /// Time after which silent journal members count as lost (milliseconds); by default never.
+    pub journal_wait_ms: Option<u64>,
     /// Minimum time between two flushes of a shard (milliseconds).
     pub flush_interval_ms: u64,
     /// Size of the cache for data from the bucket, shared by all shards (bytes).
     pub cache_bytes: u64,
+    /// Memory for records on their way to the bucket and to consumers, shared by all shards (bytes).
+    pub buffer_bytes: usize,
     /// Maximum size of the write-ahead log that the next owner of a shard has to replay (bytes).
     pub replay_bytes: usize,
     /// Age at which unused files in the bucket are deleted (milliseconds).
@@ -381,8 +385,10 @@ impl Default for ClusterSettings {
             shards: 4,
             acknowledge: Acknowledgement::Bucket,
             accept_journal_loss: true,
+            journal_wait_ms: None,
             flush_interval_ms: 100,
             cache_bytes: 128 << 20,
+            buffer_bytes: 256 << 20,
             replay_bytes: 32 << 20,
             garbage_age_ms: 300_000,
         }

@@ -111,11 +111,22 @@ const CLUSTER: &[Setting] = &[
          `lockgate broker forget`.",
     ),
     setting(
+        "journal_wait_ms",
+        "Time after which journal members that do not respond count as lost (milliseconds). By default a shard waits for \
+         them without a limit.",
+    ),
+    setting(
         "flush_interval_ms",
         "Minimum time between two flushes of a shard (milliseconds). Each flush is a paid request, and producers wait \
-         for the next one. A shard with 4 MiB to write does not wait.",
+         for the next one. A shard with 8 MiB to write does not wait.",
     ),
     setting("cache_bytes", "Size of the cache for data read from the bucket, shared by all shards (bytes)."),
+    setting(
+        "buffer_bytes",
+        "Memory for new records, shared by all shards (bytes): a quarter for those that the bucket lacks, a quarter for \
+         consumers at the end of the log, and half for SlateDB's memtables. When it is full, producers are \
+         [slowed](bucket.md#back-pressure).",
+    ),
     setting(
         "replay_bytes",
         "For experts: maximum size of the write-ahead log that the next owner of a shard has to replay (bytes). \

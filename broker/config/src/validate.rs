@@ -176,6 +176,7 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
         "cluster.replay_bytes",
         "must be from 1024 to 67108864 (64 MiB)",
     );
+    found.require(cluster.buffer_bytes >= 16 << 20, "cluster.buffer_bytes", "must be at least 16777216 (16 MiB)");
     found.require(cluster.garbage_age_ms >= 1_000, "cluster.garbage_age_ms", "must be at least 1000");
 }
 

@@ -42,7 +42,7 @@ pub use transport::Transport;
 use authentication::Authentication;
 use frames::{FrameError, FrameReader};
 use memory_budget::MemoryShare;
-use pipeline::{PendingResponse, next_response};
+use pipeline::{Appending, PendingResponse, appended, next_response};
 use stalled_transaction::StalledTransaction;
 
 /// How long requests in progress may take when the broker stops.
@@ -109,6 +109,8 @@ struct Connection<T> {
     pipelining: Pipelining,
     /// A request that waits until all earlier ones are answered.
     held: Option<(EncodedRequest, Option<MemoryShare>)>,
+    /// No requests are read or started meanwhile, so that batches keep their order and back pressure reaches the client.
+    appending: Option<Appending>,
     /// The response to a produce request that is too large, until its frame is discarded.
     oversized: Option<ThrottledResponse>,
     /// Because of a quota, no requests are read or started until then.
@@ -136,6 +138,7 @@ impl<T: Transport> Connection<T> {
             pending: VecDeque::new(),
             pipelining: Pipelining::Sequential,
             held: None,
+            appending: None,
             oversized: None,
             muted_until: None,
             stop_deadline: None,
@@ -173,6 +176,7 @@ impl<T: Transport> Connection<T> {
             let may_read = self.stop_deadline.is_none()
                 && self.muted_until.is_none()
                 && self.held.is_none()
+                && self.appending.is_none()
                 && self.pending.len() < limits::PIPELINED_REQUESTS;
             if may_read {
                 self.transport.expect(self.frames.missing_bytes(max_frame_bytes));
@@ -180,6 +184,7 @@ impl<T: Transport> Connection<T> {
             tokio::select! {
                 biased;
                 response = next_response(&mut self.pending) => self.finish_request(response).await?,
+                () = appended(&mut self.appending), if self.appending.is_some() => {}
                 count = self.frames.read(&mut self.transport, max_frame_bytes), if may_read => {
                     match count? {
                         0 => return Ok(()),

@@ -15,6 +15,7 @@ use lockgate_metrics::RequestOutcome;
 use lockgate_protocol::api::{Handler, Pipelining};
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError};
 use lockgate_service::{RequestContext, ThrottledResponse};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::authentication::{AuthenticationResponse, respond_after_authentication};
@@ -27,6 +28,9 @@ use super::{CloseReason, Connection, Transport};
 /// Responses are sent together up to this size.
 const MAX_JOINED_BYTES: usize = 16 << 10;
 
+/// A produce request whose records are not appended yet, and its share of the memory budget.
+pub(super) type Appending = (oneshot::Receiver<()>, Option<MemoryShare>);
+
 /// A response that is not sent yet.
 pub(super) struct PendingResponse {
     future: ResponseFuture,
@@ -35,21 +39,19 @@ pub(super) struct PendingResponse {
     api: ApiKey,
     /// Its request has a share of the memory budget.
     is_large: bool,
-    /// The next request has to wait, even in the same pipelining class.
-    blocks_next: bool,
     started: Instant,
 }
 
 impl PendingResponse {
     fn new(api: ApiKey, future: ResponseFuture) -> Self {
-        Self { future, ready: None, api, is_large: false, blocks_next: false, started: Instant::now() }
+        Self { future, ready: None, api, is_large: false, started: Instant::now() }
     }
 }
 
 impl<T: Transport> Connection<T> {
     /// Starts the next request if it has arrived and may start. Returns true when there may be another one.
     pub(super) async fn start_next_request(&mut self) -> Result<bool, CloseReason> {
-        if self.muted_until.is_some() {
+        if self.muted_until.is_some() || self.appending.is_some() {
             return Ok(false);
         }
         if let Some((request, memory)) = self.held.take_if(|_| self.pending.is_empty()) {
@@ -130,7 +132,7 @@ impl<T: Transport> Connection<T> {
     fn may_start(&self, request: &EncodedRequest, is_large: bool) -> bool {
         let pipelining = request.api.pipelining;
         // Only one large request per connection, so that pipelining does not use more memory.
-        let blocked = self.pending.iter().any(|pending| pending.blocks_next || is_large && pending.is_large);
+        let blocked = self.pending.iter().any(|pending| is_large && pending.is_large);
         self.pending.is_empty() || pipelining != Pipelining::Sequential && pipelining == self.pipelining && !blocked
     }
 
@@ -170,11 +172,11 @@ impl<T: Transport> Connection<T> {
         self.stalled_transaction.observe(&self.services, &request);
         let pending = match api.handler {
             Handler::Produce => {
-                let ProduceTask { response, throttle_ms, verifies_transaction } =
-                    start_produce(&self.services, &context, request);
+                let ProduceTask { response, throttle_ms, appended } = start_produce(&self.services, &context, request);
                 // Muted before the response is ready, so that requests pipelined behind this one do not exceed the quota, too.
                 self.mute(throttle_ms);
-                PendingResponse { blocks_next: verifies_transaction, ..PendingResponse::new(api.key, response) }
+                self.appending = appended.map(|appended| (appended, memory));
+                PendingResponse::new(api.key, response)
             }
             Handler::Authentication => {
                 let response = respond_after_authentication(&request, &self.services).map(ThrottledResponse::from);
@@ -233,6 +235,14 @@ impl<T: Transport> Connection<T> {
             Err(_) => Err(CloseReason::Timeout("timed out sending a response")),
         }
     }
+}
+
+/// Waits until the records of a waiting produce request are appended. Cancel safe.
+pub(super) async fn appended(appending: &mut Option<Appending>) {
+    if let Some((appended, _)) = appending {
+        _ = appended.await;
+    }
+    *appending = None;
 }
 
 /// Polls all pending responses, and returns the first one when it is ready. It stays in the queue. Cancel safe.

@@ -14,6 +14,7 @@ use lockgate_service::{
     ProduceProgress, RequestContext, Services, ThrottledResponse, api_versions, check_expected_broker, dispatch,
     produce,
 };
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::measured_future::MeasuredFuture;
@@ -67,19 +68,19 @@ fn milliseconds(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1000.0
 }
 
-/// A produce request whose records are appended, unless a transaction is verified first.
+/// A produce request whose records are appended, unless it has to wait first.
 pub(super) struct ProduceTask {
     /// Ready when the records are as durable as the client's acks demand.
     pub(super) response: ResponseFuture,
     /// For how long quotas mute the connection.
     pub(super) throttle_ms: i32,
-    /// Records are appended later, so the next request has to wait.
-    pub(super) verifies_transaction: bool,
+    /// If the records are appended later: ready when they are. The next request has to wait for that.
+    pub(super) appended: Option<oneshot::Receiver<()>>,
 }
 
 impl ProduceTask {
     fn failed(error: ProtocolError) -> Self {
-        Self { response: Box::pin(async { Err(error) }), throttle_ms: 0, verifies_transaction: false }
+        Self { response: Box::pin(async { Err(error) }), throttle_ms: 0, appended: None }
     }
 }
 
@@ -106,15 +107,17 @@ pub(super) fn start_produce(
         quotas.charge(QuotaKey::RequestPercentage, context.client(), milliseconds(started.elapsed()))
     });
     let throttle_ms = bytes_throttle_ms.max(time_throttle_ms);
-    let verifies_transaction = matches!(&progress, ProduceProgress::Verifying(_));
+    let (notify, appended) = matches!(&progress, ProduceProgress::Waiting(_)).then(oneshot::channel).unzip();
     let response = Box::pin(async move {
         let mut pending = match progress {
             ProduceProgress::Appended(pending) => pending,
-            ProduceProgress::Verifying(pending) => pending.await,
+            // The task is cancelled only with this future, or when the runtime stops.
+            ProduceProgress::Waiting(task) => task.await.map_err(|_| ProtocolError::Unacknowledged)?,
         };
         if pending.failed_without_response() {
             return Err(ProtocolError::Unacknowledged);
         }
+        drop(notify);
         pending.set_throttle_time(throttle_ms);
         let response = match pending.response().await {
             Some(response) => encode(&response, version, correlation_id)?,
@@ -123,7 +126,7 @@ pub(super) fn start_produce(
         // The connection is muted since the append.
         Ok(ThrottledResponse { response, throttle_ms: 0 })
     });
-    ProduceTask { response, throttle_ms, verifies_transaction }
+    ProduceTask { response, throttle_ms, appended }
 }
 
 /// The response to ApiVersions. An unknown version is answered in version 0, with the list of known ones.

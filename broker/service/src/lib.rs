@@ -7,6 +7,7 @@ mod alter_client_quotas;
 mod alter_configs;
 mod alter_user_scram_credentials;
 mod api_versions;
+mod back_pressure;
 mod cluster;
 mod cluster_control;
 mod configs;

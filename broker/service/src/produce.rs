@@ -4,7 +4,6 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::{
@@ -19,10 +18,12 @@ use lockgate_cluster_state::view::Node;
 use lockgate_common::limits;
 use lockgate_storage::log::header::is_transactional;
 use lockgate_storage::log::{Acks, BadRecord, LogAppendInfo, LogError};
-use lockgate_storage::store::Offset;
+use lockgate_storage::store::{Offset, StoreError};
 use tokio::time::{Instant, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
+use super::back_pressure::BackPressure;
 use super::schemas::{SchemaBatch, SchemaRefusals};
 use super::verification::{TransactionVerification, VerifiedPartitions};
 use super::{RequestContext, Services};
@@ -76,11 +77,11 @@ impl PendingProduce {
 /// How far a produce request has come.
 pub enum ProduceProgress {
     Appended(PendingProduce),
-    /// Before the append, schema ids are validated, or the coordinator of a new transaction is asked.
-    Verifying(BoxFuture<'static, PendingProduce>),
+    /// Before the append, schema ids are validated, the coordinator of a new transaction is asked, or a shard has to make room.
+    Waiting(AbortOnDropHandle<PendingProduce>),
 }
 
-/// Appends all batches of a request, at once unless schemas or a transaction have to be verified.
+/// Appends all batches of a request, at once unless it has to wait for something.
 pub fn produce(services: &Arc<Services>, context: &RequestContext, request: ProduceRequest) -> ProduceProgress {
     let options = ProduceOptions::of(&request);
     match authorize(request, services.access(&context.session)) {
@@ -89,20 +90,33 @@ pub fn produce(services: &Arc<Services>, context: &RequestContext, request: Prod
             let image = authorized.2.image();
             let verification = TransactionVerification::needed_for(services, image, &authorized.0, context.version);
             let validation = batches_to_validate(services, image, &authorized.0, context.version);
-            if verification.is_none() && validation.is_empty() {
+            let has_checks = verification.is_some() || !validation.is_empty();
+            let back_pressure = match has_checks {
+                true => None,
+                false => BackPressure::of(services, image, &authorized.0, context.version),
+            };
+            if !has_checks && back_pressure.is_none() {
                 return ProduceProgress::Appended(append(services, context, authorized, options, &Checks::default()));
             }
             let services = Arc::clone(services);
             let mut context = context.clone();
             context.detach();
-            ProduceProgress::Verifying(Box::pin(async move {
-                let schemas = services.schemas.validate(&services, validation).await;
-                let transactions = match verification {
-                    Some(verification) => verification.ask_coordinator(&services).await,
-                    None => VerifiedPartitions::default(),
-                };
-                append(&services, &context, authorized, options, &Checks { schemas, transactions })
-            }))
+            // A task of its own: requests take turns, and the connection's task may wait for a client that does not read.
+            ProduceProgress::Waiting(AbortOnDropHandle::new(tokio::spawn(async move {
+                let mut checks = Checks::default();
+                let mut back_pressure = back_pressure;
+                if has_checks {
+                    checks.schemas = services.schemas.validate(&services, validation).await;
+                    if let Some(verification) = verification {
+                        checks.transactions = verification.ask_coordinator(&services).await;
+                    }
+                    back_pressure = BackPressure::of(&services, authorized.2.image(), &authorized.0, context.version);
+                }
+                if let Some(back_pressure) = back_pressure {
+                    checks.full_shards = back_pressure.wait(options.deadline).await;
+                }
+                append(&services, &context, authorized, options, &checks)
+            })))
         }
         Err((refusal, request)) => {
             let responses = request.topic_data.iter().map(|topic| refuse(topic, refusal.0)).collect();
@@ -138,6 +152,8 @@ fn batches_to_validate(
 struct Checks {
     schemas: SchemaRefusals,
     transactions: VerifiedPartitions,
+    /// Shards that had no room within the timeout of the request.
+    full_shards: Vec<u32>,
 }
 
 /// The options of a request that apply to all of its partitions.
@@ -306,6 +322,11 @@ impl BatchAppender<'_> {
                 partition.note_refusal(&records);
             }
             return Err(refusal.clone().into());
+        }
+        if topic.shard(data.index).is_some_and(|shard| self.checks.full_shards.contains(&shard)) {
+            partition.note_refusal(&records);
+            let reason = "the bucket is too slow: the shard had no room within the timeout of the request";
+            return Err(LogError::Store(StoreError::Rejected(reason.into())).into());
         }
         let guard = self.checks.transactions.guard(topic.id, data.index).map_err(|code| {
             if code.is_retriable() || code == ResponseError::ConcurrentTransactions {

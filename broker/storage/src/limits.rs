@@ -21,3 +21,19 @@ pub const RECORD_ERRORS: usize = 10_000;
 /// Largest compressed batch that is decompressed on an async worker (bytes). This takes well under a millisecond for
 /// normal data. The limit for decompressed batches ends it for malicious data.
 pub const INLINE_DECOMPRESSION_BYTES: usize = 32 << 10;
+
+/// Size at which the writes of a shard are flushed without waiting for the flush interval (bytes).
+pub const FULL_GROUP_BYTES: usize = 8 << 20;
+
+/// Smallest data object (bytes). Below it, its request costs more than the merges that it saves.
+pub const MIN_OBJECT_BYTES: usize = 1 << 20;
+
+/// Least bytes of one partition in a data object. They are read with one request, and never merged.
+pub const MIN_OBJECT_RUN_BYTES: usize = 128 << 10;
+
+/// Least average size of a partition's batches in a data object (bytes). Each of them needs a row in SlateDB.
+pub const MIN_OBJECT_BATCH_BYTES: usize = 4 << 10;
+
+/// Batches of internal topics that the bucket may lack, for each shard (bytes). They are not throttled, so only a bucket that
+/// accepts no writes gets near this.
+pub const MAX_UNDURABLE_INTERNAL_BYTES: usize = 80 << 20;

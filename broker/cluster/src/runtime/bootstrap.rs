@@ -19,7 +19,7 @@ use lockgate_storage::store::PartitionId;
 use lockgate_storage::store::bucket::clock::ClusterClock;
 use lockgate_storage::store::bucket::probe::probe;
 use lockgate_storage::store::bucket::requests::{RequestStats, count_requests};
-use lockgate_storage::store::bucket::{BucketSettings, BucketStore, ShardEnvironment, block_cache};
+use lockgate_storage::store::bucket::{BucketSettings, BucketStore, ShardEnvironment};
 use lockgate_trust as trust;
 use lockgate_trust::ClusterTrust;
 use tokio::net::TcpListener;
@@ -195,7 +195,7 @@ fn features(config: &Config) -> BrokerFeatures {
     let is_wanted = |feature: &Feature| match feature {
         Feature::Journal => config.cluster.acknowledge == Acknowledgement::Journal,
         Feature::SubjectAcls => config.schema_registry.enabled,
-        Feature::BucketCheck => true,
+        Feature::BucketCheck | Feature::DataObjects => true,
     };
     let all = Feature::ALL.iter().copied();
     BrokerFeatures { supported: all.clone().collect(), wanted: all.filter(is_wanted).collect() }
@@ -215,7 +215,11 @@ fn bucket_environment(
         garbage_age,
         ..BucketSettings::default()
     };
-    ShardEnvironment { settings, clock, cache: block_cache(config.cluster.cache_bytes), journal: Some(journal_reader) }
+    let settings = settings.with_buffer_bytes(config.cluster.buffer_bytes);
+    ShardEnvironment {
+        journal: Some(journal_reader),
+        ..ShardEnvironment::new(settings, clock, config.cluster.cache_bytes)
+    }
 }
 
 /// The store of all partitions. The catalog says which shard has a partition.

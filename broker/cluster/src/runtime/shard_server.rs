@@ -212,9 +212,10 @@ impl ShardServer {
 
     fn log_config(&self, image: &CatalogImage, topic: &Topic) -> Arc<LogConfig> {
         let defaults = TopicDefaults { file: &self.config.topic_defaults, dynamic: &image.broker_configs };
-        Arc::new(match CoordinatorKind::from_topic(topic.name.as_str()) {
+        let config = match CoordinatorKind::from_topic(topic.name.as_str()) {
             Some(kind) => kind.topic().log_config(),
             None => log_config(&topic.configs, &defaults, false),
-        })
+        };
+        Arc::new(LogConfig { journaled: self.journal.is_some(), ..config })
     }
 }

@@ -58,7 +58,7 @@ fn start_produce(broker: &TestBroker, listener: &str, indexes: &[i32], acks: i16
     let request = ProduceRequest::default().with_acks(acks).with_timeout_ms(5_000).with_topic_data(vec![topic]);
     match produce(&broker.services, &broker.context(10, listener), request) {
         ProduceProgress::Appended(pending) => pending,
-        ProduceProgress::Verifying(_) => panic!("there is no transaction"),
+        ProduceProgress::Waiting(_) => panic!("there is no transaction"),
     }
 }
 

@@ -49,6 +49,8 @@ pub struct LogConfig {
     /// Whether this is one of the broker's own topics: clients may not append to it, and it may use the free-space
     /// reserve.
     pub internal: bool,
+    /// In a cluster: whether the journal acknowledges records, and not only the bucket.
+    pub journaled: bool,
 }
 
 impl Default for LogConfig {
@@ -72,6 +74,7 @@ impl Default for LogConfig {
             timestamp_before_max_ms: i64::MAX,
             timestamp_type: TimestampType::CreateTime,
             internal: false,
+            journaled: false,
         }
     }
 }

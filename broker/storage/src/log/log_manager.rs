@@ -51,6 +51,10 @@ impl LogManager {
         })
     }
 
+    pub(super) fn has_shared_store(&self) -> bool {
+        self.store.is_shared()
+    }
+
     /// Runs a change to its end even if the caller is dropped, so that no topic is created without its partitions.
     /// [`LogManager::close`] waits for it. `None` if the change panics or the runtime stops.
     pub async fn run_to_completion<T: Send + 'static>(

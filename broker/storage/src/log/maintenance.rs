@@ -1,11 +1,12 @@
 //! The log's background task: reopens failed partitions, and runs checkpoints, producer expiry, retention and
 //! compaction.
 //!
-//! [`LogManager::run_maintenance`] runs once per broker. It holds a partition's maintenance lock during all of this.
+//! [`LogManager::run_maintenance`] runs once per broker. It holds a partition's maintenance lock during each of these.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -18,6 +19,8 @@ use crate::store::StoreError;
 const FAILURE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time between checkpoints of a partition that is written to (ms).
 const CHECKPOINT_MS: u64 = 60_000;
+/// Partitions on a bucket whose retention or checkpoints run at the same time.
+const PARTITIONS_MAINTAINED_AT_ONCE: usize = 256;
 /// `producer.id.expiration.ms`.
 const PRODUCER_EXPIRATION_MS: i64 = 86_400_000;
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
@@ -57,13 +60,19 @@ impl LogManager {
                 () = stop.cancelled() => return,
                 () = tokio::time::sleep(interval) => {}
             }
-            for partition in self.all_partitions() {
-                if stop.is_cancelled() {
-                    return;
-                }
-                partition.maintain(stop).await;
-            }
+            self.maintain_once(stop).await;
         }
+    }
+
+    /// On a bucket, each trim and checkpoint waits for a flush of its shard, so many of them run at once and share one.
+    async fn maintain_once(&self, stop: &CancellationToken) {
+        let at_once = if self.has_shared_store() { PARTITIONS_MAINTAINED_AT_ONCE } else { 1 };
+        let partitions = self.all_partitions();
+        let running = || stream::iter(partitions.iter().take_while(|_| !stop.is_cancelled()));
+        running().for_each_concurrent(at_once, |partition| partition.expire()).await;
+        // One at a time: compaction needs memory for the keys of a partition.
+        running().for_each(|partition| partition.compact_when_due(stop)).await;
+        running().for_each_concurrent(at_once, |partition| partition.checkpoint_when_due()).await;
     }
 }
 
@@ -103,12 +112,31 @@ impl Partition {
     }
 
     /// Runs everything that is due for this partition.
+    #[cfg(test)]
     pub(super) async fn maintain(&self, stop: &CancellationToken) {
+        self.expire().await;
+        self.compact_when_due(stop).await;
+        self.checkpoint_when_due().await;
+    }
+
+    /// Removes expired producers and segments.
+    async fn expire(&self) {
         let mut maintenance = self.maintenance.lock().await;
         let Ok(handle) = self.handle() else { return };
         handle.tail.lock().producers.remove_expired(PRODUCER_EXPIRATION_MS, self.clock.expiry_now_ms());
         self.log_failure(self.delete_old_segments(&mut maintenance).await, "retention");
-        self.log_failure(self.compact(&mut maintenance, stop).await, "compaction");
+    }
+
+    async fn compact_when_due(&self, stop: &CancellationToken) {
+        let mut maintenance = self.maintenance.lock().await;
+        if self.handle().is_ok() {
+            self.log_failure(self.compact(&mut maintenance, stop).await, "compaction");
+        }
+    }
+
+    async fn checkpoint_when_due(&self) {
+        let mut maintenance = self.maintenance.lock().await;
+        let Ok(handle) = self.handle() else { return };
         let end = handle.bounds().log_end;
         let rolled =
             handle.bytes.segments().last().is_some_and(|segment| segment.offsets.start > maintenance.segment_start);

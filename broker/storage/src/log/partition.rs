@@ -8,6 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_common::clock::Clock;
 use parking_lot::RwLock;
@@ -115,7 +116,9 @@ pub(super) fn partition_options(id: PartitionId, config: &LogConfig) -> Partitio
         segment_ms,
         retention_ms: config.retention_ms,
         compacted: config.cleanup.compact && !config.cleanup.delete,
+        may_be_compacted: config.cleanup.compact,
         internal: config.internal,
+        journaled: config.journaled,
     }
 }
 
@@ -197,6 +200,12 @@ impl Partition {
             *phase = PartitionPhase::Failed(Arc::clone(handle), Arc::from(reason));
             self.failure_signal.notify_one();
         }
+    }
+
+    /// Back pressure for a produce request with this many bytes for the partition's shard: `None` if it may append now,
+    /// otherwise when the future is ready. Requests take turns, so the future has to be polled without pauses.
+    pub fn throttle(&self, bytes: usize) -> Option<BoxFuture<'static, ()>> {
+        self.handle().ok()?.bytes.throttle(bytes)
     }
 
     /// Notes that a batch was refused for a temporary reason before it got here. The client will send it again.

@@ -110,7 +110,15 @@ pub async fn read_all(handle: &dyn PartitionStore, from: Offset, until: Offset, 
 
 /// Options with small segments.
 pub fn options(segment_bytes: u64) -> PartitionOptions {
-    PartitionOptions { segment_bytes, segment_ms: i64::MAX, retention_ms: -1, compacted: false, internal: false }
+    PartitionOptions {
+        segment_bytes,
+        segment_ms: i64::MAX,
+        retention_ms: -1,
+        compacted: false,
+        may_be_compacted: false,
+        internal: false,
+        journaled: true,
+    }
 }
 
 pub fn new_id() -> PartitionId {

@@ -74,8 +74,12 @@ pub struct PartitionOptions {
     pub retention_ms: i64,
     /// The topic is compacted and has no time-based retention.
     pub compacted: bool,
+    /// The topic is compacted, with or without time-based retention.
+    pub may_be_compacted: bool,
     /// Internal topics may use the reserved space, so that the coordinators and the catalog work on a full disk.
     pub internal: bool,
+    /// A journal may acknowledge its records, if the store has one. Otherwise they are not given to the journal.
+    pub journaled: bool,
 }
 
 /// The log of a partition at the time when it was opened.
@@ -252,6 +256,11 @@ pub trait Store: Send + Sync + 'static {
 pub trait PartitionStore: Send + Sync + 'static {
     /// Appends a batch. After an error other than `Rejected` and `Full`, the handle no longer works.
     fn append(&self, batch: NewBatch<'_>, flush: FlushTiming) -> Result<(), StoreError>;
+    /// Back pressure for a producer's request with this many bytes: `None` if it may append now, otherwise when the future is ready.
+    /// Requests take turns, so the future has to be polled without pauses.
+    fn throttle(&self, _bytes: usize) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
     /// Requests that all appends so far become durable now. May flush before it returns, if that is fast.
     fn flush(&self);
     fn durable_end(&self) -> watch::Receiver<DurableEnd>;

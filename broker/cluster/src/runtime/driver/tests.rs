@@ -6,8 +6,8 @@ use std::path::Path;
 use lockgate_bucket::ClusterUrl;
 use lockgate_cluster_state::{BrokerFeatures, CATALOG_SHARD, Incarnation};
 use lockgate_common::clock::SystemClock;
+use lockgate_storage::store::bucket::BucketSettings;
 use lockgate_storage::store::bucket::clock::ClusterClock;
-use lockgate_storage::store::bucket::{BucketSettings, block_cache};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -83,12 +83,7 @@ impl Broker {
         let bucket = url.open().await.expect("the folder can be used");
         let wall: Arc<dyn Clock> = Arc::new(SystemClock);
         let settings = BucketSettings { open_timeout: Duration::from_secs(15), ..BucketSettings::default() };
-        let environment = ShardEnvironment {
-            settings,
-            clock: ClusterClock::new(wall.clone()),
-            cache: block_cache(8 << 20),
-            journal: None,
-        };
+        let environment = ShardEnvironment::new(settings, ClusterClock::new(wall.clone()), 8 << 20);
         let address: Address = name.into();
         let identity = Identity {
             incarnation: Incarnation(Uuid::new_v4()),

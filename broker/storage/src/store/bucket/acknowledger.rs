@@ -12,16 +12,41 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::context::ShardContext;
 use super::keys::PartitionNumber;
+use super::objects::layout::ObjectId;
 use super::partition::BucketPartition;
-use super::writer::WriteCallback;
+use super::writer::AppendedBatch;
 use crate::store::Offset;
 
 /// A write that the bucket lacks.
 pub(super) struct PendingWrite {
-    /// SlateDB's sequence number of the write.
-    pub(super) sequence: u64,
-    pub(super) since: Instant,
-    pub(super) callbacks: Vec<WriteCallback>,
+    sequence: u64,
+    since: Instant,
+    batches: Vec<AppendedBatch>,
+    /// `None` for a write that journal members can acknowledge.
+    group: Option<GroupEnd>,
+}
+
+/// What follows when the bucket has a group.
+pub(super) struct GroupEnd {
+    /// When its flush began, unless it waits for that of a later group.
+    pub(super) flushed: Option<Instant>,
+    /// Of all its batches.
+    pub(super) bytes: usize,
+    /// Bytes that the bucket lacked when the group ended.
+    pub(super) bytes_in_flight: usize,
+    pub(super) last_object: ObjectId,
+    pub(super) callers: Vec<oneshot::Sender<()>>,
+}
+
+impl PendingWrite {
+    pub(super) fn journaled(sequence: u64, batches: Vec<AppendedBatch>) -> Self {
+        Self { sequence, since: Instant::now(), batches, group: None }
+    }
+
+    /// `batches`: those that only the bucket acknowledges.
+    pub(super) fn group(sequence: u64, since: Instant, batches: Vec<AppendedBatch>, end: GroupEnd) -> Self {
+        Self { sequence, since, batches, group: Some(end) }
+    }
 }
 
 /// Runs until the database is closed, fenced or failed. Callers of pending writes then get an error: the outcome is unknown.
@@ -31,22 +56,29 @@ pub(super) async fn run_acknowledger(
     mut pending: mpsc::UnboundedReceiver<PendingWrite>,
 ) {
     let (mut queue, mut journaled) = (PendingWrites::default(), shard.journaled());
-    let mut writer_runs = true;
+    let (mut writer_runs, mut manifest_id) = (true, None);
     loop {
         let (durable, close_reason) = {
             let status = status.borrow_and_update();
+            let manifest = &status.current_manifest;
+            let id = Some((manifest.id(), manifest.last_l0_seq()));
+            if std::mem::replace(&mut manifest_id, id) != id {
+                shard.memory.release_memtable(manifest.last_l0_seq());
+                let l0_files = manifest.segments().iter().map(|segment| segment.l0().len()).max();
+                shard.throttle.set_l0_files(l0_files.unwrap_or(0));
+            }
             (status.durable_seq, status.close_reason)
         };
         if let Some(journal) = shard.journal() {
             journal.durable(durable);
         }
         journaled.mark_unchanged();
-        let mut ends = queue.acknowledge(durable);
+        let mut ends = NewEnds::default();
         // Memory is released first: a notified producer may send its next batch at once.
-        let callers = queue.release(&shard, durable);
+        let callers = queue.release(&shard, durable, &mut ends);
         // After the release, because the journal counts only while the oldest remaining write is young.
-        ends.extend(queue.acknowledge(shard.acknowledged(durable)));
-        ends.into_iter().for_each(|(partition, end)| partition.advance_durable_end(end));
+        queue.acknowledge(shard.acknowledged(durable), &mut ends);
+        ends.0.into_values().for_each(|(partition, end)| partition.advance_durable_end(end));
         callers.into_iter().for_each(|caller| _ = caller.send(()));
         if let Some(reason) = close_reason {
             shard.fail(&format!("the database was closed: {reason:?}"));
@@ -72,47 +104,60 @@ pub(super) async fn run_acknowledger(
     }
 }
 
+/// The ends of partitions after some acknowledged writes.
+#[derive(Default)]
+struct NewEnds(HashMap<PartitionNumber, (Arc<BucketPartition>, Offset)>);
+
+impl NewEnds {
+    fn add(&mut self, batches: &[AppendedBatch]) {
+        for batch in batches {
+            let (_, end) = self.0.entry(batch.partition.number).or_insert_with(|| (batch.partition.clone(), batch.end));
+            *end = batch.end.max(*end);
+        }
+    }
+}
+
 /// The writes that the bucket lacks, oldest first.
 #[derive(Default)]
 struct PendingWrites {
     writes: VecDeque<PendingWrite>,
-    /// The first ones of them are acknowledged: journal members have them.
-    acknowledged: usize,
+    /// Journal members have the first ones of them.
+    held: usize,
 }
 
 impl PendingWrites {
-    /// Returns the new ends of the partitions after all writes up to this one.
-    fn acknowledge(&mut self, sequence: u64) -> Vec<(Arc<BucketPartition>, Offset)> {
-        let mut ends: HashMap<PartitionNumber, (&Arc<BucketPartition>, Offset)> = HashMap::new();
-        let new = self.writes.range(self.acknowledged..).take_while(|write| write.sequence <= sequence);
-        let mut count = 0;
-        for write in new {
-            count += 1;
-            for callback in &write.callbacks {
-                if let WriteCallback::Appended { partition, end, .. } = callback {
-                    ends.insert(partition.number, (partition, *end));
-                }
+    /// Journal members have all writes up to this one, but not the batches that only the bucket acknowledges.
+    fn acknowledge(&mut self, sequence: u64, ends: &mut NewEnds) {
+        while let Some(write) = self.writes.get(self.held).filter(|write| write.sequence <= sequence) {
+            if write.group.is_none() {
+                ends.add(&write.batches);
             }
+            self.held += 1;
         }
-        self.acknowledged += count;
-        ends.into_values().map(|(partition, end)| (partition.clone(), end)).collect()
     }
 
     /// Releases the memory of all writes up to this one, which the bucket has. Returns the callers that wait for them.
-    fn release(&mut self, shard: &ShardContext, durable: u64) -> Vec<oneshot::Sender<()>> {
-        let mut callers = Vec::new();
-        let mut appended = Vec::new();
-        while self.writes.front().is_some_and(|write| write.sequence <= durable) {
-            self.acknowledged = self.acknowledged.saturating_sub(1);
-            for callback in self.writes.pop_front().map(|write| write.callbacks).unwrap_or_default() {
-                match callback {
-                    WriteCallback::Appended { partition, end, bytes } => appended.push((partition, end, bytes)),
-                    WriteCallback::Durable(caller) => callers.push(caller),
-                    WriteCallback::Readable(_) | WriteCallback::MembersNamed | WriteCallback::None => {}
+    fn release(&mut self, shard: &ShardContext, durable: u64, ends: &mut NewEnds) -> Vec<oneshot::Sender<()>> {
+        let (mut callers, mut batches) = (Vec::new(), Vec::new());
+        while let Some(write) = self.writes.pop_front_if(|write| write.sequence <= durable) {
+            self.held = self.held.saturating_sub(1);
+            match write.group {
+                Some(group) => {
+                    shard.objects.advance_last_durable(group.last_object);
+                    if let Some(flushed) = group.flushed {
+                        shard.throttle.adjust_window(flushed.elapsed(), group.bytes, group.bytes_in_flight);
+                    }
+                    callers.extend(group.callers);
                 }
+                None => shard.memory.remove_journaled(write.batches.iter().map(|batch| batch.bytes).sum()),
             }
+            batches.extend(write.batches);
         }
-        shard.release_memory(appended, self.writes.front().map(|write| write.since));
+        if !batches.is_empty() {
+            ends.add(&batches);
+            shard.memory.release(batches, self.writes.front().map(|write| write.since), &shard.settings);
+            shard.throttle.wake();
+        }
         callers
     }
 }

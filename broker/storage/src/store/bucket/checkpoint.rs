@@ -30,14 +30,14 @@ impl BucketPartitionHandle {
             let stored = stored?;
             log.check_usable(self.generation)?;
             let ops = checkpoint_ops(self.partition.number, end, state, &stored, |key| changed.contains(key));
-            self.shard.write_durably(ops)?
+            self.shard.write_durably(ops, log.next_route())?
         };
         written.await
     }
 
     /// The stored state, including all appends before this call.
     async fn read_latest_state(&self) -> Result<HashMap<Bytes, StateRow>, StoreError> {
-        self.shard.write(Vec::new()).await?;
+        self.shard.wait_readable().await?;
         let rows = self.read_state().await?;
         Ok(rows.into_iter().collect())
     }

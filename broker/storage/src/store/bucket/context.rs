@@ -1,25 +1,25 @@
-//! What the tasks and partition handles of an open shard share: the database, the queue of writes, and the memory limit.
+//! What the tasks and partition handles of an open shard share: the database, the queue of writes, and its memory.
 //!
 //! Invariant: after [`ShardContext::fail`], nothing more is written or acknowledged through this shard.
 
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use slatedb::Db;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::clock::ClusterClock;
 use super::journal::{MAX_UNDURABLE_AGE, ShardJournal};
-use super::partition::BucketPartition;
+use super::memory::ShardMemory;
+use super::objects::DataObjects;
 use super::registry::PartitionRegistry;
-use super::settings::BucketSettings;
+use super::settings::{BucketSettings, ShardEnvironment};
+use super::stats::WriteStats;
+use super::throttle::Throttle;
 use super::unknown;
-use super::writer::{WriteCallback, WriteCommand, WriteOp};
-use crate::store::{Offset, StoreError};
+use super::writer::{WriteCallback, WriteCommand, WriteOp, WriteRoute};
+use crate::store::StoreError;
 
 pub(super) struct ShardContext {
     /// For reads. Only the shard's own tasks write and flush.
@@ -28,64 +28,57 @@ pub(super) struct ShardContext {
     pub(super) clock: Arc<ClusterClock>,
     pub(super) settings: BucketSettings,
     pub(super) registry: Arc<PartitionRegistry>,
-    /// Notified after each write.
+    pub(super) objects: DataObjects,
+    pub(super) memory: ShardMemory,
+    pub(super) throttle: Throttle,
+    pub(super) stats: Arc<WriteStats>,
+    /// Wakes the writer: the next flush may be due earlier.
     pub(super) flush_requested: Notify,
+    /// Wakes the flusher: SlateDB has a group that is to be flushed.
+    pub(super) group_written: Notify,
+    /// Wakes the flusher of the memtable.
+    pub(super) memtable_full: Notify,
     /// Someone waits for the bucket since the last flush, although a journal acknowledges.
     bucket_awaited: AtomicBool,
     journal: OnceLock<Arc<dyn ShardJournal>>,
     /// All journal members have the writes up to this one.
     journaled: watch::Sender<u64>,
-    /// Something was written since the last flush of the memtable.
-    pub(super) memtable_changed: AtomicBool,
     commands: mpsc::UnboundedSender<WriteCommand>,
     /// No more commands are accepted.
     writes_stopped: AtomicBool,
-    memory: RecordMemory,
     failed: watch::Sender<Option<Arc<str>>>,
     stop: CancellationToken,
-}
-
-/// Memory of a shard's records, beside SlateDB's own.
-#[derive(Default)]
-struct RecordMemory {
-    /// Bytes that are not durable.
-    undurable: AtomicUsize,
-    /// Since when the oldest of them waits.
-    oldest_undurable: Mutex<Option<Instant>>,
-    durable: Mutex<DurableBatches>,
-}
-
-/// Durable batches that are still in memory, oldest first.
-#[derive(Default)]
-struct DurableBatches {
-    batches: VecDeque<(Arc<BucketPartition>, Offset, usize)>,
-    bytes: usize,
 }
 
 impl ShardContext {
     pub(super) fn new(
         db: Db,
         epoch: i32,
-        clock: Arc<ClusterClock>,
-        settings: BucketSettings,
+        environment: ShardEnvironment,
         registry: Arc<PartitionRegistry>,
+        objects: DataObjects,
         commands: mpsc::UnboundedSender<WriteCommand>,
         stop: CancellationToken,
     ) -> Arc<Self> {
+        let ShardEnvironment { settings, clock, memory, stats, .. } = environment;
         Arc::new(Self {
             db,
             epoch,
             clock,
-            settings,
             registry,
+            objects,
+            memory: ShardMemory::new(memory),
+            throttle: Throttle::new(&settings),
+            stats,
+            settings,
             flush_requested: Notify::new(),
+            group_written: Notify::new(),
+            memtable_full: Notify::new(),
             bucket_awaited: AtomicBool::new(false),
             journal: OnceLock::new(),
             journaled: watch::Sender::new(0),
-            memtable_changed: AtomicBool::new(false),
             commands,
             writes_stopped: AtomicBool::new(false),
-            memory: RecordMemory::default(),
             failed: watch::Sender::new(None),
             stop,
         })
@@ -102,7 +95,8 @@ impl ShardContext {
         if first {
             self.registry.all().iter().for_each(|partition| partition.fail(&reason));
             self.stop.cancel();
-            *self.memory.durable.lock() = DurableBatches::default();
+            self.memory.close();
+            self.throttle.wake();
         }
     }
 
@@ -125,6 +119,7 @@ impl ShardContext {
 
     pub(super) fn stop_writes(&self) {
         self.writes_stopped.store(true, Ordering::Release);
+        self.throttle.wake();
     }
 
     pub(super) fn are_writes_stopped(&self) -> bool {
@@ -136,27 +131,33 @@ impl ShardContext {
         self.are_writes_stopped() || self.failed.borrow().is_some()
     }
 
-    pub(super) fn send(&self, ops: Vec<WriteOp>, callback: WriteCallback) -> Result<(), StoreError> {
+    pub(super) fn send(&self, ops: Vec<WriteOp>, route: WriteRoute, callback: WriteCallback) -> Result<(), StoreError> {
         if self.are_writes_stopped() {
             return Err(unknown("the shard is released"));
         }
-        self.commands.send(WriteCommand { ops, callback }).map_err(|_| self.dropped_write_error())
+        self.commands.send(WriteCommand { ops, route, callback }).map_err(|_| self.dropped_write_error())
     }
 
-    /// Writes changes, and waits until they and all earlier ones are readable.
-    pub(super) async fn write(&self, ops: Vec<WriteOp>) -> Result<(), StoreError> {
+    /// Waits until SlateDB has all earlier writes, so that scans see them. An acknowledged write may be only in the journal.
+    pub(super) async fn wait_readable(&self) -> Result<(), StoreError> {
         let (sender, readable) = oneshot::channel();
-        self.send(ops, WriteCallback::Readable(sender))?;
+        self.send(Vec::new(), WriteRoute::Bucket, WriteCallback::Readable(sender))?;
         readable.await.map_err(|_| self.dropped_write_error())
+    }
+
+    /// Waits until the bucket has all earlier writes.
+    pub(super) async fn wait_durable(&self) -> Result<(), StoreError> {
+        self.write_durably(Vec::new(), WriteRoute::Bucket)?.await
     }
 
     /// Sends changes at once. The returned future waits until they and all earlier ones are durable.
     pub(super) fn write_durably(
         &self,
         ops: Vec<WriteOp>,
+        route: WriteRoute,
     ) -> Result<impl Future<Output = Result<(), StoreError>> + Send + '_, StoreError> {
         let (sender, durable) = oneshot::channel();
-        self.send(ops, WriteCallback::Durable(sender))?;
+        self.send(ops, route, WriteCallback::Durable(sender))?;
         Ok(async move { durable.await.map_err(|_| self.dropped_write_error()) })
     }
 
@@ -184,13 +185,13 @@ impl ShardContext {
 
     /// The writes up to this one are acknowledged. `durable`: the bucket has these.
     pub(super) fn acknowledged(&self, durable: u64) -> u64 {
-        match self.undurable_age().is_some_and(|age| age > MAX_UNDURABLE_AGE) {
+        match self.memory.undurable_age().is_some_and(|age| age > MAX_UNDURABLE_AGE) {
             true => durable,
             false => durable.max(*self.journaled.borrow()),
         }
     }
 
-    /// Makes the flusher use the interval that applies without a journal.
+    /// Makes the writer use the interval that applies without a journal.
     pub(super) fn request_flush(&self) {
         self.bucket_awaited.store(true, Ordering::Release);
         self.flush_requested.notify_one();
@@ -205,52 +206,9 @@ impl ShardContext {
         self.bucket_awaited.store(false, Ordering::Release);
     }
 
-    /// Reserves memory for a batch until it is durable. Returns false above the limit, which is a quarter higher for internal
-    /// topics, so that a slow bucket does not stop the coordinators first.
-    pub(super) fn reserve_memory(&self, bytes: usize, internal: bool) -> bool {
-        let limit = self.settings.max_undurable_bytes;
-        let limit = if internal { limit + limit / 4 } else { limit };
-        let reserved = self.memory.undurable.fetch_update(Ordering::AcqRel, Ordering::Acquire, |used| {
-            // A batch above the limit is accepted when no other waits.
-            (used == 0 || used + bytes <= limit).then_some(used + bytes)
-        });
-        if reserved == Ok(0) {
-            *self.memory.oldest_undurable.lock() = Some(Instant::now());
-        }
-        reserved.is_ok()
-    }
-
-    /// Releases the reserved memory of batches that became durable. The newest ones stay in memory for consumers, up to
-    /// `recent_bytes`. `oldest`: since when the next write waits.
-    pub(super) fn release_memory(&self, batches: Vec<(Arc<BucketPartition>, Offset, usize)>, oldest: Option<Instant>) {
-        if batches.is_empty() {
-            return;
-        }
-        let bytes: usize = batches.iter().map(|(_, _, bytes)| bytes).sum();
-        {
-            // Locked before the release, so that a new reservation sets its time after this.
-            let mut since = self.memory.oldest_undurable.lock();
-            let left = self.memory.undurable.fetch_sub(bytes, Ordering::AcqRel).saturating_sub(bytes);
-            *since = (left > 0).then(|| oldest.unwrap_or_else(Instant::now));
-        }
-        let mut durable = self.memory.durable.lock();
-        durable.bytes += bytes;
-        durable.batches.extend(batches);
-        while durable.bytes > self.settings.recent_bytes
-            && let Some((partition, end, bytes)) = durable.batches.pop_front()
-        {
-            durable.bytes -= bytes;
-            partition.log.lock().tail.remove_below(end);
-        }
-    }
-
-    /// How long the oldest record that is not durable has been waiting.
-    pub(super) fn undurable_age(&self) -> Option<Duration> {
-        self.memory.oldest_undurable.lock().map(|since| since.elapsed())
-    }
-
-    /// Bytes of records that are not durable.
-    pub(super) fn undurable_bytes(&self) -> usize {
-        self.memory.undurable.load(Ordering::Acquire)
+    /// Counts the batches of a group by where they are stored.
+    pub(super) fn count_written(&self, inline_bytes: usize, object_bytes: usize) {
+        self.stats.count_written(inline_bytes, object_bytes);
+        self.throttle.count_group(inline_bytes, object_bytes);
     }
 }

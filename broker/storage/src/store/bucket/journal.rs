@@ -18,7 +18,7 @@ use super::clock::ClusterClock;
 use super::keys;
 use super::reading::read_error;
 use super::shard::Shard;
-use super::writer::{WriteCallback, WriteOp};
+use super::writer::{WriteCallback, WriteOp, WriteRoute};
 use super::{corrupt, unknown};
 use crate::store::StoreError;
 
@@ -33,7 +33,7 @@ pub trait ShardJournal: Send + Sync + 'static {
     /// Whether [`written`](Self::written) needs the content of the next write.
     fn has_followers(&self) -> bool;
 
-    /// Takes the write `sequence` after SlateDB has it. Called in the order of the writes. Must not block.
+    /// Takes the write `sequence`, before SlateDB has it. Called in the order of the writes. Must not block.
     ///
     /// Without `write`, only the bucket can acknowledge it. `names_members`: the write contains the row of [`Shard::name_journal_members`].
     fn written(&self, sequence: u64, write: Option<Bytes>, names_members: bool);
@@ -72,7 +72,7 @@ impl Shard {
     pub fn name_journal_members(&self, members: Option<Bytes>) -> Result<(), StoreError> {
         let key = keys::journal_members();
         let op = members.map_or_else(|| WriteOp::Delete(key.clone()), |members| WriteOp::Put(key.clone(), members));
-        self.context.send(vec![op], WriteCallback::MembersNamed)
+        self.context.send(vec![op], WriteRoute::Journal, WriteCallback::MembersNamed)
     }
 
     /// All journal members have the writes up to this one.
@@ -106,8 +106,10 @@ pub(super) async fn recover(
         })?;
         // SlateDB refuses writes with an earlier time than the last one.
         clock.observe(written_ms).map_err(|error| unknown(format_args!("shard {shard}: {error}")))?;
-        let options = WriteOptions { seqnum: sequence };
-        db.write_with_options(batch(ops), &options).await.map_err(failed)?;
+        // A write is empty if it changed only partitions that the bucket acknowledges.
+        if !ops.is_empty() {
+            db.write_with_options(batch(ops), &WriteOptions { seqnum: sequence }).await.map_err(failed)?;
+        }
     }
     let removed = db.write(batch(vec![WriteOp::Delete(keys::journal_members())])).await.map_err(failed)?;
     db.flush_with_options(FlushOptions { flush_type: FlushType::Wal }).await.map_err(failed)?;
@@ -129,8 +131,8 @@ pub(super) fn batch(ops: Vec<WriteOp>) -> WriteBatch {
 
 /// Encodes a write for journal members: its time (ms since 1970), and for each change the lengths of key and value, the key,
 /// and the value.
-pub(super) fn encode_write(written_ms: i64, ops: &[WriteOp]) -> Bytes {
-    let size = ops.iter().map(|op| 8 + op.len()).sum::<usize>();
+pub(super) fn encode_write<'a>(written_ms: i64, ops: impl Iterator<Item = &'a WriteOp> + Clone) -> Bytes {
+    let size = ops.clone().map(|op| 8 + op.len()).sum::<usize>();
     let mut write = BytesMut::with_capacity(8 + size);
     write.put_i64(written_ms);
     for op in ops {
@@ -168,7 +170,7 @@ pub(super) fn decode_write(mut write: Bytes) -> Option<(i64, Vec<WriteOp>)> {
 /// Any bytes are refused, or are exactly what [`encode_write`] returns.
 pub fn fuzz_journal_write(input: &[u8]) {
     if let Some((written_ms, ops)) = decode_write(Bytes::copy_from_slice(input)) {
-        assert_eq!(encode_write(written_ms, &ops), input);
+        assert_eq!(encode_write(written_ms, ops.iter()), input);
     }
 }
 
@@ -195,7 +197,7 @@ mod tests {
             };
             let ops: Vec<_> = (0..count).map(|_| any_op()).collect();
             let time = random.random();
-            let write = encode_write(time, &ops);
+            let write = encode_write(time, ops.iter());
             assert_eq!(decode_write(write.clone()), Some((time, ops.clone())));
             let cut = write.slice(..random.random_range(0..write.len()));
             if let Some((_, fewer)) = decode_write(cut) {

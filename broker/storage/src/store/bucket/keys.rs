@@ -7,10 +7,12 @@
 //! | --- | --- |
 //! | `00 00000000` `00` | shard: [`super::rows::ShardRow`] |
 //! | `00 00000000` `00` `01` | journal members, see [`super::journal`] |
+//! | `00 00000000` `00` `02` | the shard has format 5 |
 //! | `00 00000000` `01` number (4) | partition: [`super::rows::PartitionRow`] |
 //! | `00 00000000` `02` number (4) first offset (8) | log segment: [`super::rows::SegmentRow`] |
 //! | `00 00000000` `03` number (4) caller's key | entry of the partition's state: [`super::rows::StateRow`] |
-//! | class (1) time span (4) number (4) last offset (8) | a record batch, verbatim |
+//! | class (1) time span (4) number (4) last offset (8) | a record batch, verbatim, or a [`super::objects::layout::BatchPointer`] |
+//! | class (1) time span (4) `FFFFFFFF` epoch (4) counter (4) | data object: [`super::objects::layout::ObjectRow`] |
 //!
 //! The number identifies a partition in its shard and is never reused, so that leftover data of a deleted partition cannot
 //! appear in a new one. Opening a shard reads the first three kinds of keys in one scan.
@@ -20,6 +22,7 @@ use std::ops::Range;
 use bytes::{BufMut, Bytes, BytesMut};
 use slatedb::{PrefixExtractor, PrefixTarget};
 
+use super::objects::layout::{ObjectId, ObjectName};
 use crate::store::{Offset, PartitionOptions};
 
 /// Identifies a partition in its shard. Never reused.
@@ -30,11 +33,15 @@ pub(super) const PREFIX_LEN: usize = 5;
 const BATCH_KEY_LEN: usize = PREFIX_LEN + 12;
 
 const KIND_SHARD: u8 = 0;
-/// Follows [`KIND_SHARD`].
+/// These follow [`KIND_SHARD`].
 const JOURNAL_MEMBERS: u8 = 1;
+const FORMAT_5: u8 = 2;
 const KIND_PARTITION: u8 = 1;
 const KIND_SEGMENT: u8 = 2;
 const KIND_STATE: u8 = 3;
+
+/// Stands for the partition number in the keys of data objects. No partition gets it.
+const OBJECTS: PartitionNumber = PartitionNumber::MAX;
 
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
@@ -149,6 +156,13 @@ pub(super) fn journal_members() -> Bytes {
     key.freeze()
 }
 
+/// Older releases refuse to open a shard with this key, because they would send pointers to consumers.
+pub(super) fn format_5() -> Bytes {
+    let mut key = meta_key(KIND_SHARD, 1);
+    key.put_u8(FORMAT_5);
+    key.freeze()
+}
+
 pub(super) fn partition(number: PartitionNumber) -> Bytes {
     let mut key = meta_key(KIND_PARTITION, 4);
     key.put_u32(number);
@@ -198,15 +212,22 @@ pub(super) fn batch_range(prefix: SegmentPrefix, number: PartitionNumber, last_o
     batch(prefix, number, last_offsets.start)..batch(prefix, number, last_offsets.end)
 }
 
+pub(super) fn object(name: ObjectName) -> Bytes {
+    // Epochs are Kafka's leader epochs, so the highest bit is 0.
+    batch(name.prefix, OBJECTS, name.id.to_bits() as i64)
+}
+
 /// A decoded key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ShardKey {
     Shard,
     JournalMembers,
+    Format5,
     Partition(PartitionNumber),
     Segment(PartitionNumber, Offset),
     State(PartitionNumber),
     Batch(SegmentPrefix, PartitionNumber, Offset),
+    Object(ObjectName),
 }
 
 impl ShardKey {
@@ -215,13 +236,16 @@ impl ShardKey {
         let prefix = SegmentPrefix::parse(key)?;
         let rest = &key[PREFIX_LEN..];
         if prefix.class != RetentionClass::META {
-            let (number, last_offset) = parse_number_and_offset(rest)?;
-            return Some(Self::Batch(prefix, number, last_offset));
+            return Some(match parse_number_and_offset(rest)? {
+                (OBJECTS, id) => Self::Object(ObjectName { prefix, id: ObjectId::from_bits(id as u64) }),
+                (number, last_offset) => Self::Batch(prefix, number, last_offset),
+            });
         }
         let (kind, rest) = rest.split_first()?;
         match *kind {
             KIND_SHARD if rest.is_empty() => Some(Self::Shard),
             KIND_SHARD if *rest == [JOURNAL_MEMBERS] => Some(Self::JournalMembers),
+            KIND_SHARD if *rest == [FORMAT_5] => Some(Self::Format5),
             KIND_PARTITION => Some(Self::Partition(u32::from_be_bytes(rest.try_into().ok()?))),
             KIND_SEGMENT => parse_number_and_offset(rest).map(|(number, start)| Self::Segment(number, start)),
             KIND_STATE => Some(Self::State(u32::from_be_bytes(rest.get(..4)?.try_into().ok()?))),
@@ -256,7 +280,7 @@ mod tests {
     use super::*;
 
     fn options(retention_ms: i64) -> PartitionOptions {
-        PartitionOptions { segment_bytes: 1, segment_ms: 1, retention_ms, compacted: false, internal: false }
+        PartitionOptions { retention_ms, ..crate::store::conformance::options(1) }
     }
 
     #[test]
@@ -265,6 +289,7 @@ mod tests {
         for (key, parsed) in [
             (shard(), ShardKey::Shard),
             (journal_members(), ShardKey::JournalMembers),
+            (format_5(), ShardKey::Format5),
             (partition(7), ShardKey::Partition(7)),
             (segment(7, 9), ShardKey::Segment(7, 9)),
             (state(7, b"p123"), ShardKey::State(7)),
@@ -285,11 +310,14 @@ mod tests {
         let hex = |key: Bytes| key.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         assert_eq!(hex(shard()), "000000000000");
         assert_eq!(hex(journal_members()), "00000000000001");
+        assert_eq!(hex(format_5()), "00000000000002");
         assert_eq!(hex(partition(258)), "00000000000100000102");
         assert_eq!(hex(segment(258, 3)), "000000000002000001020000000000000003");
         assert_eq!(hex(state(258, b"ab")), "000000000003000001026162");
         let prefix = SegmentPrefix { class: RetentionClass(5), time_span: 0x1_0000 };
         assert_eq!(hex(batch(prefix, 258, 3)), "0500010000000001020000000000000003");
+        let name = ObjectName { prefix, id: ObjectId { epoch: 3, counter: 258 } };
+        assert_eq!(hex(object(name)), "0500010000ffffffff0000000300000102");
     }
 
     #[test]

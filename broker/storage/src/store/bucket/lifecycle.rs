@@ -7,7 +7,7 @@ use super::partition::BucketPartition;
 use super::partition_handle::BucketPartitionHandle;
 use super::rows::ShardRow;
 use super::shard::Shard;
-use super::writer::WriteOp;
+use super::writer::{WriteOp, WriteRoute};
 use super::{rejected, unknown};
 use crate::store::{LoadedLog, OpenPartition, PartitionId, PartitionOptions, PartitionStore, StateEntry, StoreError};
 
@@ -40,7 +40,7 @@ impl Shard {
             let mut ops = vec![WriteOp::Put(keys::shard(), ShardRow { next_number }.encode())];
             ops.extend(rows);
             // Sent under the lock, so that the last stored number is the highest one.
-            let created = self.context.write_durably(ops)?;
+            let created = self.context.write_durably(ops, WriteRoute::Journal)?;
             let partition = Arc::new(partition);
             partitions.next_number = next_number;
             partitions.by_number.insert(number, partition.clone());
@@ -60,9 +60,14 @@ impl Shard {
         }
         let partition = self.partition(id)?;
         partition.check_undamaged()?;
-        let generation = partition.log.lock().start_opening(options);
+        let (generation, has_writes) = {
+            let mut log = partition.log.lock();
+            (log.start_opening(options), log.has_writes())
+        };
         // Appends of the earlier handle become durable first, so that the returned end is durable.
-        self.context.write_durably(Vec::new())?.await?;
+        if has_writes {
+            self.context.wait_durable().await?;
+        }
         let handle = BucketPartitionHandle { shard: self.context.clone(), partition, generation };
         let state = handle.read_state().await?;
         let loaded = {
@@ -94,19 +99,19 @@ impl Shard {
         let partition = self.partition(id)?;
         let number = partition.number;
         let generation = partition.log.lock().invalidate_handle("the partition was deleted");
-        self.context.write(Vec::new()).await?;
+        self.context.wait_readable().await?;
         let handle = BucketPartitionHandle { shard: self.context.clone(), partition: partition.clone(), generation };
         let state = handle.read_state().await?;
         let deleted = {
             let mut partitions = self.context.registry.write();
-            let log = partition.log.lock();
+            let mut log = partition.log.lock();
             if !log.is_current(generation) {
                 return Err(unknown("the partition was opened while it was being deleted"));
             }
             let mut ops = vec![WriteOp::Delete(keys::partition(number))];
             ops.extend(log.segments.iter().map(|segment| WriteOp::Delete(keys::segment(number, segment.start))));
             ops.extend(state.iter().map(|(key, _)| WriteOp::Delete(keys::state(number, key))));
-            let deleted = self.context.write_durably(ops)?;
+            let deleted = self.context.write_durably(ops, log.next_route())?;
             partitions.remove_id(id, number);
             deleted
         };
@@ -123,7 +128,7 @@ impl Shard {
             let mut partitions = self.context.registry.write();
             let mut log = partition.log.lock();
             log.invalidate_handle("the partition was set aside");
-            let stored = self.context.write_durably(vec![partition.put_op(true, log.log_start)])?;
+            let stored = self.context.write_durably(vec![partition.put_op(true, log.log_start)], log.next_route())?;
             partitions.remove_id(id, partition.number);
             stored
         };

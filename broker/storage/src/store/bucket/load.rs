@@ -8,7 +8,7 @@ use slatedb::Db;
 use super::keys::{self, PartitionNumber, ShardKey};
 use super::partition::{BucketPartition, BucketSegment};
 use super::registry::ShardPartitions;
-use super::rows::{PartitionRow, SegmentRow, ShardRow};
+use super::rows::{FORMAT_5_ROW, PartitionRow, SegmentRow, ShardRow};
 use super::settings::scan_once_options;
 use super::{corrupt, unknown};
 use crate::store::{Offset, StoreError};
@@ -17,6 +17,7 @@ use crate::store::{Offset, StoreError};
 #[derive(Default)]
 struct ShardHeaders {
     next_number: PartitionNumber,
+    has_format_5: bool,
     partitions: BTreeMap<PartitionNumber, (PartitionRow, Vec<BucketSegment>)>,
 }
 
@@ -46,6 +47,7 @@ impl ShardHeaders {
     fn add(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         match ShardKey::parse(key)? {
             ShardKey::Shard => self.next_number = ShardRow::decode(value)?.next_number,
+            ShardKey::Format5 => self.has_format_5 = (FORMAT_5_ROW == value).then_some(true)?,
             ShardKey::Partition(number) => {
                 self.partitions.insert(number, (PartitionRow::decode(value)?, Vec::new()));
             }
@@ -55,14 +57,18 @@ impl ShardHeaders {
                 segments.push(BucketSegment { start, row });
             }
             // Opening a shard has removed the members of its last owner.
-            ShardKey::JournalMembers | ShardKey::State(_) | ShardKey::Batch(..) => return None,
+            ShardKey::JournalMembers | ShardKey::State(_) | ShardKey::Batch(..) | ShardKey::Object(_) => return None,
         }
         Some(())
     }
 
     fn into_partitions(self) -> Result<ShardPartitions, StoreError> {
-        let mut partitions =
-            ShardPartitions { next_number: self.next_number, loaded: true, ..ShardPartitions::default() };
+        let mut partitions = ShardPartitions {
+            next_number: self.next_number,
+            loaded: true,
+            has_format_5: self.has_format_5,
+            ..ShardPartitions::default()
+        };
         for (number, (row, segments)) in self.partitions {
             if number >= self.next_number {
                 return Err(corrupt(format_args!("partition number {number} was never assigned")));

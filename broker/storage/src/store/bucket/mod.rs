@@ -1,8 +1,9 @@
 //! Partitions on object storage: one SlateDB database per shard, with many partitions in each.
 //!
 //! ```text
-//! <url>/shards/<n>/        shard n; `keys` describes its content
-//! <url>/probe/<id>         short-lived test objects of `probe`
+//! <url>/shards/<n>/         shard n; `keys` describes its content
+//! <url>/shards/<n>/records/ its data objects, see `objects`
+//! <url>/probe/<id>          short-lived test objects of `probe`
 //! ```
 //!
 //! Owner: [`BucketStore`] has the shards that this broker owns. [`ShardPlacement`] decides which shard a partition is in, and
@@ -14,6 +15,7 @@
 mod acknowledger;
 mod checkpoint;
 pub mod clock;
+mod committer;
 mod context;
 mod create_if_absent;
 mod flusher;
@@ -21,6 +23,8 @@ mod journal;
 mod keys;
 mod lifecycle;
 mod load;
+mod memory;
+mod objects;
 mod partition;
 mod partition_handle;
 pub mod probe;
@@ -32,7 +36,9 @@ mod retention;
 mod rows;
 mod settings;
 mod shard;
+mod stats;
 mod tail;
+mod throttle;
 mod writer;
 
 #[cfg(any(test, feature = "testing"))]
@@ -49,8 +55,11 @@ use futures_util::future::{BoxFuture, join_all};
 use parking_lot::RwLock;
 
 pub use self::journal::{JournalReader, ShardJournal, fuzz_journal_write};
-pub use self::settings::{BucketSettings, ShardEnvironment, block_cache};
+pub use self::memory::BrokerMemory;
+pub use self::objects::layout::fuzz_object_layout;
+pub use self::settings::{BucketSettings, ShardEnvironment};
 pub use self::shard::{Shard, stored_epoch};
+pub use self::stats::WriteStats;
 use super::{OpenPartition, PartitionId, PartitionOptions, StorageSpace, Store, StoreError};
 
 fn unknown(text: impl Display) -> StoreError {

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use super::keys::{self, PartitionNumber, RetentionClass, SegmentPrefix};
 use super::rows::{PartitionRow, SegmentRow, StateRow};
 use super::tail::LogTail;
-use super::writer::WriteOp;
+use super::writer::{WriteOp, WriteRoute};
 use super::{rejected, unknown};
 use crate::store::{DurableEnd, LogSegment, NewBatch, Offset, PartitionId, PartitionOptions, StateEntry, StoreError};
 
@@ -70,6 +70,10 @@ pub(super) struct PartitionLog {
     changed_keys: Option<HashSet<Bytes>>,
     /// State entries of the last append. Equal entries of the next one are not written again.
     last_delta: Vec<StateEntry>,
+    /// The last write was not given to the journal.
+    is_left_out: bool,
+    /// A write was sent since the shard was opened.
+    has_writes: bool,
 }
 
 /// The writes of an append, and the memory that it needs.
@@ -96,7 +100,10 @@ impl BucketPartition {
                 segment_ms: i64::MAX,
                 retention_ms: -1,
                 compacted: false,
+                may_be_compacted: false,
                 internal: false,
+                // Right for every partition that has no write yet.
+                journaled: true,
             },
             log_start: row.log_start,
             segments,
@@ -104,6 +111,8 @@ impl BucketPartition {
             durable: watch::Sender::new(DurableEnd { end, failed: None }),
             changed_keys: None,
             last_delta: Vec::new(),
+            is_left_out: false,
+            has_writes: false,
         };
         Self { number, id: row.id, log: Mutex::new(log), durable_log_start: AtomicI64::new(row.log_start), damage }
     }
@@ -119,7 +128,9 @@ impl BucketPartition {
         let segment = BucketSegment::empty(0, SegmentPrefix { class, time_span: class.time_span(now_ms) });
         let row = PartitionRow { id, aside: false, log_start: 0 };
         let ops = [WriteOp::Put(keys::partition(number), row.encode()), segment.put_op(number)];
-        (Self::new(number, row, vec![segment], None), ops)
+        let mut partition = Self::new(number, row, vec![segment], None);
+        partition.log.get_mut().has_writes = true;
+        (partition, ops)
     }
 
     pub(super) fn check_undamaged(&self) -> Result<(), StoreError> {
@@ -229,6 +240,25 @@ impl PartitionLog {
 
     pub(super) fn is_internal(&self) -> bool {
         self.options.internal
+    }
+
+    /// Kafka's compaction would leave objects that are mostly dead.
+    pub(super) fn may_use_objects(&self) -> bool {
+        !self.options.internal && !self.options.may_be_compacted
+    }
+
+    /// The route of the partition's next write, which the caller sends before it releases the lock.
+    pub(super) fn next_route(&mut self) -> WriteRoute {
+        self.has_writes = true;
+        match (self.options.journaled, std::mem::replace(&mut self.is_left_out, !self.options.journaled)) {
+            (false, _) => WriteRoute::Bucket,
+            (true, true) => WriteRoute::Withheld,
+            (true, false) => WriteRoute::Journal,
+        }
+    }
+
+    pub(super) fn has_writes(&self) -> bool {
+        self.has_writes
     }
 
     pub(super) fn end(&self) -> Offset {

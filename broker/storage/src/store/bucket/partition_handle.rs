@@ -9,8 +9,8 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::context::ShardContext;
-use super::partition::{BucketPartition, MAX_SEGMENT_BYTES};
-use super::writer::WriteCallback;
+use super::partition::{AppendOps, BucketPartition, MAX_SEGMENT_BYTES};
+use super::writer::{AppendedBatch, WriteCallback};
 use super::{rejected, unknown};
 use crate::store::{
     BatchSlice, DurableEnd, FlushTiming, LogSegment, NewBatch, Offset, PartitionOptions, PartitionStore, ReadRange,
@@ -39,17 +39,18 @@ impl BucketPartitionHandle {
         let mut log = self.partition.log.lock();
         log.check_usable(self.generation)?;
         log.check_batch(batch, bytes.len())?;
-        if !self.shard.reserve_memory(bytes.len(), log.is_internal()) {
+        let is_internal = log.is_internal();
+        if !self.shard.memory.reserve(bytes.len(), is_internal) {
             return Err(rejected(format_args!(
                 "the bucket is too slow: {} bytes are waiting to become durable",
-                self.shard.undurable_bytes()
+                self.shard.memory.undurable_bytes()
             )));
         }
-        let append = log.append(self.partition.number, batch, bytes, self.shard.clock.now_ms());
-        let callback =
-            WriteCallback::Appended { partition: self.partition.clone(), end: append.end, bytes: append.bytes };
+        let AppendOps { ops, end, bytes } = log.append(self.partition.number, batch, bytes, self.shard.clock.now_ms());
+        let (partition, may_use_objects) = (self.partition.clone(), log.may_use_objects());
+        let callback = WriteCallback::Appended(AppendedBatch { partition, end, bytes, is_internal, may_use_objects });
         // Sent under the lock, so that the writer task receives the appends of a partition in order.
-        let sent = self.shard.send(append.ops, callback);
+        let sent = self.shard.send(ops, log.next_route(), callback);
         if let Err(StoreError::Unknown(reason)) = &sent {
             log.fail(reason);
         }
@@ -88,6 +89,10 @@ impl PartitionStore for BucketPartitionHandle {
         bytes.put_slice(head);
         bytes.put_slice(rest);
         self.append_bytes(&batch, bytes.freeze())
+    }
+
+    fn throttle(&self, bytes: usize) -> Option<BoxFuture<'static, ()>> {
+        self.shard.throttle_request(bytes)
     }
 
     /// Does nothing: every append already requests a flush within the linger time, and an earlier one would not be shared.
@@ -131,7 +136,7 @@ impl PartitionStore for BucketPartitionHandle {
         let mut log = self.partition.log.lock();
         log.check_usable(self.generation)?;
         match log.roll(self.partition.number) {
-            Some(op) => self.shard.send(vec![op], WriteCallback::None),
+            Some(op) => self.shard.send(vec![op], log.next_route(), WriteCallback::None),
             None => Ok(()),
         }
     }
@@ -139,7 +144,7 @@ impl PartitionStore for BucketPartitionHandle {
     fn persist(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async {
             match self.shard.journal() {
-                Some(_) => self.shard.write_durably(Vec::new())?.await,
+                Some(_) => self.shard.wait_durable().await,
                 None => Ok(()),
             }
         })

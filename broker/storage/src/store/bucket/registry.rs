@@ -26,6 +26,8 @@ pub(super) struct ShardPartitions {
     /// False until the headers were read. SlateDB compacts as soon as it is open, and must not drop the data of partitions that
     /// are not known yet.
     pub(super) loaded: bool,
+    /// The headers said that the shard has format 5.
+    pub(super) has_format_5: bool,
     /// Writer epoch of the opening that read the headers.
     pub(super) writer_epoch: u64,
 }

@@ -30,6 +30,7 @@ impl BucketPartitionHandle {
     ) -> Result<(), StoreError> {
         let old = self.closed_segments(&offsets)?;
         self.wait_durable(offsets.end).await?;
+        self.shard.wait_readable().await?;
         let collecting = tokio::task::spawn_blocking(move || collect_batches(batches, &offsets));
         let batches =
             collecting.await.map_err(|error| rejected(format_args!("collecting the batches failed: {error}")))??;
@@ -115,7 +116,7 @@ impl BucketPartitionHandle {
             let at = at.ok_or_else(|| rejected("the segments were changed concurrently"))?;
             log.segments.splice(at..at + old.len(), new);
             log.tail.remove_below(last.row.end);
-            self.shard.write_durably(ops)?
+            self.shard.write_durably(ops, log.next_route())?
         };
         stored.await
     }

@@ -8,6 +8,8 @@ use crate::store::{Offset, PartitionId};
 
 const VERSION: u8 = 1;
 const ASIDE_FLAG: u8 = 1;
+/// Value of [`super::keys::format_5`].
+pub(super) const FORMAT_5_ROW: Bytes = Bytes::from_static(&[VERSION]);
 
 /// Data of a whole shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,17 +11,18 @@ use slatedb::db_cache::moka::{MokaCache, MokaCacheOptions};
 
 use super::clock::ClusterClock;
 use super::journal::JournalReader;
+use super::memory::BrokerMemory;
 use super::retention::garbage_collector_options;
+use super::stats::WriteStats;
 
 /// Limits of the read-ahead of scans (bytes). By default SlateDB fetches one block per request; a request costs more than the
 /// smaller amount of data does.
 const MAX_READ_AHEAD: usize = 4 << 20;
 const MIN_READ_AHEAD: usize = 256 << 10;
 const MAX_FETCH_TASKS: usize = 4;
-/// L0 files of a shard, under all segment prefixes. Writes wait at this limit.
-pub(super) const MAX_L0_FILES: usize = 64;
-/// L0 files that may contain the same key. Writes wait at this limit.
-const MAX_L0_FILES_PER_KEY: usize = 16;
+/// L0 files of one segment prefix at which SlateDB stops flushing memtables. [`super::throttle`] slows producers long before.
+const MAX_L0_FILES: usize = 128;
+const MAX_COMPACTION_SOURCES: usize = 16;
 const MIN_COMPACTION_SOURCES: usize = 8;
 /// Concurrent compactions per shard, and pieces of 2 MiB that each of them buffers per source. With 8 sources, 64 MiB.
 pub(super) const MAX_COMPACTIONS: usize = 2;
@@ -37,15 +38,15 @@ pub struct BucketSettings {
     pub linger: Duration,
     /// How long a write may wait for a flush while journal members acknowledge.
     pub journal_flush_interval: Duration,
-    /// Memory for records of a shard that are not durable yet (bytes). More records are refused.
+    /// Memory of all shards for records that the bucket lacks (bytes). Producers wait while it is full.
     pub max_undurable_bytes: usize,
-    /// While the bucket lacks more records of a shard (bytes), journal members get none. The bucket limits the throughput then,
+    /// While the bucket lacks more journaled records of a shard (bytes), members get none. The bucket limits the throughput then,
     /// and copies would only fill the members.
     pub max_journal_backlog_bytes: usize,
-    /// Memory for durable records of a shard, for consumers at the end of logs (bytes).
+    /// Memory of all shards for durable records, for consumers at the end of logs (bytes).
     pub recent_bytes: usize,
-    /// Unflushed data at which SlateDB makes writes wait (bytes). The limit is per shard; SlateDB's default is 1 GiB.
-    pub max_unflushed_bytes: usize,
+    /// Memory of all shards for SlateDB's memtables (bytes). Above it, producers are slowed.
+    pub memtable_bytes: usize,
     /// Size at which SlateDB flushes its memtable (bytes). Limits what the next owner has to replay.
     pub l0_bytes: usize,
     pub open_timeout: Duration,
@@ -71,8 +72,8 @@ impl Default for BucketSettings {
             journal_flush_interval: Duration::from_secs(1),
             max_undurable_bytes: 64 << 20,
             max_journal_backlog_bytes: 32 << 20,
-            recent_bytes: 32 << 20,
-            max_unflushed_bytes: 128 << 20,
+            recent_bytes: 64 << 20,
+            memtable_bytes: 128 << 20,
             l0_bytes: 32 << 20,
             open_timeout: Duration::from_secs(60),
             read_timeout: Duration::from_secs(30),
@@ -87,6 +88,11 @@ impl Default for BucketSettings {
 }
 
 impl BucketSettings {
+    /// Divides the broker's memory for records (bytes) among its uses.
+    pub fn with_buffer_bytes(self, bytes: usize) -> Self {
+        Self { max_undurable_bytes: bytes / 4, recent_bytes: bytes / 4, memtable_bytes: bytes / 2, ..self }
+    }
+
     /// `local`: the store is a directory, which cannot replace an object only if it is unchanged.
     pub(super) fn slatedb(&self, local: bool) -> Settings {
         Settings {
@@ -97,8 +103,9 @@ impl BucketSettings {
             manifest_update_timeout: MANIFEST_UPDATE_TIMEOUT,
             l0_sst_size_bytes: self.l0_bytes,
             l0_max_ssts: MAX_L0_FILES,
-            l0_max_ssts_per_key: MAX_L0_FILES_PER_KEY,
-            max_unflushed_bytes: self.max_unflushed_bytes,
+            l0_max_ssts_per_key: MAX_L0_FILES,
+            // A last resort: at this limit SlateDB stops all writes of the shard.
+            max_unflushed_bytes: 2 * self.memtable_bytes.max(self.l0_bytes) + self.max_undurable_bytes,
             // Set by the compactor's own builder.
             compactor_options: None,
             garbage_collector_options: Some(garbage_collector_options(self, local)),
@@ -110,7 +117,7 @@ impl BucketSettings {
     pub(super) fn compactor(&self) -> CompactorOptions {
         let scheduler = SizeTieredCompactionSchedulerOptions {
             min_compaction_sources: MIN_COMPACTION_SOURCES,
-            max_compaction_sources: MAX_L0_FILES_PER_KEY,
+            max_compaction_sources: MAX_COMPACTION_SOURCES,
             ..SizeTieredCompactionSchedulerOptions::default()
         };
         let worker = CompactionWorkerOptions {
@@ -154,14 +161,24 @@ pub(super) fn scan_once_options() -> ScanOptions {
 pub struct ShardEnvironment {
     pub settings: BucketSettings,
     pub clock: Arc<ClusterClock>,
-    /// Cache of [`block_cache`]. SlateDB's default is 640 MB for each database.
+    /// SlateDB's default is 640 MB for each database.
     pub cache: Arc<dyn DbCache>,
     /// Needed for shards whose last owner had journal members.
     pub journal: Option<Arc<dyn JournalReader>>,
+    pub memory: Arc<BrokerMemory>,
+    pub stats: Arc<WriteStats>,
+}
+
+impl ShardEnvironment {
+    /// Without a journal. `cache_bytes`: size of the cache for data that was read from the bucket.
+    pub fn new(settings: BucketSettings, clock: Arc<ClusterClock>, cache_bytes: u64) -> Self {
+        let cache = block_cache(cache_bytes);
+        Self { settings, clock, cache, journal: None, memory: Arc::default(), stats: Arc::default() }
+    }
 }
 
 /// A cache of this size (bytes) for the blocks of all shards.
-pub fn block_cache(bytes: u64) -> Arc<dyn DbCache> {
+fn block_cache(bytes: u64) -> Arc<dyn DbCache> {
     Arc::new(MokaCache::new_with_opts(MokaCacheOptions { max_capacity: bytes, ..MokaCacheOptions::default() }))
 }
 

@@ -19,15 +19,19 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::acknowledger::run_acknowledger;
+use super::committer::run_committer;
 use super::context::ShardContext;
 use super::flusher::{run_flusher, run_memtable_flusher};
 use super::journal::recover;
 use super::keys::{self, SegmentPrefixExtractor};
 use super::load::load_partitions;
+use super::objects::DataObjects;
 use super::registry::{PartitionRegistry, ShardPartitions};
 use super::retention::ShardRetention;
+use super::rows::FORMAT_5_ROW;
 use super::settings::ShardEnvironment;
-use super::writer::{WriteOp, run_writer};
+use super::throttle::run_manifest_refresher;
+use super::writer::{ShardWriter, WriteOp, WriteRoute};
 use super::{corrupt, rejected, unknown};
 use crate::store::StoreError;
 
@@ -71,7 +75,7 @@ impl Shard {
         let timeout = environment.settings.open_timeout;
         let opening = open_database(bucket.clone(), number, expected_epoch, environment.clone());
         let (db, registry) = wait_for_opening(timeout, number, tokio::spawn(opening)).await?;
-        match Self::start(number, db.clone(), registry, environment).await {
+        match Self::start(bucket, number, db.clone(), registry, environment).await {
             Ok(shard) => Ok(shard),
             Err(error) => {
                 close_database(db, timeout).await;
@@ -81,33 +85,43 @@ impl Shard {
     }
 
     async fn start(
+        bucket: &Bucket,
         number: u32,
         db: Db,
         registry: Arc<PartitionRegistry>,
         environment: ShardEnvironment,
     ) -> Result<Arc<Self>, StoreError> {
-        let ShardEnvironment { settings, clock, journal, .. } = environment;
+        let ShardEnvironment { settings, clock, journal, .. } = &environment;
         let writer_epoch = db.manifest().writer_epoch();
         let epoch = i32::try_from(writer_epoch)
             .map_err(|_| rejected("the shard's writer epoch exceeds the largest leader epoch"))?;
         let recovering =
-            tokio::time::timeout(settings.open_timeout, recover(&db, number, &clock, journal.as_deref())).await;
+            tokio::time::timeout(settings.open_timeout, recover(&db, number, clock, journal.as_deref())).await;
         recovering.map_err(|_| unknown("the journal members of the last owner are unreachable"))??;
         let loading = tokio::time::timeout(settings.open_timeout, load_partitions(&db)).await;
         let (partitions, written_ms) = loading.map_err(|_| unknown("reading the headers timed out"))??;
         clock.observe(written_ms).map_err(|error| unknown(format_args!("shard {number}: {error}")))?;
+        let objects =
+            DataObjects::new(bucket.store.clone(), &shard_path(bucket, number), epoch as u32, partitions.has_format_5);
         *registry.write() = ShardPartitions { writer_epoch, ..partitions };
         let (command_sender, commands) = mpsc::unbounded_channel();
         let (pending_sender, pending) = mpsc::unbounded_channel();
+        let (group_sender, groups) = mpsc::unbounded_channel();
         let stop = CancellationToken::new();
         let close_timeout = settings.close_timeout;
         let memtable_interval = settings.garbage_interval.min(MAX_MEMTABLE_AGE);
-        let context = ShardContext::new(db.clone(), epoch, clock, settings, registry, command_sender, stop.clone());
+        let context =
+            ShardContext::new(db.clone(), epoch, environment, registry, objects, command_sender, stop.clone());
+        // All writes of earlier owners and of the recovery are durable.
+        let writer =
+            ShardWriter::new(context.clone(), db.subscribe().borrow().durable_seq, group_sender, pending_sender);
         let tasks = TaskTracker::new();
         tasks.spawn(run_acknowledger(context.clone(), db.subscribe(), pending));
-        tasks.spawn(run_writer(context.clone(), db.clone(), commands, pending_sender, stop.clone()));
-        tasks.spawn(run_flusher(context.clone(), db.clone(), stop.clone()));
-        tasks.spawn(run_memtable_flusher(context.clone(), db.clone(), memtable_interval, stop.clone()));
+        tasks.spawn(writer.run(commands, stop.clone()));
+        tasks.spawn(run_committer(context.clone(), groups, stop.clone()));
+        tasks.spawn(run_flusher(context.clone(), stop.clone()));
+        tasks.spawn(run_memtable_flusher(context.clone(), memtable_interval, stop.clone()));
+        tasks.spawn(run_manifest_refresher(context.clone(), stop.clone()));
         let stopped = stop.clone();
         tasks.spawn(async move {
             stopped.cancelled().await;
@@ -133,12 +147,22 @@ impl Shard {
 
     /// How long the oldest record that is not durable has been waiting. More than a few seconds mean that the store stalls.
     pub fn undurable_age(&self) -> Option<Duration> {
-        self.context.undurable_age()
+        self.context.memory.undurable_age()
     }
 
     /// Memory of records that are not durable yet (bytes).
     pub fn undurable_bytes(&self) -> usize {
-        self.context.undurable_bytes()
+        self.context.memory.undurable_bytes()
+    }
+
+    /// Switches the shard to format 5 for good: it writes data objects, and earlier releases refuse to open it.
+    pub async fn enable_data_objects(&self) -> Result<(), StoreError> {
+        if !self.context.objects.are_enabled() {
+            let header = WriteOp::Put(keys::format_5(), FORMAT_5_ROW);
+            self.context.write_durably(vec![header], WriteRoute::Journal)?.await?;
+            self.context.objects.enable();
+        }
+        Ok(())
     }
 
     /// Reads the manifest to check that no other broker has taken over the shard. Returns a time at which this broker was the
@@ -156,6 +180,7 @@ impl Shard {
 
     /// Flushes the memtable while writes continue, so that the next owner has less to replay.
     pub async fn flush_memory(&self) -> Result<(), StoreError> {
+        self.context.wait_readable().await?;
         let flush = self.context.db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable });
         flush.await.map_err(|error| unknown(format_args!("flushing shard {}: {error}", self.number)))
     }
@@ -175,7 +200,7 @@ impl Shard {
             }
             None => Vec::new(),
         };
-        let durable = self.context.write_durably(last)?;
+        let durable = self.context.write_durably(last, WriteRoute::Journal)?;
         self.context.stop_writes();
         durable.await?;
         let reason: Arc<str> = Arc::from("the shard is released");

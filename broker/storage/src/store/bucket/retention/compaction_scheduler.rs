@@ -18,11 +18,11 @@ use slatedb::compactor::{
 use slatedb::config::CompactorOptions;
 
 use super::super::keys::{RetentionClass, SegmentPrefix};
-use super::super::settings::{MAX_COMPACTIONS, MAX_L0_FILES};
+use super::super::settings::MAX_COMPACTIONS;
 use super::ShardRetention;
 
 /// From this number of L0 files on, those of the prefix with most files are merged.
-const MANY_L0_FILES: usize = MAX_L0_FILES / 2;
+const MANY_L0_FILES: usize = 32;
 /// Files that are merged at once.
 const MAX_MERGED_FILES: usize = 16;
 /// Deleted records with fewer bytes are not worth a merge.

@@ -32,7 +32,7 @@ impl BucketPartitionHandle {
             let removed: Vec<Offset> = below.map(|segment| segment.start).collect();
             let mut ops = vec![self.partition.put_op(false, log_start)];
             ops.extend(removed.iter().map(|start| WriteOp::Delete(keys::segment(self.partition.number, *start))));
-            (removed, self.shard.write_durably(ops)?)
+            (removed, self.shard.write_durably(ops, log.next_route())?)
         };
         stored.await?;
         // Only a durable log start allows compaction to drop records: otherwise a crash restores the old one without them.

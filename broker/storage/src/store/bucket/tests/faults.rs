@@ -16,7 +16,7 @@ fn small_settings() -> BucketSettings {
     BucketSettings {
         max_undurable_bytes: 256 << 10,
         recent_bytes: 64 << 10,
-        max_unflushed_bytes: 1 << 20,
+        memtable_bytes: 1 << 20,
         l0_bytes: 128 << 10,
         ..settings()
     }
@@ -29,7 +29,7 @@ async fn created(shard: &Arc<Shard>, options: PartitionOptions) -> Arc<dyn Parti
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stalled_store_limits_memory_and_refuses_appends() {
+async fn stalled_store_limits_memory_and_holds_back_producers() {
     let test_store = TestStore::new(ConditionalWrites::Honored);
     let shard = open_with(&bucket_on(test_store.clone()), environment(small_settings())).await;
     let handle = created(&shard, options(1 << 20)).await;
@@ -37,18 +37,18 @@ async fn stalled_store_limits_memory_and_refuses_appends() {
     assert_eq!(shard.undurable_age(), None);
     test_store.hold(true);
     let mut taken = Vec::new();
-    let refused = loop {
+    let mut throttled = loop {
         let next = batch(taken.len() as i64, 1, 0, 10_000);
-        match append(&*handle, &next, FlushTiming::Now) {
-            Ok(_) => taken.push(next),
-            Err(error) => break error,
+        if let Some(throttled) = handle.throttle(next.len()) {
+            break throttled;
         }
+        append(&*handle, &next, FlushTiming::Now).expect("appended");
+        taken.push(next);
         assert!(taken.len() < 1000, "there is a limit");
     };
-    assert!(matches!(refused, StoreError::Rejected(_)), "{refused}");
-    assert!((200 << 10..=256 << 10).contains(&shard.undurable_bytes()), "{}", shard.undurable_bytes());
-    append(&*internal, &batch(0, 1, 0, 10_000), FlushTiming::Now).expect("internal records have a higher limit");
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    assert!((256 << 10..266 << 10).contains(&shard.undurable_bytes()), "{}", shard.undurable_bytes());
+    append(&*internal, &batch(0, 1, 0, 10_000), FlushTiming::Now).expect("internal records are not throttled");
+    assert!(tokio::time::timeout(Duration::from_millis(50), &mut throttled).await.is_err());
     assert!(shard.undurable_age().is_some_and(|age| age >= Duration::from_millis(50)));
     assert_eq!(handle.durable_end().borrow().end, 0, "nothing is acknowledged");
     let end = taken.len() as i64;
@@ -57,10 +57,12 @@ async fn stalled_store_limits_memory_and_refuses_appends() {
         "records are readable before they are durable"
     );
     test_store.hold(false);
+    throttled.await;
     wait_durable(&*handle, end).await;
     wait_durable(&*internal, 1).await;
     assert_eq!((shard.undurable_bytes(), shard.undurable_age()), (0, None));
-    append(&*handle, &batch(end, 1, 0, 10_000), FlushTiming::Now).expect("appends are accepted again");
+    assert!(handle.throttle(10_000).is_none());
+    append(&*handle, &batch(end, 1, 0, 10_000), FlushTiming::Now).expect("appended");
     wait_durable(&*handle, end + 1).await;
     shard.close().await.expect("closed");
 }
@@ -76,15 +78,13 @@ async fn slow_store_accepts_more_data_than_memory() {
     let (mut next, mut all, began) = (0, Vec::new(), Instant::now());
     while next < 600 && began.elapsed() < Duration::from_secs(60) {
         let one = batch(next, 1, 0, 10_000);
-        match append(&*handle, &one, FlushTiming::Soon) {
-            Ok(_) => {
-                all.extend_from_slice(&one);
-                next += 1;
-            }
-            Err(StoreError::Rejected(_)) => tokio::time::sleep(Duration::from_millis(1)).await,
-            Err(error) => panic!("{error}"),
+        if let Some(throttled) = handle.throttle(one.len()) {
+            throttled.await;
         }
-        assert!(shard.undurable_bytes() <= 256 << 10);
+        append(&*handle, &one, FlushTiming::Soon).expect("appended");
+        all.extend_from_slice(&one);
+        next += 1;
+        assert!(shard.undurable_bytes() < (256 << 10) + one.len());
     }
     assert_eq!(next, 600, "6 MB through 1 MiB");
     wait_durable(&*handle, next).await;

@@ -108,7 +108,7 @@ async fn members_get_nothing_while_the_bucket_lacks_too_much() {
     test_store.hold(true);
     for (end, (record, copies)) in (1..).zip(records.iter().zip([1, 2, 2, 3])) {
         append(&*handle, record, FlushTiming::Now).expect("appended");
-        shard.context.write(Vec::new()).await.expect("the writer has taken the record");
+        shard.context.wait_readable().await.expect("the writer has taken the record");
         assert_eq!(journal.writes.lock().len(), copies, "after record {end}");
         if end == 3 {
             assert_eq!(handle.durable_end().borrow().end, 2, "neither the journal nor the bucket has it");

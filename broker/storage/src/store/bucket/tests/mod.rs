@@ -17,7 +17,7 @@ use object_store::memory::InMemory;
 use object_store::path::Path;
 
 use super::clock::ClusterClock;
-use super::{BucketSettings, BucketStore, Shard, ShardEnvironment, block_cache};
+use super::{BucketSettings, BucketStore, Shard, ShardEnvironment};
 
 /// With short intervals, because requests cost nothing here.
 fn settings() -> BucketSettings {
@@ -37,7 +37,7 @@ fn environment(settings: BucketSettings) -> ShardEnvironment {
 }
 
 fn environment_at(settings: BucketSettings, clock: Arc<dyn Clock>) -> ShardEnvironment {
-    ShardEnvironment { settings, clock: ClusterClock::new(clock), cache: block_cache(16 << 20), journal: None }
+    ShardEnvironment::new(settings, ClusterClock::new(clock), 16 << 20)
 }
 
 /// An environment with a manual clock.

@@ -1,0 +1,67 @@
+//! The task of a shard that writes groups to SlateDB, in their order.
+//!
+//! Invariant: SlateDB gets the rows of a group after all its uploads have succeeded. Holding back the flush would not be enough,
+//! because SlateDB also flushes by itself.
+
+use std::sync::Arc;
+
+use slatedb::config::WriteOptions;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::context::ShardContext;
+use super::journal::batch;
+use super::objects::upload::Upload;
+use super::writer::WriteOp;
+
+/// Memory of a row in SlateDB's memtable, beside its key and value (bytes).
+const ROW_OVERHEAD_BYTES: usize = 128;
+
+/// A group that gets no more writes.
+pub(super) struct EndedGroup {
+    /// Number of its last write.
+    pub(super) sequence: u64,
+    pub(super) ops: Vec<WriteOp>,
+    pub(super) uploads: Vec<Upload>,
+    /// Callers that wait until it is readable.
+    pub(super) readable: Vec<oneshot::Sender<()>>,
+    /// The write-ahead log is flushed after it.
+    pub(super) flush: bool,
+}
+
+/// Runs until the shard is closed. A group that cannot be written ends the shard: later ones depend on it.
+pub(super) async fn run_committer(
+    shard: Arc<ShardContext>,
+    mut groups: mpsc::UnboundedReceiver<EndedGroup>,
+    stop: CancellationToken,
+) {
+    let committing = async {
+        while let Some(group) = groups.recv().await {
+            commit(&shard, group).await?;
+        }
+        Ok::<_, String>(())
+    };
+    if let Some(Err(reason)) = stop.run_until_cancelled(committing).await {
+        shard.fail(&reason);
+    }
+}
+
+async fn commit(shard: &ShardContext, group: EndedGroup) -> Result<(), String> {
+    let EndedGroup { sequence, ops, uploads, readable, flush } = group;
+    for upload in uploads {
+        upload.finish().await?;
+    }
+    if !ops.is_empty() {
+        shard.memory.add_to_memtable(sequence, ops.iter().map(|op| op.len() + ROW_OVERHEAD_BYTES).sum());
+        let written = shard.db.write_with_options(batch(ops), &WriteOptions { seqnum: sequence }).await;
+        written.map_err(|error| format!("writing failed: {:#}", anyhow::Error::new(error)))?;
+        if shard.memory.should_flush_memtable(&shard.settings) {
+            shard.memtable_full.notify_one();
+        }
+    }
+    readable.into_iter().for_each(|caller| _ = caller.send(()));
+    if flush {
+        shard.group_written.notify_one();
+    }
+    Ok(())
+}

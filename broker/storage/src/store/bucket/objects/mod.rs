@@ -1,0 +1,61 @@
+//! Data objects: large runs of batches that are written to the bucket once. SlateDB has only pointers to them.
+//!
+//! Invariants:
+//!
+//! 1. No row that names an object is given to SlateDB before the upload has succeeded.
+//! 2. A name is never used twice, and a retry uploads the same bytes. An upload that fails ends the shard.
+//! 3. An owner deletes only objects up to its own last durable one, and reads this bound before it decides what is live.
+//! 4. Only durable log starts, deletions and replacements make an object dead. It is deleted `garbage_age` later.
+//! 5. A missing or damaged object is an error, never a gap.
+
+pub(super) mod layout;
+pub(super) mod select;
+pub(super) mod upload;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use object_store::ObjectStore;
+use object_store::path::Path;
+
+use self::layout::{ObjectId, ObjectName};
+
+/// The data objects of an open shard.
+pub(super) struct DataObjects {
+    pub(super) store: Arc<dyn ObjectStore>,
+    /// Has one folder for each segment prefix.
+    pub(super) folder: Path,
+    /// The bucket has the shard's header of format 5, at which earlier releases stop.
+    enabled: AtomicBool,
+    last_durable: AtomicU64,
+}
+
+impl DataObjects {
+    /// `epoch`: of this opening, which has fenced the owners of all earlier objects.
+    pub(super) fn new(store: Arc<dyn ObjectStore>, shard: &Path, epoch: u32, enabled: bool) -> Self {
+        let last_durable = AtomicU64::new(ObjectId { epoch, counter: 0 }.to_bits());
+        Self { store, folder: shard.clone().join("records"), enabled: AtomicBool::new(enabled), last_durable }
+    }
+
+    pub(super) fn path(&self, name: ObjectName) -> Path {
+        name.path(&self.folder)
+    }
+
+    /// Whether the shard may write what only format 5 has.
+    pub(super) fn are_enabled(&self) -> bool {
+        self.enabled.load(Ordering::Acquire)
+    }
+
+    pub(super) fn enable(&self) {
+        self.enabled.store(true, Ordering::Release);
+    }
+
+    /// The rows of all objects up to this one are durable, or will never be.
+    pub(super) fn last_durable(&self) -> ObjectId {
+        ObjectId::from_bits(self.last_durable.load(Ordering::Acquire))
+    }
+
+    pub(super) fn advance_last_durable(&self, id: ObjectId) {
+        self.last_durable.fetch_max(id.to_bits(), Ordering::AcqRel);
+    }
+}
