@@ -105,6 +105,7 @@ impl Throttle {
         if files > FREE_L0_FILES {
             self.too_many_l0_files.notify_one();
         }
+        self.wake();
     }
 
     pub(super) fn count_group(&self, inline_bytes: usize, object_bytes: usize) {
@@ -116,7 +117,7 @@ impl Throttle {
         }
     }
 
-    /// Memory was released, or the shard has ended.
+    /// Memory was released, the backlog has changed, or the shard has ended.
     pub(super) fn wake(&self) {
         self.released.notify_waiters();
     }

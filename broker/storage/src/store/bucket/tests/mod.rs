@@ -1,11 +1,13 @@
 //! Tests of the bucket store on object stores in memory and in directories, also on failing ones.
 
+mod acknowledgement;
 mod conformance;
 mod faults;
 mod fencing;
 mod journal;
 mod probe;
 mod retention;
+mod writing;
 
 use std::sync::Arc;
 use std::time::Duration;
