@@ -55,9 +55,7 @@ async fn commit(shard: &ShardContext, group: EndedGroup) -> Result<(), String> {
         shard.memory.add_to_memtable(sequence, ops.iter().map(|op| op.len() + ROW_OVERHEAD_BYTES).sum());
         let written = shard.db.write_with_options(batch(ops), &WriteOptions { seqnum: sequence }).await;
         written.map_err(|error| format!("writing failed: {:#}", anyhow::Error::new(error)))?;
-        if shard.memory.should_flush_memtable(&shard.settings) {
-            shard.memtable_full.notify_one();
-        }
+        shard.memory.broker.check_memtables(&shard.settings);
     }
     readable.into_iter().for_each(|caller| _ = caller.send(()));
     if flush {

@@ -36,8 +36,6 @@ pub(super) struct ShardContext {
     pub(super) flush_requested: Notify,
     /// Wakes the flusher: SlateDB has a group that is to be flushed.
     pub(super) group_written: Notify,
-    /// Wakes the flusher of the memtable.
-    pub(super) memtable_full: Notify,
     /// Someone waits for the bucket since the last flush, although a journal acknowledges.
     bucket_awaited: AtomicBool,
     journal: OnceLock<Arc<dyn ShardJournal>>,
@@ -73,7 +71,6 @@ impl ShardContext {
             settings,
             flush_requested: Notify::new(),
             group_written: Notify::new(),
-            memtable_full: Notify::new(),
             bucket_awaited: AtomicBool::new(false),
             journal: OnceLock::new(),
             journaled: watch::Sender::new(0),

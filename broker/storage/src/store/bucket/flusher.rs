@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slatedb::config::{FlushOptions, FlushType};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::context::ShardContext;
@@ -12,12 +13,15 @@ use super::context::ShardContext;
 /// latter, a shard with few writes would keep its write-ahead log forever, and SlateDB would not delete unused files that are
 /// newer than the last flushed one.
 pub(super) async fn run_memtable_flusher(shard: Arc<ShardContext>, interval: Duration, stop: CancellationToken) {
+    let mut next = Instant::now() + interval;
     loop {
         let is_due = tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(interval) => shard.memory.has_memtable(),
-            // The last flush may have made room meanwhile.
-            () = shard.memtable_full.notified() => shard.memory.should_flush_memtable(&shard.settings),
+            () = sleep_until(next) => {
+                next = Instant::now() + interval;
+                shard.memory.has_memtable()
+            }
+            () = shard.memory.broker.memtables_full.notified() => shard.memory.should_flush_memtable(&shard.settings),
         };
         if !is_due {
             continue;

@@ -39,8 +39,11 @@ impl Shard {
             let (partition, rows) = BucketPartition::create(number, id, options, self.context.clock.now_ms());
             let mut ops = vec![WriteOp::Put(keys::shard(), ShardRow { next_number }.encode())];
             ops.extend(rows);
+            // The journal may lack the removal of a partition with the same id, and must not restore both.
+            let has_removals = partitions.by_number.len() > partitions.by_id.len();
+            let route = if has_removals { WriteRoute::Withheld } else { WriteRoute::Journal };
             // Sent under the lock, so that the last stored number is the highest one.
-            let created = self.context.write_durably(ops, WriteRoute::Journal)?;
+            let created = self.context.write_durably(ops, route)?;
             let partition = Arc::new(partition);
             partitions.next_number = next_number;
             partitions.by_number.insert(number, partition.clone());

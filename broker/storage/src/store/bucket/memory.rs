@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::partition::BucketPartition;
 use super::settings::BucketSettings;
@@ -23,6 +24,8 @@ pub struct BrokerMemory {
     undurable: AtomicUsize,
     memtables: AtomicUsize,
     recent: Mutex<RecentBatches>,
+    /// Wakes all shards, because an idle one may have the largest memtable.
+    pub(super) memtables_full: Notify,
 }
 
 /// Durable batches that are still in memory, oldest first.
@@ -41,6 +44,16 @@ impl BrokerMemory {
     /// Estimated bytes of the rows that are not in SlateDB's files yet.
     pub fn memtable_bytes(&self) -> usize {
         self.memtables.load(Ordering::Acquire)
+    }
+
+    fn are_memtables_nearly_full(&self, settings: &BucketSettings) -> bool {
+        self.memtable_bytes() > settings.memtable_bytes / 4 * 3
+    }
+
+    pub(super) fn check_memtables(&self, settings: &BucketSettings) {
+        if self.are_memtables_nearly_full(settings) {
+            self.memtables_full.notify_waiters();
+        }
     }
 
     fn shards(&self) -> usize {
@@ -186,8 +199,8 @@ impl ShardMemory {
 
     /// Whether the broker's memtables are nearly full, and this shard's are among the larger ones.
     pub(super) fn should_flush_memtable(&self, settings: &BucketSettings) -> bool {
-        let all = self.broker.memtable_bytes();
-        all > settings.memtable_bytes / 4 * 3 && self.usage.lock().memtable >= all / self.broker.shards()
+        let average = self.broker.memtable_bytes() / self.broker.shards();
+        self.broker.are_memtables_nearly_full(settings) && self.usage.lock().memtable >= average
     }
 }
 

@@ -3,9 +3,11 @@
 //! Invariant: opening a shard fences every earlier owner. The writer epoch of the opening is the leader epoch of all partitions
 //! in the shard.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lockgate_bucket::Bucket;
 use object_store::path::Path;
@@ -117,8 +119,8 @@ impl Shard {
             ShardWriter::new(context.clone(), db.subscribe().borrow().durable_seq, group_sender, pending_sender);
         let tasks = TaskTracker::new();
         tasks.spawn(run_acknowledger(context.clone(), db.subscribe(), pending));
-        tasks.spawn(writer.run(commands, stop.clone()));
-        tasks.spawn(run_committer(context.clone(), groups, stop.clone()));
+        tasks.spawn(fail_on_panic(context.clone(), writer.run(commands, stop.clone())));
+        tasks.spawn(fail_on_panic(context.clone(), run_committer(context.clone(), groups, stop.clone())));
         tasks.spawn(run_flusher(context.clone(), stop.clone()));
         tasks.spawn(run_memtable_flusher(context.clone(), memtable_interval, stop.clone()));
         tasks.spawn(run_manifest_refresher(context.clone(), stop.clone()));
@@ -233,6 +235,13 @@ impl Shard {
 impl Drop for Shard {
     fn drop(&mut self) {
         self.abort();
+    }
+}
+
+/// Without this, the callers of a task that has panicked would wait forever.
+async fn fail_on_panic(shard: Arc<ShardContext>, task: impl Future<Output = ()>) {
+    if AssertUnwindSafe(task).catch_unwind().await.is_err() {
+        shard.fail("a task of the shard panicked");
     }
 }
 
