@@ -4,7 +4,7 @@
 use std::error::Error;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -40,12 +40,30 @@ pub(super) struct StoreHttpConnector;
 
 impl HttpConnector for StoreHttpConnector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        // object_store marks the clients that ask the metadata service with this one setting.
-        let is_metadata = options.get_config_value(&ClientConfigKey::ConnectTimeout).as_deref() == Some("1s");
-        let service = if is_metadata { StoreHttpService::for_metadata() } else { StoreHttpService::for_store() };
+        let service =
+            if is_metadata(options) { StoreHttpService::for_metadata() } else { StoreHttpService::for_store() };
         let service =
             service.map_err(|reason| object_store::Error::Generic { store: "HTTP", source: Box::from(reason) })?;
         Ok(HttpClient::new(service))
+    }
+}
+
+/// object_store marks the clients that ask the metadata service with this one setting.
+fn is_metadata(options: &ClientOptions) -> bool {
+    options.get_config_value(&ClientConfigKey::ConnectTimeout).as_deref() == Some("1s")
+}
+
+/// Gives the same client, and so the same connections, to all stores that are built with it.
+#[derive(Debug, Default)]
+pub(super) struct SharedHttpConnector(OnceLock<HttpClient>);
+
+impl HttpConnector for SharedHttpConnector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        match self.0.get() {
+            _ if is_metadata(options) => StoreHttpConnector.connect(options),
+            Some(client) => Ok(client.clone()),
+            None => StoreHttpConnector.connect(options).map(|client| self.0.get_or_init(|| client).clone()),
+        }
     }
 }
 

@@ -7,6 +7,7 @@ mod google;
 pub mod http;
 mod read;
 mod s3;
+mod s3_payloads;
 mod url;
 
 use std::fmt;

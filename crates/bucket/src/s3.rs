@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use object_store::ObjectStore;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::path::Path;
 use reqwest::StatusCode;
 
 use super::credentials::{Variables, aws};
-use super::http::{StoreHttpConnector, client};
+use super::http::{SharedHttpConnector, client};
+use super::s3_payloads::{UnsignedPayloadStore, may_be_unsigned};
 use super::url::OpenError;
 use super::{is_http, retry_config, setup_error};
 
@@ -22,6 +24,7 @@ pub(super) async fn open(
     bucket: &str,
     region: Option<&str>,
     endpoint: Option<&str>,
+    prefix: &Path,
     variables: &Variables,
 ) -> Result<Arc<dyn ObjectStore>, OpenError> {
     let mut builder = AmazonS3Builder::new();
@@ -30,7 +33,7 @@ pub(super) async fn open(
     }
     builder = builder
         .with_bucket_name(bucket)
-        .with_http_connector(StoreHttpConnector)
+        .with_http_connector(SharedHttpConnector::default())
         .with_retry(retry_config())
         .with_s3_express(bucket.ends_with(DIRECTORY_BUCKET_SUFFIX));
     if let Some(endpoint) = endpoint {
@@ -46,6 +49,9 @@ pub(super) async fn open(
         None => configured.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
     };
     let builder = aws::with_credentials(builder.with_region(region), variables).await?;
+    if may_be_unsigned(&builder, variables) {
+        return Ok(UnsignedPayloadStore::open(builder, prefix).map_err(setup_error)?);
+    }
     Ok(Arc::new(builder.build().map_err(setup_error)?))
 }
 

@@ -193,7 +193,7 @@ impl ClusterUrl {
     pub(super) async fn open_with(&self, variables: &Variables) -> Result<Bucket, UrlError> {
         let store: Result<Arc<dyn ObjectStore>, OpenError> = match &self.location {
             StoreLocation::S3 { bucket, region, endpoint } => {
-                s3::open(bucket, region.as_deref(), endpoint.as_deref(), variables).await
+                s3::open(bucket, region.as_deref(), endpoint.as_deref(), &self.prefix, variables).await
             }
             StoreLocation::Azure { account, container, endpoint } => {
                 azure::open(account, container, endpoint.as_deref(), variables).await

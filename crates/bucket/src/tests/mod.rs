@@ -1,6 +1,7 @@
 //! Small servers and scripts stand in for the stores and the services that give credentials.
 
 mod credentials;
+mod payloads;
 mod reading;
 mod region;
 mod repetition;

@@ -1,0 +1,195 @@
+//! Writes to S3 over HTTPS without a SHA-256 of each payload, which costs more CPU time than all the rest of a write. TLS
+//! protects the payload on its way, and a CRC-64 lets the store check it.
+//!
+//! Not all stores know that checksum, and a bucket's policy may demand signed payloads. So the first write, which for a broker is
+//! its probe of the bucket, tries the [`PayloadMode`]s in order. Requests without a payload are always signed.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use async_trait::async_trait;
+use futures_util::stream::BoxStream;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
+use object_store::path::Path;
+use object_store::{
+    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt,
+    PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+};
+use tokio::sync::OnceCell;
+
+use super::credentials::Variables;
+
+#[derive(Clone, Copy, Debug)]
+enum PayloadMode {
+    UnsignedWithChecksum,
+    Unsigned,
+    Signed,
+}
+
+const MODES: [PayloadMode; 3] = [PayloadMode::UnsignedWithChecksum, PayloadMode::Unsigned, PayloadMode::Signed];
+const SIGNED: usize = MODES.len() - 1;
+
+/// Whether payloads may be unsigned: the store is reached over TLS, and the environment does not decide.
+pub(super) fn may_be_unsigned(builder: &AmazonS3Builder, variables: &Variables) -> bool {
+    let endpoint = builder.get_config_value(&AmazonS3ConfigKey::S3Endpoint);
+    let endpoint = endpoint.or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Endpoint));
+    let is_decided = variables.options("AWS_").any(|(key, _)| matches!(key, AmazonS3ConfigKey::UnsignedPayload));
+    !is_decided && endpoint.is_none_or(|endpoint| endpoint.to_ascii_lowercase().starts_with("https://"))
+}
+
+pub(super) struct UnsignedPayloadStore {
+    /// One for each of [`MODES`].
+    clients: [AmazonS3; MODES.len()],
+    /// Index of the first mode that was not refused.
+    mode: AtomicUsize,
+    /// A write has worked.
+    is_confirmed: AtomicBool,
+    multipart_mode: OnceCell<usize>,
+    /// Folder for the test object of multipart uploads.
+    probes: Path,
+}
+
+impl UnsignedPayloadStore {
+    /// A checksum that `builder` has is kept in all modes.
+    pub(super) fn open(builder: AmazonS3Builder, prefix: &Path) -> Result<Arc<dyn ObjectStore>> {
+        let unsigned = builder.clone().with_unsigned_payload(true);
+        let with_checksum = match builder.get_config_value(&AmazonS3ConfigKey::Checksum) {
+            Some(_) => unsigned.clone(),
+            None => unsigned.clone().with_checksum_algorithm(Checksum::CRC64NVME),
+        };
+        Ok(Arc::new(Self {
+            clients: [with_checksum.build()?, unsigned.build()?, builder.build()?],
+            mode: AtomicUsize::new(0),
+            is_confirmed: AtomicBool::new(false),
+            multipart_mode: OnceCell::new(),
+            probes: prefix.clone().join("probe"),
+        }))
+    }
+
+    fn signed(&self) -> &AmazonS3 {
+        &self.clients[SIGNED]
+    }
+
+    /// The mode to try after an error. Once a mode has worked, only a new policy is a reason to leave it: a checksum that does not
+    /// match is a "bad request", too.
+    fn next_mode(&self, mode: usize, error: &Error) -> Option<usize> {
+        match self.is_confirmed.load(Ordering::Acquire) {
+            _ if mode == SIGNED => None,
+            true => matches!(error, Error::PermissionDenied { .. }).then_some(SIGNED),
+            false => is_refusal(error).then_some(mode + 1),
+        }
+    }
+
+    fn confirm(&self, mode: usize) {
+        if self.mode.fetch_max(mode, Ordering::AcqRel) < mode {
+            tracing::info!(mode = ?MODES[mode], "bucket needs another payload mode");
+        }
+        self.is_confirmed.store(true, Ordering::Release);
+    }
+
+    /// Some stores know a checksum only for whole objects, and refuse an upload only when it is completed.
+    async fn probe_multipart(&self) -> Result<usize> {
+        let nanos = chrono::Utc::now().timestamp_nanos_opt().unwrap_or_default();
+        let location = self.probes.clone().join(format!("multipart-{}-{nanos}", std::process::id()));
+        for mode in self.mode.load(Ordering::Acquire)..SIGNED {
+            match upload_one_part(&self.clients[mode], &location).await {
+                Ok(()) => {
+                    // A controller deletes what is left in this folder.
+                    let _ = self.signed().delete(&location).await;
+                    return Ok(mode);
+                }
+                Err(error) if is_refusal(&error) => {
+                    tracing::info!(mode = ?MODES[mode], "bucket refuses payload mode for multipart uploads");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(SIGNED)
+    }
+}
+
+async fn upload_one_part(client: &AmazonS3, location: &Path) -> Result<()> {
+    let mut upload = client.put_multipart(location).await?;
+    let uploaded = match upload.put_part(PutPayload::from_static(b"probe")).await {
+        Ok(()) => upload.complete().await.map(drop),
+        Err(error) => Err(error),
+    };
+    if uploaded.is_err() {
+        let _ = upload.abort().await;
+    }
+    uploaded
+}
+
+/// Whether the store has answered that it does not accept such a request. object_store has most statuses only in its text.
+fn is_refusal(error: &Error) -> bool {
+    match error {
+        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => true,
+        error => {
+            let text = error.to_string();
+            ["400 Bad Request", "501 Not Implemented", "<Code>Invalid"].iter().any(|refusal| text.contains(refusal))
+        }
+    }
+}
+
+/// Without details: clients print their credentials.
+impl fmt::Debug for UnsignedPayloadStore {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, formatter)
+    }
+}
+
+impl fmt::Display for UnsignedPayloadStore {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self.signed(), formatter)
+    }
+}
+
+#[async_trait]
+impl ObjectStore for UnsignedPayloadStore {
+    async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        let mut mode = self.mode.load(Ordering::Acquire);
+        loop {
+            match self.clients[mode].put_opts(location, payload.clone(), options.clone()).await {
+                Ok(put) => {
+                    self.confirm(mode);
+                    return Ok(put);
+                }
+                Err(error) => mode = self.next_mode(mode, &error).ok_or(error)?,
+            }
+        }
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        location: &Path,
+        options: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        let probed = *self.multipart_mode.get_or_try_init(|| self.probe_multipart()).await?;
+        self.clients[probed.max(self.mode.load(Ordering::Acquire))].put_multipart_opts(location, options).await
+    }
+
+    async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
+        self.signed().get_opts(location, options).await
+    }
+
+    fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
+        self.signed().delete_stream(locations)
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.signed().list(prefix)
+    }
+
+    fn list_with_offset(&self, prefix: Option<&Path>, offset: &Path) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.signed().list_with_offset(prefix, offset)
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        self.signed().list_with_delimiter(prefix).await
+    }
+
+    async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
+        self.signed().copy_opts(from, to, options).await
+    }
+}
