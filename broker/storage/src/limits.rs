@@ -25,6 +25,22 @@ pub const INLINE_DECOMPRESSION_BYTES: usize = 32 << 10;
 /// Size at which the writes of a shard are flushed without waiting for the flush interval (bytes).
 pub const FULL_GROUP_BYTES: usize = 8 << 20;
 
+/// Sorted runs of one time span of a shard above which even large ones are merged. A read may need a request for each.
+pub const MAX_RUNS: usize = 96;
+
+/// Large merges that a broker runs at once: one for each of these bytes of its memory for memtables, which is half of
+/// `cluster.buffer_bytes`. A merge needs about as much.
+pub const MEMTABLE_BYTES_PER_MERGE: usize = 64 << 20;
+
+/// Least number of large merges that a broker runs at once: one of sorted runs, and one of L0 files.
+pub const MIN_LARGE_MERGES: usize = 2;
+
+/// Merges of headers, or of a few MiB, that a broker runs beside the large ones.
+pub const SMALL_MERGES: usize = 2;
+
+/// Parts of data files that a broker uploads at once, for each of its large merges (bytes). Above it, merges pause.
+pub const UPLOAD_BYTES_PER_MERGE: usize = 15 << 20;
+
 /// Smallest data object (bytes). Below it, its request costs more than the merges that it saves.
 pub const MIN_OBJECT_BYTES: usize = 1 << 20;
 

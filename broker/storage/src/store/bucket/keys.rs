@@ -60,6 +60,11 @@ const DAY: i64 = 24 * HOUR;
 /// | 6 | up to 30 days | 5 days |
 /// | 7 | up to a year | 30 days |
 /// | 8 | for longer, or without limit in time | 180 days |
+/// | 9 | like 4, in format 5 | 1 hour |
+/// | 10 | like 5, in format 5 | 1 hour |
+/// | 11 | like 6, in format 5 | 6 hours |
+/// | 12 | like 7, in format 5 | 2 days |
+/// | 13 | like 8, in format 5 | 14 days |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct RetentionClass(u8);
 
@@ -77,6 +82,10 @@ impl RetentionClass {
         (i64::MAX, 180 * DAY),
     ];
     const FIRST_TIMED: u8 = 2;
+    /// Length of a time span (ms) of the classes that follow, which replace the last of [`Self::TIMED`] in format 5. A shorter span
+    /// has fewer sorted runs, so they need fewer merges.
+    const SHORT_SPANS: [i64; 5] = [HOUR, HOUR, 6 * HOUR, 2 * DAY, 14 * DAY];
+    const FIRST_SHORT: u8 = Self::FIRST_TIMED + Self::TIMED.len() as u8;
 
     pub(super) fn of(options: &PartitionOptions) -> Self {
         if options.compacted {
@@ -88,8 +97,14 @@ impl RetentionClass {
         Self(Self::FIRST_TIMED + tier as u8)
     }
 
+    /// The class for the same retention in a shard with format 5. Earlier releases cannot read it.
+    pub(super) fn with_short_time_spans(self) -> Self {
+        let count = Self::SHORT_SPANS.len() as u8;
+        if (Self::FIRST_SHORT - count..Self::FIRST_SHORT).contains(&self.0) { Self(self.0 + count) } else { self }
+    }
+
     pub(super) fn from_byte(byte: u8) -> Option<Self> {
-        (usize::from(byte) < usize::from(Self::FIRST_TIMED) + Self::TIMED.len()).then_some(Self(byte))
+        (byte < Self::FIRST_SHORT + Self::SHORT_SPANS.len() as u8).then_some(Self(byte))
     }
 
     pub(super) fn byte(self) -> u8 {
@@ -98,13 +113,12 @@ impl RetentionClass {
 
     /// The time span of records that are appended at `now_ms` (ms since 1970).
     pub(super) fn time_span(self, now_ms: i64) -> u32 {
-        match self.0.checked_sub(Self::FIRST_TIMED) {
-            Some(tier) => {
-                let (_, span_ms) = Self::TIMED[usize::from(tier)];
-                u32::try_from(now_ms.max(0) / span_ms).unwrap_or(u32::MAX)
-            }
-            None => 0,
-        }
+        let span_ms = match (self.0.checked_sub(Self::FIRST_SHORT), self.0.checked_sub(Self::FIRST_TIMED)) {
+            (Some(tier), _) => Self::SHORT_SPANS[usize::from(tier)],
+            (None, Some(tier)) => Self::TIMED[usize::from(tier)].1,
+            (None, None) => return 0,
+        };
+        u32::try_from(now_ms.max(0) / span_ms).unwrap_or(u32::MAX)
     }
 
     /// Whether the class has time spans, so that its prefixes can be dropped as a whole.
@@ -130,6 +144,12 @@ impl SegmentPrefix {
             class: RetentionClass::from_byte(*class)?,
             time_span: u32::from_be_bytes(time_span.try_into().ok()?),
         })
+    }
+
+    pub(super) fn to_bytes(self) -> Bytes {
+        let mut bytes = BytesMut::with_capacity(PREFIX_LEN);
+        self.put(&mut bytes);
+        bytes.freeze()
     }
 
     fn put(self, key: &mut BytesMut) {
@@ -354,6 +374,15 @@ mod tests {
             ),
             (0, 0, u32::MAX)
         );
-        assert_eq!((RetentionClass::from_byte(8), RetentionClass::from_byte(9)), (Some(RetentionClass(8)), None));
+        assert_eq!((RetentionClass::from_byte(13), RetentionClass::from_byte(14)), (Some(RetentionClass(13)), None));
+    }
+
+    /// Buckets contain these classes and time spans.
+    #[test]
+    fn format_5_has_shorter_time_spans() {
+        let short: Vec<_> = (0..=13).map(|class| RetentionClass(class).with_short_time_spans().byte()).collect();
+        assert_eq!(short, [0, 1, 2, 3, 9, 10, 11, 12, 13, 9, 10, 11, 12, 13]);
+        let spans: Vec<_> = (2..=13).map(|class| RetentionClass(class).time_span(360 * DAY)).collect();
+        assert_eq!(spans, [51_840, 8_640, 2_160, 360, 72, 12, 2, 8_640, 8_640, 1_440, 180, 25]);
     }
 }

@@ -286,8 +286,9 @@ impl PartitionLog {
         batch: &NewBatch<'_>,
         bytes: Bytes,
         now_ms: i64,
+        has_format_5: bool,
     ) -> AppendOps {
-        let prefix = self.prefix_at(now_ms);
+        let prefix = self.prefix_at(now_ms, has_format_5);
         if self.must_roll(bytes.len() as u64, prefix, now_ms) {
             self.segments.push(BucketSegment::empty(batch.base_offset, prefix));
         }
@@ -318,8 +319,9 @@ impl PartitionLog {
 
     /// The prefix for a batch that is appended now. Its time span is never earlier than that of the records before, so that the
     /// order of offsets is also the order of time spans.
-    fn prefix_at(&self, now_ms: i64) -> SegmentPrefix {
+    fn prefix_at(&self, now_ms: i64, has_format_5: bool) -> SegmentPrefix {
         let class = RetentionClass::of(&self.options);
+        let class = if has_format_5 { class.with_short_time_spans() } else { class };
         let latest = self.segments.iter().rev().map(|segment| segment.row.prefix).find(|prefix| prefix.class == class);
         let time_span = class.time_span(now_ms).max(latest.map_or(0, |prefix| prefix.time_span));
         SegmentPrefix { class, time_span }

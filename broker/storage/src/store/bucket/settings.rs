@@ -4,16 +4,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use slatedb::Settings;
-use slatedb::config::{CompactionWorkerOptions, CompactorOptions, ScanOptions, SizeTieredCompactionSchedulerOptions};
+use slatedb::config::{CompactionWorkerOptions, CompactorOptions, ScanOptions};
 use slatedb::db_cache::DbCache;
 use slatedb::db_cache::moka::{MokaCache, MokaCacheOptions};
+use slatedb::{Settings, SstBlockSize};
 
 use super::clock::ClusterClock;
 use super::journal::JournalReader;
 use super::memory::BrokerMemory;
+use super::merges::BrokerMerges;
+use super::merges::polls::poll_intervals;
 use super::retention::garbage_collector_options;
 use super::stats::WriteStats;
+use crate::limits::{MEMTABLE_BYTES_PER_MERGE, MIN_LARGE_MERGES, SMALL_MERGES};
 
 /// Limits of the read-ahead of scans (bytes). By default SlateDB fetches one block per request; a request costs more than the
 /// smaller amount of data does.
@@ -22,11 +25,18 @@ const MIN_READ_AHEAD: usize = 256 << 10;
 const MAX_FETCH_TASKS: usize = 4;
 /// L0 files of one segment prefix at which SlateDB stops flushing memtables. [`super::throttle`] slows producers long before.
 const MAX_L0_FILES: usize = 128;
-const MAX_COMPACTION_SOURCES: usize = 16;
-const MIN_COMPACTION_SOURCES: usize = 8;
-/// Concurrent compactions per shard, and pieces of 2 MiB that each of them buffers per source. With 8 sources, 64 MiB.
-pub(super) const MAX_COMPACTIONS: usize = 2;
-const COMPACTION_FETCH_TASKS: usize = 2;
+/// L0 files of a shard that are uploaded at once. Each may be in memory as a whole.
+const CONCURRENT_L0_UPLOADS: usize = 2;
+/// Prefixes that are drained in one round, beside the merges.
+const MAX_DRAINS: usize = 8;
+/// Pieces that a merge holds of each source, and their size (bytes).
+const MERGE_FETCH_TASKS: usize = 2;
+const MERGE_FETCH_BYTES: usize = 768 << 10;
+/// Size of merged files (bytes), with small and with large blocks. Every flush writes a manifest that lists all files, and a
+/// merge holds the index of one file for each source, about 2 MiB.
+const MERGED_FILE_BYTES: [usize; 2] = [256 << 20, 512 << 20];
+/// Blocks are large from this size of memtables on (bytes). A read wastes up to one block in each file.
+const LARGE_BLOCKS_L0_BYTES: usize = 32 << 20;
 const MANIFEST_UPDATE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Settings of all shards of a broker.
@@ -54,6 +64,7 @@ pub struct BucketSettings {
     pub close_timeout: Duration,
     /// Interval at which an idle owner checks whether another broker has taken over the shard.
     pub manifest_poll: Duration,
+    /// Interval at which an idle compactor looks for work. New files and finished merges wake it.
     pub compactor_poll: Duration,
     /// Interval of SlateDB's garbage collector.
     pub garbage_interval: Duration,
@@ -102,6 +113,8 @@ impl BucketSettings {
             manifest_poll_interval: self.manifest_poll.min(self.garbage_age / 4),
             manifest_update_timeout: MANIFEST_UPDATE_TIMEOUT,
             l0_sst_size_bytes: self.l0_bytes,
+            l0_flush_parallelism: CONCURRENT_L0_UPLOADS,
+            min_filter_keys: 0,
             l0_max_ssts: MAX_L0_FILES,
             l0_max_ssts_per_key: MAX_L0_FILES,
             // A last resort: at this limit SlateDB stops all writes of the shard.
@@ -114,26 +127,39 @@ impl BucketSettings {
         }
     }
 
+    /// Large merges that all shards of the broker run at once.
+    pub(super) fn large_merges(&self) -> usize {
+        (self.memtable_bytes / MEMTABLE_BYTES_PER_MERGE).max(MIN_LARGE_MERGES)
+    }
+
+    fn has_large_blocks(&self) -> bool {
+        self.l0_bytes >= LARGE_BLOCKS_L0_BYTES
+    }
+
+    pub(super) fn block_size(&self) -> SstBlockSize {
+        if self.has_large_blocks() { SstBlockSize::Block8Kib } else { SstBlockSize::Block4Kib }
+    }
+
     pub(super) fn compactor(&self) -> CompactorOptions {
-        let scheduler = SizeTieredCompactionSchedulerOptions {
-            min_compaction_sources: MIN_COMPACTION_SOURCES,
-            max_compaction_sources: MAX_COMPACTION_SOURCES,
-            ..SizeTieredCompactionSchedulerOptions::default()
-        };
+        let [poll_interval, compactions_poll_interval] = poll_intervals(self);
+        // Above the broker's slots, because SlateDB does not call the scheduler at this limit.
+        let max_concurrent_compactions = self.large_merges() + SMALL_MERGES + MAX_DRAINS;
         let worker = CompactionWorkerOptions {
-            max_concurrent_compactions: MAX_COMPACTIONS,
-            compactions_poll_interval: self.compactor_poll,
-            max_fetch_tasks: COMPACTION_FETCH_TASKS,
+            max_concurrent_compactions,
+            compactions_poll_interval,
+            max_sst_size: MERGED_FILE_BYTES[usize::from(self.has_large_blocks())],
+            max_fetch_tasks: MERGE_FETCH_TASKS,
+            bytes_to_fetch: MERGE_FETCH_BYTES,
+            min_filter_keys: 0,
             max_subcompactions: 1,
             object_store_max_retries: Some(self.max_retries),
             ..CompactionWorkerOptions::default()
         };
         CompactorOptions {
-            poll_interval: self.compactor_poll,
-            max_concurrent_compactions: MAX_COMPACTIONS,
+            poll_interval,
+            max_concurrent_compactions,
             // Keeps merged and dropped files for reads that started before. Counts from their removal from the manifest.
             checkpoint_lifetime: self.garbage_age,
-            scheduler_options: scheduler.into(),
             worker: Some(worker),
             object_store_max_retries: Some(self.max_retries),
             ..CompactorOptions::default()
@@ -167,13 +193,15 @@ pub struct ShardEnvironment {
     pub journal: Option<Arc<dyn JournalReader>>,
     pub memory: Arc<BrokerMemory>,
     pub stats: Arc<WriteStats>,
+    pub merges: Arc<BrokerMerges>,
 }
 
 impl ShardEnvironment {
     /// Without a journal. `cache_bytes`: size of the cache for data that was read from the bucket.
     pub fn new(settings: BucketSettings, clock: Arc<ClusterClock>, cache_bytes: u64) -> Self {
         let cache = block_cache(cache_bytes);
-        Self { settings, clock, cache, journal: None, memory: Arc::default(), stats: Arc::default() }
+        let merges = Arc::new(BrokerMerges::new(&settings));
+        Self { settings, clock, cache, journal: None, memory: Arc::default(), stats: Arc::default(), merges }
     }
 }
 

@@ -21,10 +21,13 @@ use tokio_util::task::TaskTracker;
 use super::acknowledger::run_acknowledger;
 use super::committer::run_committer;
 use super::context::ShardContext;
+use super::database_store::DatabaseStore;
 use super::flusher::{run_flusher, run_memtable_flusher};
 use super::journal::recover;
 use super::keys::{self, SegmentPrefixExtractor};
 use super::load::load_partitions;
+use super::merges::ShardMerges;
+use super::merges::polls::MergePolls;
 use super::objects::DataObjects;
 use super::registry::{PartitionRegistry, ShardPartitions};
 use super::retention::ShardRetention;
@@ -54,7 +57,9 @@ fn shard_path(bucket: &Bucket, number: u32) -> Path {
 
 /// The writer epoch of a shard's last opening, successful or not; `None` if it was never opened. Does not open the shard.
 pub async fn stored_epoch(bucket: &Bucket, number: u32) -> Result<Option<u64>, StoreError> {
-    let admin = slatedb::admin::Admin::builder(shard_path(bucket, number), bucket.store.clone()).build();
+    let path = shard_path(bucket, number);
+    let store = Arc::new(DatabaseStore::new(bucket, &path));
+    let admin = slatedb::admin::Admin::builder(path, store).build();
     let manifest = admin.read_manifest(None).await;
     let manifest = manifest.map_err(|error| rejected(format_args!("the manifest of shard {number}: {error}")))?;
     Ok(manifest.map(|manifest| manifest.writer_epoch()))
@@ -242,20 +247,25 @@ async fn open_database(
     expected_epoch: Option<u64>,
     environment: ShardEnvironment,
 ) -> Result<(Db, Arc<PartitionRegistry>), StoreError> {
-    let ShardEnvironment { settings, clock, cache, .. } = environment;
+    let ShardEnvironment { settings, clock, cache, merges, .. } = environment;
     let path = shard_path(&bucket, number);
     let registry = Arc::new(PartitionRegistry::default());
-    let retention = Arc::new(ShardRetention { registry: registry.clone(), clock: clock.clone() });
-    let compactor = CompactorBuilder::new(path.clone(), bucket.store.clone())
+    let polls = MergePolls::new(clock.clone(), &settings);
+    let store = Arc::new(DatabaseStore::new(&bucket, &path).with_merges(polls.clone(), merges.uploads.clone()));
+    let retention = ShardRetention { registry: registry.clone(), clock };
+    let merges =
+        Arc::new(ShardMerges { retention, broker: merges, polls: polls.clone(), l0_bytes: settings.l0_bytes as u64 });
+    let compactor = CompactorBuilder::new(path.clone(), store.clone())
         .with_options(settings.compactor())
-        .with_scheduler_supplier(retention.clone())
-        .with_compaction_filter_supplier(retention);
-    let mut builder = Db::builder(path, bucket.store.clone())
+        .with_scheduler_supplier(merges.clone())
+        .with_compaction_filter_supplier(merges);
+    let mut builder = Db::builder(path, store)
+        .with_sst_block_size(settings.block_size())
         .with_settings(settings.slatedb(bucket.local))
         .with_segment_extractor(Arc::new(SegmentPrefixExtractor))
         .with_compactor_builder(compactor)
         .with_db_cache(cache, u64::from(number))
-        .with_system_clock(clock)
+        .with_system_clock(polls)
         // All reads are scans, which do not use filters.
         .with_filter_policies(Vec::new())
         // New records are read from memory, see `tail`.

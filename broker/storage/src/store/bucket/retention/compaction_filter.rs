@@ -1,4 +1,7 @@
-//! Drops deleted batches when SlateDB compacts files that also contain others.
+//! Drops deleted batches when SlateDB compacts files that also contain others. As the only code of ours that runs for
+//! each row of a merge, it also pauses merges whose output waits for the bucket.
+
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use slatedb::{
@@ -7,27 +10,33 @@ use slatedb::{
 };
 
 use super::super::keys::ShardKey;
+use super::super::merges::ShardMerges;
+use super::super::merges::uploads::FileUploads;
 use super::ShardRetention;
 
 #[async_trait]
-impl CompactionFilterSupplier for ShardRetention {
+impl CompactionFilterSupplier for ShardMerges {
     async fn create_compaction_filter(
         &self,
         _context: &CompactionJobContext,
     ) -> Result<Box<dyn CompactionFilter>, CompactionFilterError> {
-        Ok(Box::new(DeletedBatchFilter(self.clone())))
+        Ok(Box::new(DeletedBatchFilter { retention: self.retention.clone(), uploads: self.broker.uploads.clone() }))
     }
 }
 
-struct DeletedBatchFilter(ShardRetention);
+struct DeletedBatchFilter {
+    retention: ShardRetention,
+    uploads: Arc<FileUploads>,
+}
 
 #[async_trait]
 impl CompactionFilter for DeletedBatchFilter {
     async fn filter(&mut self, entry: &RowEntry) -> Result<CompactionFilterDecision, CompactionFilterError> {
+        self.uploads.wait_for_room().await;
         // Dropping leaves no tombstone, so an older value of the key may become readable again. That is harmless for batches
         // below the log start, which are never read, but not for headers and state.
         Ok(match ShardKey::parse(&entry.key) {
-            Some(ShardKey::Batch(_, number, last_offset)) if self.0.is_deleted(number, last_offset) => {
+            Some(ShardKey::Batch(_, number, last_offset)) if self.retention.is_deleted(number, last_offset) => {
                 CompactionFilterDecision::Drop
             }
             _ => CompactionFilterDecision::Keep,
@@ -49,7 +58,7 @@ mod tests {
     async fn filter_drops_only_deleted_batches() {
         let (retention, partition) = retention(&[3, 9], true, None);
         partition.advance_durable_log_start(7);
-        let mut filter = DeletedBatchFilter(retention);
+        let mut filter = DeletedBatchFilter { retention, uploads: FileUploads::new(2) };
         let mut drops = async |key| {
             let value = slatedb::ValueDeletable::Value(bytes::Bytes::new());
             let entry = RowEntry { key, value, seq: 1, create_ts: None, expire_ts: None };

@@ -5,6 +5,7 @@ mod conformance;
 mod faults;
 mod fencing;
 mod journal;
+mod merges;
 mod probe;
 mod retention;
 mod writing;

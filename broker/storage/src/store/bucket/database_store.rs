@@ -1,0 +1,122 @@
+//! The bucket as a shard's database sees it: with the listings of [`super::listing`], and with writes that
+//! [`super::merges`] learns of.
+
+use std::fmt;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryFutureExt};
+use lockgate_bucket::Bucket;
+use object_store::path::Path;
+use object_store::{
+    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore, PutMultipartOptions,
+    PutOptions, PutPayload, PutResult, Result,
+};
+
+use super::listing::NumberedFolder;
+use super::merges::polls::MergePolls;
+use super::merges::uploads::FileUploads;
+
+pub(super) struct DatabaseStore {
+    store: Arc<dyn ObjectStore>,
+    /// Only S3 has delete markers.
+    lists_from_offset: bool,
+    wal: Arc<NumberedFolder>,
+    manifests: Arc<NumberedFolder>,
+    compactions: Arc<NumberedFolder>,
+    merges: Option<(Arc<MergePolls>, Arc<FileUploads>)>,
+}
+
+impl DatabaseStore {
+    pub(super) fn new(bucket: &Bucket, shard: &Path) -> Self {
+        Self {
+            store: bucket.store.clone(),
+            lists_from_offset: bucket.url.get(..3).is_some_and(|scheme| scheme.eq_ignore_ascii_case("s3:")),
+            wal: NumberedFolder::wal(bucket.store.clone(), shard),
+            manifests: NumberedFolder::with_boundary(bucket.store.clone(), shard, "manifest"),
+            compactions: NumberedFolder::with_boundary(bucket.store.clone(), shard, "compactions"),
+            merges: None,
+        }
+    }
+
+    pub(super) fn with_merges(self, polls: Arc<MergePolls>, uploads: Arc<FileUploads>) -> Self {
+        Self { merges: Some((polls, uploads)), ..self }
+    }
+
+    fn written(&self, location: &Path) {
+        if location.prefix_matches(&self.wal.path) {
+            self.wal.wal_written(location);
+        } else if let Some((polls, _)) = &self.merges {
+            if location.prefix_matches(&self.manifests.path) {
+                polls.manifest_written();
+            } else if location.prefix_matches(&self.compactions.path) {
+                polls.compactions_written();
+            }
+        }
+    }
+}
+
+/// Without details: SlateDB logs stores, and some stores print their credentials.
+impl fmt::Debug for DatabaseStore {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("ObjectStore")
+    }
+}
+
+impl fmt::Display for DatabaseStore {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.store, formatter)
+    }
+}
+
+#[async_trait]
+impl ObjectStore for DatabaseStore {
+    async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        let put = self.store.put_opts(location, payload, options).await?;
+        self.written(location);
+        Ok(put)
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        location: &Path,
+        options: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        let upload = self.store.put_multipart_opts(location, options).await?;
+        Ok(match &self.merges {
+            Some((_, uploads)) => uploads.count(upload),
+            None => upload,
+        })
+    }
+
+    async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
+        self.store.get_opts(location, options).await
+    }
+
+    fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
+        self.store.delete_stream(locations)
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        let folders = [&self.wal, &self.manifests, &self.compactions];
+        match folders.into_iter().find(|folder| self.lists_from_offset && Some(&folder.path) == prefix) {
+            Some(folder) => {
+                folder.clone().list().map_ok(|found| stream::iter(found).map(Ok)).try_flatten_stream().boxed()
+            }
+            None => self.store.list(prefix),
+        }
+    }
+
+    fn list_with_offset(&self, prefix: Option<&Path>, offset: &Path) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.store.list_with_offset(prefix, offset)
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        self.store.list_with_delimiter(prefix).await
+    }
+
+    async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
+        self.store.copy_opts(from, to, options).await
+    }
+}

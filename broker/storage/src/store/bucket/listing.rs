@@ -1,0 +1,183 @@
+//! Lists SlateDB's folders of numbered objects from an offset.
+//!
+//! A bucket with versions keeps a delete marker for each deleted object, and has to skip all markers in front of the first
+//! object to answer a listing. SlateDB always lists whole folders.
+//!
+//! | folder | listed for | first listing starts |
+//! | --- | --- | --- |
+//! | `wal/` | garbage collection; fencing and replay read objects by their numbers | before this owner's fence |
+//! | `manifest/`, `compactions/` | garbage collection, and to find the newest object | before SlateDB's boundary of deleted ones |
+//!
+//! Later listings start at the oldest object of the last one, fences aside. A whole listing in the background finds older garbage.
+//!
+//! Invariant: a listing contains the newest object of its folder. New objects have higher numbers than the boundary and than all
+//! existing ones, and an empty result is checked with a whole listing. So a late start can only delay a deletion.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures_util::TryStreamExt;
+use object_store::path::Path;
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, Result};
+
+/// Numbers by which the first listing goes back, for the garbage that the last owner has left. With the default settings that
+/// is up to 9,000 objects of the write-ahead log, and 1,000 of the other folders.
+const WAL_LOOK_BACK: u64 = 50_000;
+const BOUNDARY_LOOK_BACK: u64 = 5_000;
+/// The listing after which the whole folder is first listed, and the listings until the next time: after an hour, and then daily,
+/// with the default interval of the garbage collector.
+const FIRST_WHOLE_LISTING: u64 = 12;
+const WHOLE_LISTING_INTERVAL: u64 = 288;
+const UNKNOWN: u64 = u64::MAX;
+
+pub(super) struct NumberedFolder {
+    store: Arc<dyn ObjectStore>,
+    pub(super) path: Path,
+    /// The object with SlateDB's boundary. The write-ahead log has none.
+    boundary: Option<Path>,
+    /// The lowest number that is listed.
+    start: AtomicU64,
+    listings: AtomicU64,
+}
+
+impl NumberedFolder {
+    pub(super) fn wal(store: Arc<dyn ObjectStore>, shard: &Path) -> Arc<Self> {
+        Self::new(store, shard.clone().join("wal"), None)
+    }
+
+    pub(super) fn with_boundary(store: Arc<dyn ObjectStore>, shard: &Path, name: &str) -> Arc<Self> {
+        let boundary = shard.clone().join("gc").join(format!("{name}.boundary"));
+        Self::new(store, shard.clone().join(name), Some(boundary))
+    }
+
+    fn new(store: Arc<dyn ObjectStore>, path: Path, boundary: Option<Path>) -> Arc<Self> {
+        Arc::new(Self { store, path, boundary, start: AtomicU64::new(UNKNOWN), listings: AtomicU64::new(0) })
+    }
+
+    /// This owner has written an object of the write-ahead log. Its first one is its fence.
+    pub(super) fn wal_written(&self, location: &Path) {
+        if let Some(number) = number(location) {
+            self.move_start(UNKNOWN, number.saturating_sub(WAL_LOOK_BACK));
+        }
+    }
+
+    pub(super) async fn list(self: Arc<Self>) -> Result<Vec<ObjectMeta>> {
+        let start = self.start().await?;
+        let mut found: Vec<_> = match start {
+            0 | UNKNOWN => Vec::new(),
+            // Without its extension, this name sorts just before the object with that number.
+            start => {
+                let offset = self.path.clone().join(format!("{start:020}"));
+                self.store.list_with_offset(Some(&self.path), &offset).try_collect().await?
+            }
+        };
+        if found.is_empty() {
+            found = self.store.list(Some(&self.path)).try_collect().await?;
+        }
+        if let Some(oldest) = found.iter().filter_map(deletable_number).min() {
+            self.move_start(start, oldest);
+        }
+        if self.listings.fetch_add(1, Ordering::Relaxed) % WHOLE_LISTING_INTERVAL == FIRST_WHOLE_LISTING {
+            tokio::spawn(self.find_older_garbage());
+        }
+        Ok(found)
+    }
+
+    /// Does nothing if another listing has moved the start meanwhile, possibly back to older garbage.
+    fn move_start(&self, from: u64, to: u64) {
+        let _ = self.start.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire);
+    }
+
+    async fn start(&self) -> Result<u64> {
+        if let Some(boundary) = self.boundary.as_ref().filter(|_| self.start.load(Ordering::Acquire) == UNKNOWN) {
+            let deleted_up_to: u64 = match self.store.get(boundary).await {
+                Ok(object) => String::from_utf8_lossy(&object.bytes().await?).trim().parse().unwrap_or(0),
+                Err(Error::NotFound { .. }) => 0,
+                Err(error) => return Err(error),
+            };
+            self.move_start(UNKNOWN, deleted_up_to.saturating_sub(BOUNDARY_LOOK_BACK));
+        }
+        Ok(self.start.load(Ordering::Acquire))
+    }
+
+    /// Nothing waits for this listing, so it may be slow or fail.
+    async fn find_older_garbage(self: Arc<Self>) {
+        let lower = |object: ObjectMeta| {
+            self.start.fetch_min(deletable_number(&object).unwrap_or(UNKNOWN), Ordering::AcqRel);
+            std::future::ready(Ok(()))
+        };
+        if let Err(error) = self.store.list(Some(&self.path)).try_for_each(lower).await {
+            tracing::info!(folder = %self.path, %error, "search for old garbage failed");
+        }
+    }
+}
+
+fn number(location: &Path) -> Option<u64> {
+    location.filename()?.split_once('.')?.0.parse().ok()
+}
+
+/// `None` for fences, which are empty and never deleted.
+fn deletable_number(object: &ObjectMeta) -> Option<u64> {
+    number(&object.location).filter(|_| object.size > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use object_store::memory::InMemory;
+
+    use super::*;
+
+    fn object(folder: &NumberedFolder, number: u64) -> Path {
+        folder.path.clone().join(format!("{number:020}.sst"))
+    }
+
+    async fn put(folder: &NumberedFolder, numbers: &[u64], content: &'static str) {
+        for number in numbers {
+            folder.store.put(&object(folder, *number), content.into()).await.expect("written");
+        }
+    }
+
+    async fn listed(folder: &Arc<NumberedFolder>) -> Vec<u64> {
+        let found = folder.clone().list().await.expect("listed");
+        found.iter().filter_map(|object| number(&object.location)).collect()
+    }
+
+    #[tokio::test]
+    async fn listing_follows_the_oldest_object_that_is_not_a_fence() {
+        let wal = NumberedFolder::wal(Arc::new(InMemory::new()), &Path::from("shards/1"));
+        put(&wal, &[1, 60_000, 100_000], "").await;
+        put(&wal, &[70_000, 70_001, 100_001], "rows").await;
+        [100_000, 100_001].iter().for_each(|number| wal.wal_written(&object(&wal, *number)));
+        assert_eq!(listed(&wal).await, [60_000, 70_000, 70_001, 100_000, 100_001]);
+        // The deletion of the oldest one has failed.
+        wal.store.delete(&object(&wal, 70_001)).await.expect("deleted");
+        assert_eq!(listed(&wal).await, [70_000, 100_000, 100_001]);
+        wal.store.delete(&object(&wal, 70_000)).await.expect("deleted");
+        assert_eq!((listed(&wal).await, listed(&wal).await), (vec![100_000, 100_001], vec![100_001]));
+    }
+
+    #[tokio::test]
+    async fn garbage_before_the_start_is_found_later() {
+        let wal = NumberedFolder::wal(Arc::new(InMemory::new()), &Path::from("shards/1"));
+        put(&wal, &[7, 100_000], "rows").await;
+        wal.wal_written(&object(&wal, 100_000));
+        for _ in 0..=FIRST_WHOLE_LISTING {
+            assert_eq!(listed(&wal).await, [100_000]);
+        }
+        tokio::task::yield_now().await;
+        assert_eq!(listed(&wal).await, [7, 100_000]);
+    }
+
+    #[tokio::test]
+    async fn newest_object_is_listed_with_any_boundary() {
+        for (boundary, expected) in
+            [("9000", &[8_000, 9_001][..]), ("damaged", &[3, 8_000, 9_001]), ("99000", &[3, 8_000, 9_001])]
+        {
+            let store = Arc::new(InMemory::new());
+            store.put(&Path::from("shards/1/gc/manifest.boundary"), boundary.into()).await.expect("written");
+            let manifests = NumberedFolder::with_boundary(store, &Path::from("shards/1"), "manifest");
+            put(&manifests, &[3, 8_000, 9_001], "files").await;
+            assert_eq!(listed(&manifests).await, expected, "{boundary}");
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Merges of SlateDB's files, which SlateDB calls compactions.
+//!
+//! A flush of the memtable writes one *L0 file* for each segment prefix. Merges turn L0 files into a *sorted run*, and sorted
+//! runs into larger ones. Each merge writes its records again; without merges, a read would need a request for each flush.
+//!
+//! - [`plan`] chooses the files.
+//! - [`slots`] decides which shard of the broker may merge, which bounds the memory for reading.
+//! - [`uploads`] pauses merges while the bucket lacks too much of their output, which bounds the memory for writing.
+//! - [`polls`] starts the next step as soon as there is one.
+//!
+//! [`super::retention`] connects them to SlateDB, because merges also drop deleted records.
+
+#[cfg(test)]
+mod model;
+pub(super) mod plan;
+pub(super) mod polls;
+pub(super) mod slots;
+pub(super) mod uploads;
+
+use std::sync::Arc;
+
+use self::polls::MergePolls;
+use self::slots::MergeSlots;
+use self::uploads::FileUploads;
+use super::retention::ShardRetention;
+use super::settings::BucketSettings;
+
+/// What the merges of all shards of a broker share.
+pub struct BrokerMerges {
+    pub(super) slots: Arc<MergeSlots>,
+    pub(super) uploads: Arc<FileUploads>,
+}
+
+impl BrokerMerges {
+    pub(super) fn new(settings: &BucketSettings) -> Self {
+        let large_merges = settings.large_merges();
+        Self { slots: MergeSlots::new(large_merges), uploads: FileUploads::new(large_merges) }
+    }
+}
+
+/// Supplies the scheduler and the filter of a shard's compactor.
+pub(super) struct ShardMerges {
+    pub(super) retention: ShardRetention,
+    pub(super) broker: Arc<BrokerMerges>,
+    pub(super) polls: Arc<MergePolls>,
+    pub(super) l0_bytes: u64,
+}
