@@ -10,6 +10,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::clock::ClusterClock;
+use super::cold::ColdReads;
 use super::journal::{MAX_UNDURABLE_AGE, ShardJournal};
 use super::memory::ShardMemory;
 use super::objects::DataObjects;
@@ -29,6 +30,7 @@ pub(super) struct ShardContext {
     pub(super) settings: BucketSettings,
     pub(super) registry: Arc<PartitionRegistry>,
     pub(super) objects: DataObjects,
+    pub(super) cold_reads: Arc<ColdReads>,
     pub(super) memory: ShardMemory,
     pub(super) throttle: Throttle,
     pub(super) stats: Arc<WriteStats>,
@@ -60,13 +62,14 @@ impl ShardContext {
         commands: mpsc::UnboundedSender<WriteCommand>,
         stop: CancellationToken,
     ) -> Arc<Self> {
-        let ShardEnvironment { settings, clock, memory, stats, .. } = environment;
+        let ShardEnvironment { settings, clock, cold_reads, memory, stats, .. } = environment;
         Arc::new(Self {
             db,
             epoch,
             clock,
             registry,
             objects,
+            cold_reads,
             memory: ShardMemory::new(memory),
             throttle: Throttle::new(&settings),
             stats,

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use slatedb::Db;
 
+use super::cold::scan_once_options;
 use super::keys::{self, PartitionNumber, ShardKey};
 use super::partition::{BucketPartition, BucketSegment};
 use super::registry::ShardPartitions;
 use super::rows::{FORMAT_5_ROW, PartitionRow, SegmentRow, ShardRow};
-use super::settings::scan_once_options;
 use super::{corrupt, unknown};
 use crate::store::{Offset, StoreError};
 

@@ -15,6 +15,7 @@
 mod acknowledger;
 mod checkpoint;
 pub mod clock;
+mod cold;
 mod committer;
 mod context;
 mod create_if_absent;
@@ -54,6 +55,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::RwLock;
 
+pub use self::cold::ColdReads;
 pub use self::journal::{JournalReader, ShardJournal, fuzz_journal_write};
 pub use self::memory::BrokerMemory;
 pub use self::objects::layout::fuzz_object_layout;

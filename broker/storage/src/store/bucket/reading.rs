@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::cold::scan_options;
 use super::keys::{self, SegmentPrefix, ShardKey};
+use super::objects::read::{BatchRow, load_batches};
 use super::partition::BucketSegment;
 use super::partition_handle::BucketPartitionHandle;
 use super::rows::StateRow;
-use super::settings::scan_options;
 use super::{corrupt, rejected, unknown};
 use crate::store::{BatchSlice, ByteSource, Offset, ReadRange, StoreError};
 
@@ -30,7 +31,7 @@ impl BucketPartitionHandle {
     pub(super) async fn read_with_timeout(&self, read: ReadRange) -> Result<BatchSlice, StoreError> {
         let timeout = self.shard.settings.read_timeout;
         match tokio::time::timeout(timeout, self.read_slice(read)).await {
-            Ok(slice) => slice,
+            Ok(slice) => slice.inspect_err(|error| self.shard.cold_reads.warn(self.partition.id, read.from, error)),
             Err(_) => Err(rejected(format_args!("reading timed out after {} s", timeout.as_secs()))),
         }
     }
@@ -71,17 +72,27 @@ impl BucketPartitionHandle {
         let options = scan_options(read.max_bytes.saturating_sub(len));
         let keys = keys::batch_range(range.prefix, self.partition.number, range.from..range.until);
         let mut rows = self.shard.db.scan_with_options(keys, &options).await.map_err(read_error)?;
+        let (mut found, mut outcome) = (Vec::new(), ScanOutcome::Complete);
         while let Some(row) = rows.next().await.map_err(read_error)? {
             let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&row.key) else { continue };
-            let fits = len + row.value.len() <= read.max_bytes || (len == 0 && read.at_least_one);
+            let row = BatchRow::decode(range.prefix, last_offset, row.value)?;
+            let fits = len + row.len() <= read.max_bytes || (len == 0 && read.at_least_one);
             if last_offset >= read.until || !fits {
-                return Ok(ScanOutcome::SliceFull);
+                outcome = ScanOutcome::SliceFull;
+                break;
             }
-            len += row.value.len();
-            slice.pieces.push(ByteSource::Memory(row.value));
+            len += row.len();
+            found.push(row);
+        }
+        let batches = load_batches(&self.shard, &found).await?;
+        if batches.len() < found.len() {
+            outcome = ScanOutcome::SliceFull;
+        }
+        for (last_offset, batch) in batches {
+            slice.pieces.push(ByteSource::Memory(batch));
             slice.next_offset = last_offset + 1;
         }
-        Ok(ScanOutcome::Complete)
+        Ok(outcome)
     }
 
     /// The whole stored state, by the callers' keys.

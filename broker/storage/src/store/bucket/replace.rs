@@ -8,13 +8,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::cold::scan_once_options;
 use super::keys::{self, ShardKey};
 use super::partition::{BucketSegment, MAX_SEGMENT_BYTES};
 use super::partition_handle::BucketPartitionHandle;
 use super::reading::read_error;
 use super::rejected;
 use super::rows::SegmentRow;
-use super::settings::scan_once_options;
 use super::writer::WriteOp;
 use crate::store::header::StoredBatchHeader;
 use crate::store::{Offset, StoreError};
@@ -91,6 +91,7 @@ impl BucketPartitionHandle {
         while let Some(row) = rows.next().await.map_err(read_error)? {
             let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&row.key) else { continue };
             match missing.remove(&last_offset) {
+                // A pointer never equals a batch: the batch moves into SlateDB, and its data object can be deleted.
                 Some(bytes) if *bytes == row.value => {}
                 Some(bytes) => ops.push(WriteOp::Put(row.key, bytes.clone())),
                 None => ops.push(WriteOp::Delete(row.key)),

@@ -5,21 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slatedb::Settings;
-use slatedb::config::{CompactionWorkerOptions, CompactorOptions, ScanOptions, SizeTieredCompactionSchedulerOptions};
-use slatedb::db_cache::DbCache;
-use slatedb::db_cache::moka::{MokaCache, MokaCacheOptions};
+use slatedb::config::{CompactionWorkerOptions, CompactorOptions, SizeTieredCompactionSchedulerOptions};
 
 use super::clock::ClusterClock;
+use super::cold::ColdReads;
 use super::journal::JournalReader;
 use super::memory::BrokerMemory;
 use super::retention::garbage_collector_options;
 use super::stats::WriteStats;
 
-/// Limits of the read-ahead of scans (bytes). By default SlateDB fetches one block per request; a request costs more than the
-/// smaller amount of data does.
-const MAX_READ_AHEAD: usize = 4 << 20;
-const MIN_READ_AHEAD: usize = 256 << 10;
-const MAX_FETCH_TASKS: usize = 4;
 /// L0 files of one segment prefix at which SlateDB stops flushing memtables. [`super::throttle`] slows producers long before.
 const MAX_L0_FILES: usize = 128;
 const MAX_COMPACTION_SOURCES: usize = 16;
@@ -141,28 +135,12 @@ impl BucketSettings {
     }
 }
 
-/// Options of a scan that reads about this number of bytes.
-pub(super) fn scan_options(bytes: usize) -> ScanOptions {
-    let read_ahead = bytes.clamp(MIN_READ_AHEAD, MAX_READ_AHEAD);
-    ScanOptions::default()
-        .with_read_ahead_bytes(read_ahead)
-        .with_max_fetch_tasks(bytes.div_ceil(read_ahead).clamp(1, MAX_FETCH_TASKS))
-        // The same consumer usually reads the rest of the read-ahead next.
-        .with_cache_blocks(true)
-}
-
-/// Options of a scan whose data is not read again soon.
-pub(super) fn scan_once_options() -> ScanOptions {
-    scan_options(MAX_READ_AHEAD * MAX_FETCH_TASKS).with_cache_blocks(false)
-}
-
 /// What all shards of a broker share.
 #[derive(Clone)]
 pub struct ShardEnvironment {
     pub settings: BucketSettings,
     pub clock: Arc<ClusterClock>,
-    /// SlateDB's default is 640 MB for each database.
-    pub cache: Arc<dyn DbCache>,
+    pub cold_reads: Arc<ColdReads>,
     /// Needed for shards whose last owner had journal members.
     pub journal: Option<Arc<dyn JournalReader>>,
     pub memory: Arc<BrokerMemory>,
@@ -172,14 +150,9 @@ pub struct ShardEnvironment {
 impl ShardEnvironment {
     /// Without a journal. `cache_bytes`: size of the cache for data that was read from the bucket.
     pub fn new(settings: BucketSettings, clock: Arc<ClusterClock>, cache_bytes: u64) -> Self {
-        let cache = block_cache(cache_bytes);
-        Self { settings, clock, cache, journal: None, memory: Arc::default(), stats: Arc::default() }
+        let cold_reads = ColdReads::new(cache_bytes);
+        Self { settings, clock, cold_reads, journal: None, memory: Arc::default(), stats: Arc::default() }
     }
-}
-
-/// A cache of this size (bytes) for the blocks of all shards.
-fn block_cache(bytes: u64) -> Arc<dyn DbCache> {
-    Arc::new(MokaCache::new_with_opts(MokaCacheOptions { max_capacity: bytes, ..MokaCacheOptions::default() }))
 }
 
 #[cfg(test)]
@@ -190,15 +163,6 @@ mod tests {
     fn slatedb_accepts_settings() {
         for local in [false, true] {
             BucketSettings::default().slatedb(local).validate().expect("SlateDB accepts them");
-        }
-    }
-
-    #[test]
-    fn scans_read_ahead_by_expected_size() {
-        for (bytes, read_ahead, tasks) in [(1, MIN_READ_AHEAD, 1), (1 << 20, 1 << 20, 1), (64 << 20, MAX_READ_AHEAD, 4)]
-        {
-            let options = scan_options(bytes);
-            assert_eq!((options.read_ahead_bytes, options.max_fetch_tasks), (read_ahead, tasks));
         }
     }
 }

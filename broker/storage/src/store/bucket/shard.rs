@@ -242,7 +242,7 @@ async fn open_database(
     expected_epoch: Option<u64>,
     environment: ShardEnvironment,
 ) -> Result<(Db, Arc<PartitionRegistry>), StoreError> {
-    let ShardEnvironment { settings, clock, cache, .. } = environment;
+    let ShardEnvironment { settings, clock, cold_reads, .. } = environment;
     let path = shard_path(&bucket, number);
     let registry = Arc::new(PartitionRegistry::default());
     let retention = Arc::new(ShardRetention { registry: registry.clone(), clock: clock.clone() });
@@ -254,7 +254,7 @@ async fn open_database(
         .with_settings(settings.slatedb(bucket.local))
         .with_segment_extractor(Arc::new(SegmentPrefixExtractor))
         .with_compactor_builder(compactor)
-        .with_db_cache(cache, u64::from(number))
+        .with_db_cache(cold_reads.cache.clone(), u64::from(number))
         .with_system_clock(clock)
         // All reads are scans, which do not use filters.
         .with_filter_policies(Vec::new())

@@ -9,6 +9,7 @@
 //! 5. A missing or damaged object is an error, never a gap.
 
 pub(super) mod layout;
+pub(super) mod read;
 pub(super) mod select;
 pub(super) mod upload;
 

@@ -1,0 +1,129 @@
+//! Reads the batches that pointers refer to. SlateDB's checksums do not cover them, so each batch is checked here.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use object_store::ObjectStoreExt;
+
+use super::super::context::ShardContext;
+use super::super::keys::SegmentPrefix;
+use super::super::{corrupt, rejected};
+use super::layout::{BatchPointer, ObjectName};
+use crate::store::header::{StoredBatchHeader, crc_matches};
+use crate::store::{Offset, StoreError};
+
+/// Requests of one read at the same time.
+const PARALLEL_REQUESTS: usize = 64;
+
+/// The row of a batch in SlateDB.
+pub(in crate::store::bucket) struct BatchRow {
+    pub last_offset: Offset,
+    value: BatchValue,
+}
+
+enum BatchValue {
+    Inline(Bytes),
+    Pointer { object: ObjectName, range: Range<u64> },
+}
+
+impl BatchRow {
+    pub(in crate::store::bucket) fn decode(
+        prefix: SegmentPrefix,
+        last_offset: Offset,
+        value: Bytes,
+    ) -> Result<Self, StoreError> {
+        if !BatchPointer::is_pointer(&value) {
+            return Ok(Self { last_offset, value: BatchValue::Inline(value) });
+        }
+        let pointer = BatchPointer::decode(&value)
+            .ok_or_else(|| corrupt(format_args!("the pointer to the batch at offset {last_offset} is invalid")))?;
+        let object = ObjectName { prefix, id: pointer.object };
+        Ok(Self { last_offset, value: BatchValue::Pointer { object, range: pointer.range() } })
+    }
+
+    /// Bytes of the batch.
+    pub(in crate::store::bucket) fn len(&self) -> usize {
+        match &self.value {
+            BatchValue::Inline(batch) => batch.len(),
+            BatchValue::Pointer { range, .. } => (range.end - range.start) as usize,
+        }
+    }
+
+    /// Whether one request reads this batch and the next one, or neither needs a request.
+    fn is_followed_by(&self, next: &Self) -> bool {
+        match (&self.value, &next.value) {
+            (BatchValue::Inline(_), BatchValue::Inline(_)) => true,
+            (BatchValue::Pointer { object, range }, BatchValue::Pointer { object: other, range: next }) => {
+                object == other && range.end == next.start
+            }
+            _ => false,
+        }
+    }
+}
+
+/// A batch with its last offset.
+pub(in crate::store::bucket) type LoadedBatch = (Offset, Bytes);
+
+/// The batches of the rows, up to the first one that cannot be read. An error if that is the first row: consumers get all
+/// records before the damage, and none after it.
+pub(in crate::store::bucket) async fn load_batches(
+    shard: &ShardContext,
+    rows: &[BatchRow],
+) -> Result<Vec<LoadedBatch>, StoreError> {
+    let loads: Vec<_> = rows.chunk_by(BatchRow::is_followed_by).map(|run| load_run(shard, run)).collect();
+    let mut runs = stream::iter(loads).buffered(PARALLEL_REQUESTS);
+    let mut batches = Vec::with_capacity(rows.len());
+    while let Some(run) = runs.next().await {
+        for batch in run {
+            match batch {
+                Ok(batch) => batches.push(batch),
+                Err(error) if batches.is_empty() => return Err(error),
+                Err(_) => return Ok(batches),
+            }
+        }
+    }
+    Ok(batches)
+}
+
+async fn load_run(shard: &ShardContext, run: &[BatchRow]) -> Vec<Result<LoadedBatch, StoreError>> {
+    let Some(BatchValue::Pointer { object, range }) = run.first().map(|row| &row.value) else {
+        let inline = |row: &BatchRow| match &row.value {
+            BatchValue::Inline(batch) => Some(Ok((row.last_offset, batch.clone()))),
+            BatchValue::Pointer { .. } => None,
+        };
+        return run.iter().filter_map(inline).collect();
+    };
+    let path = shard.objects.path(*object);
+    let range = range.start..range.start + run.iter().map(|row| row.len() as u64).sum::<u64>();
+    let mut rest = match shard.objects.store.get_range(&path, range).await {
+        Ok(bytes) => bytes,
+        Err(object_store::Error::NotFound { .. }) => {
+            return vec![Err(corrupt(format_args!("data object {path} is missing; {REMEDY}")))];
+        }
+        Err(error) => return vec![Err(rejected(format_args!("reading data object {path} failed: {error}")))],
+    };
+    let check = |row: &BatchRow| {
+        let batch = rest.split_to(row.len().min(rest.len()));
+        match find_damage(row, &batch) {
+            None => Ok((row.last_offset, batch)),
+            Some(damage) => Err(corrupt(format_args!(
+                "data object {path} is damaged: the batch that ends at offset {} {damage}; {REMEDY}",
+                row.last_offset
+            ))),
+        }
+    };
+    run.iter().map(check).collect()
+}
+
+const REMEDY: &str = "restore it from a backup or an earlier version, or move consumers past it";
+
+fn find_damage(row: &BatchRow, batch: &[u8]) -> Option<&'static str> {
+    match StoredBatchHeader::parse(batch) {
+        _ if batch.len() < row.len() => Some("is incomplete"),
+        None => Some("has an invalid header"),
+        Some(header) if header.size != batch.len() as u64 => Some("has the wrong length"),
+        Some(header) if header.last_offset != row.last_offset => Some("has the wrong offset"),
+        Some(_) => (!crc_matches(batch)).then_some("does not match its CRC"),
+    }
+}
