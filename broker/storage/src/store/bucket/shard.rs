@@ -247,7 +247,7 @@ async fn open_database(
     expected_epoch: Option<u64>,
     environment: ShardEnvironment,
 ) -> Result<(Db, Arc<PartitionRegistry>), StoreError> {
-    let ShardEnvironment { settings, clock, cache, merges, .. } = environment;
+    let ShardEnvironment { settings, clock, cold_reads, merges, .. } = environment;
     let path = shard_path(&bucket, number);
     let registry = Arc::new(PartitionRegistry::default());
     let polls = MergePolls::new(clock.clone(), &settings);
@@ -264,7 +264,7 @@ async fn open_database(
         .with_settings(settings.slatedb(bucket.local))
         .with_segment_extractor(Arc::new(SegmentPrefixExtractor))
         .with_compactor_builder(compactor)
-        .with_db_cache(cache, u64::from(number))
+        .with_db_cache(cold_reads.cache.clone(), u64::from(number))
         .with_system_clock(polls)
         // All reads are scans, which do not use filters.
         .with_filter_policies(Vec::new())
