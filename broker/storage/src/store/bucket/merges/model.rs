@@ -83,7 +83,9 @@ fn simulate(class: RetentionClass, days: i64, files_per_step: i64) -> Outcome {
             running.push((now_ms + MERGE_LATENCY_MS + (bytes / MERGE_BYTES_PER_MS) as i64, merge));
         }
     }
-    Outcome { merges: merged as f64 / flushed as f64, ..outcome }
+    outcome.merges = merged as f64 / flushed as f64;
+    println!("{class:?}, {days} days: {outcome:?}, {:.2} bytes written for each", outcome.bytes_written());
+    outcome
 }
 
 fn class(retention_ms: i64) -> RetentionClass {

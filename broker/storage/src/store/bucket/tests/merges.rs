@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use lockgate_bucket::Bucket;
+use object_store::memory::InMemory;
+use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use object_store::{ObjectStore, ObjectStoreExt};
 
 use super::super::database_store::DatabaseStore;
 use super::super::keys::{RetentionClass, SegmentPrefix};
 use super::super::requests::{RequestKind, count_requests};
 use super::super::{BucketSettings, BucketStore, Shard, stored_epoch};
-use super::{environment, in_memory, open, open_with, settings, store_of};
+use super::{bucket_on, environment, in_memory, open, open_with, settings, store_of};
 use crate::store::conformance::{append, batch, new_id, options, read_all, wait_durable};
 use crate::store::{FlushTiming, Offset, PartitionOptions, PartitionStore, Store};
 
@@ -25,7 +27,11 @@ async fn create(store: &BucketStore, options: PartitionOptions) -> Arc<dyn Parti
 
 /// Writes an L0 file with one batch.
 async fn flush_batch(shard: &Shard, handle: &dyn PartitionStore, offset: Offset) -> Vec<u8> {
-    let batch = batch(offset, 1, offset, 2_000);
+    flush_batch_of(shard, handle, offset, 2_000).await
+}
+
+async fn flush_batch_of(shard: &Shard, handle: &dyn PartitionStore, offset: Offset, bytes: usize) -> Vec<u8> {
+    let batch = batch(offset, 1, offset, bytes);
     append(handle, &batch, FlushTiming::Soon).expect("appended");
     wait_durable(handle, offset + 1).await;
     shard.flush_memory().await.expect("flushed");
@@ -80,6 +86,28 @@ async fn shards_merge_on_two_levels_without_waiting_for_polls() {
         wait_until("eight runs become one", async || record_files(&shard).await[0].2.len() == 1).await;
         assert!(record_files(&shard).await[0].2[0] > all.len() as u64);
         assert!(read_all(&*handle, 0, 64, 1 << 20).await == all);
+        store.close().await.expect("closed");
+    };
+    tokio::join!(fill(0), fill(1), fill(2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_merges_of_three_shards_finish_on_a_slow_bucket() {
+    let slow = ThrottleConfig { wait_put_per_call: Duration::from_millis(10), ..ThrottleConfig::default() };
+    let bucket = bucket_on(Arc::new(ThrottledStore::new(InMemory::new(), slow)));
+    let environment = environment(BucketSettings { l0_bytes: 1 << 20, recent_bytes: 0, ..settings() });
+    let fill = async |number| {
+        let shard = Shard::open(&bucket, number, None, environment.clone()).await.expect("opened");
+        let store = store_of(shard.clone());
+        let handle = create(&store, PartitionOptions { compacted: true, ..options(32 << 20) }).await;
+        let mut all = Vec::new();
+        // Together more than one part of a multipart upload.
+        for offset in 0..16 {
+            all.extend(flush_batch_of(&shard, &*handle, offset, 700_000).await);
+        }
+        let is_merged = async || matches!(&record_files(&shard).await[0], (_, 0, runs) if runs.len() == 1);
+        wait_until("the files become one run", is_merged).await;
+        assert!(read_all(&*handle, 0, 16, 16 << 20).await == all);
         store.close().await.expect("closed");
     };
     tokio::join!(fill(0), fill(1), fill(2));
