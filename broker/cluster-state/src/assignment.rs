@@ -1,7 +1,8 @@
 //! The owner of one data shard, as the controller knows it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::balance::PlacementCandidate;
 use super::message::{Epoch, Incarnation, OrderId, ShardId};
 use super::registry::{BrokerRegistration, BrokerRegistry};
 use super::time::{ActiveTime, Moment};
@@ -62,6 +63,8 @@ pub(super) struct Assignment {
     pub(super) moved: Option<ActiveTime>,
     /// Number of consecutive owners that failed to open the shard or lost it.
     failures: u32,
+    /// Brokers that failed to open the shard since it had an owner, or since all had their turn.
+    tried: BTreeSet<Incarnation>,
     held_since: Option<ActiveTime>,
     /// No broker is ordered to open the shard before this time.
     retry_at: ActiveTime,
@@ -78,6 +81,7 @@ impl Assignment {
             free_at,
             moved: None,
             failures: 0,
+            tried: BTreeSet::new(),
             held_since: None,
             retry_at: free_at,
         }
@@ -118,6 +122,17 @@ impl Assignment {
         self.failures <= FAILURES_WITHOUT_PAUSE || at.active_time >= self.retry_at
     }
 
+    /// After repeated failures, each broker gets its turn: perhaps only one reaches the journal members, or has a limit
+    /// for the wait.
+    pub(super) fn narrow_candidates(&mut self, candidates: &mut Vec<PlacementCandidate>) {
+        if candidates.iter().all(|candidate| self.tried.contains(&candidate.incarnation)) {
+            self.tried.clear();
+        }
+        if self.failures > FAILURES_WITHOUT_PAUSE {
+            candidates.retain(|candidate| !self.tried.contains(&candidate.incarnation));
+        }
+    }
+
     /// Ends the time of an owner, which may reset the count of failures.
     fn end_ownership(&mut self, at: &Moment) {
         if self.held_since.take().is_some_and(|since| at.active_time.since(since) >= FAILURE_RESET_MS) {
@@ -153,6 +168,7 @@ impl Assignment {
                 let failed = registry.get(to).is_none_or(|to| to.heartbeat.failed_orders.contains(&(shard, order)));
                 if failed || at.active_time.since(since) >= timing.order_timeout_ms {
                     self.record_failure(at);
+                    self.tried.insert(to);
                     // The failed opening may have raised the epoch.
                     self.epoch = None;
                     self.reading = None;
@@ -195,6 +211,7 @@ impl Assignment {
             self.phase = AssignmentPhase::Held { by, epoch };
             self.end_ownership(at);
             self.held_since = Some(at.active_time);
+            self.tried.clear();
         }
     }
 

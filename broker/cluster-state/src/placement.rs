@@ -24,7 +24,11 @@ impl ControllerState {
             if !assignment.may_be_placed(at) {
                 continue;
             }
-            let Some(to) = balance::choose_broker(&self.candidates(at), avoid) else { continue };
+            let mut candidates = self.candidates(at);
+            if let Some(assignment) = self.assignments.get_mut(&shard) {
+                assignment.narrow_candidates(&mut candidates);
+            }
+            let Some(to) = balance::choose_broker(&candidates, avoid) else { continue };
             let settle_ms = if clean == Some(expected) { 0 } else { self.timing.settle_ms };
             let order = self.next_order();
             if let Some(assignment) = self.assignments.get_mut(&shard) {

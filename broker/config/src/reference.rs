@@ -112,8 +112,10 @@ const CLUSTER: &[Setting] = &[
     ),
     setting(
         "journal_wait_ms",
-        "Time after which journal members that do not respond count as lost (milliseconds). By default a shard waits for \
-         them without a limit.",
+        "Time after which journal members that are neither registered nor answer count as lost, so that their shard is \
+         opened without its newest writes (milliseconds, at least 1000). Needs `accept_journal_loss`. Without it, a shard \
+         waits for `lockgate broker forget`. Set 120000 unless you have a reason. See [Journal \
+         loss](durability.md#journal-loss).",
     ),
     setting(
         "flush_interval_ms",

@@ -303,6 +303,10 @@ fn auto_is_allowed_for_clusters_in_clouds() {
         .expect("all that the cloud's modules write");
     for (more, sentence) in [
         ("url = 'file:///p'", "`cluster.zone` can be \"auto\" only with a cluster in a cloud's bucket"),
+        (
+            "url = 's3://b/p'\njournal_wait_ms = 120",
+            "`cluster.journal_wait_ms` must be at least 1000; leave it out to wait without a limit",
+        ),
         ("url = 'gs://b/p'\nauto_scaling_group = 'g'", "`cluster.auto_scaling_group` needs a cluster on s3://"),
         (
             "url = 's3://b/p'\nbootstrap_servers = ['lb']",

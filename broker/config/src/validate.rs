@@ -170,6 +170,11 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
         "cluster.flush_interval_ms",
         "must be from 1 to 10000; producers wait for it",
     );
+    found.require(
+        cluster.journal_wait_ms.is_none_or(|wait| wait >= 1_000),
+        "cluster.journal_wait_ms",
+        "must be at least 1000; leave it out to wait without a limit",
+    );
     let replay = 1 << 10..=64 << 20;
     found.require(
         replay.contains(&cluster.replay_bytes),

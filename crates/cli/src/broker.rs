@@ -30,9 +30,10 @@ pub enum BrokerCommand {
     },
     /// Declare an unreachable broker lost, along with the writes that were only in its memory
     ///
-    /// Needed only with cluster.acknowledge = "journal", if the owner of a shard and its journal members failed at the
-    /// same time, and no machine with one of their addresses comes back. The log of the broker that waits for them names
-    /// the addresses. Restarted brokers have to be told again.
+    /// Needed only with a journal, if the owner of a shard and its journal members failed at the same time, and
+    /// cluster.journal_wait_ms does not end the wait. lockgate cluster status names the addresses. It applies to the
+    /// processes that had the address before, not to one that runs there or starts later. Restarted brokers have to be
+    /// told again.
     Forget {
         /// Address of the broker for other brokers, as host:port
         #[arg(value_name = "ADDRESS")]

@@ -6,8 +6,8 @@ use crate::{BrokerView, Incarnation, ShardId, View};
 /// With the owner, a write is in the memory of three machines.
 const MEMBERS: usize = 2;
 
-/// Chooses the members of a shard. Working ones stay. New ones are in other zones than the owner and each other, if there
-/// are such brokers.
+/// Chooses the members of a shard. They are in other zones than the owner, if there are such brokers. Apart from that,
+/// working ones stay, and new ones are in other zones than each other if possible.
 ///
 /// `working`: the present members. `excluded`: first the shard's owner, then failed members.
 pub fn choose_members(
@@ -23,10 +23,11 @@ pub fn choose_members(
     let count = candidates.len().max(1);
     candidates.rotate_left(shard as usize % count);
     let owner = view.brokers.values().find(|broker| excluded.first() == Some(&broker.incarnation));
-    let mut zones: Vec<_> = owner.map(|owner| &owner.zone).into_iter().collect();
+    let is_beside_owner = |broker: &BrokerView| owner.is_some_and(|owner| owner.zone == broker.zone);
+    let mut zones = Vec::new();
     let mut chosen = Vec::new();
     while chosen.len() < MEMBERS && !candidates.is_empty() {
-        let cost = |broker: &&BrokerView| (!is_working(broker), zones.contains(&&broker.zone));
+        let cost = |broker: &&BrokerView| (is_beside_owner(broker), !is_working(broker), zones.contains(&&broker.zone));
         let best = (0..candidates.len()).min_by_key(|index| cost(&candidates[*index])).unwrap_or(0);
         let broker = candidates.remove(best);
         zones.push(&broker.zone);
@@ -79,6 +80,14 @@ mod tests {
     }
 
     #[test]
+    fn members_in_the_zone_of_the_owner_are_replaced_when_another_zone_has_a_broker() {
+        assert_eq!(chosen(&view(&["a"; 5]), 0, &[4, 5], &[]), [4, 5]);
+        assert_eq!(chosen(&view(&["a", "a", "a", "a", "b"]), 0, &[3, 4], &[]), [3, 5]);
+        assert_eq!(chosen(&view(&["a", "a", "b", "a", "c"]), 0, &[2, 4], &[]), [3, 5]);
+        assert_eq!(chosen(&view(&["a", "b", "b", "c"]), 0, &[2, 3], &[]), [2, 3], "outside of it they stay");
+    }
+
+    #[test]
     fn shards_have_different_members() {
         let view = view(&["a"; 6]);
         let all: std::collections::BTreeSet<_> = (0..5).flat_map(|shard| chosen(&view, shard, &[], &[])).collect();
@@ -88,7 +97,7 @@ mod tests {
     #[test]
     fn working_members_stay_and_failed_or_draining_ones_are_replaced() {
         let mut view = view(&["a", "a", "b", "a", "c"]);
-        assert_eq!(chosen(&view, 0, &[2, 4], &[]), [2, 4]);
+        assert_eq!(chosen(&view, 0, &[2, 4], &[3, 5]), [2, 4]);
         assert_eq!(chosen(&view, 0, &[2], &[3]), [2, 5]);
         view.brokers.get_mut(&3).expect("there").draining = true;
         assert!(chosen(&view, 0, &[3, 5], &[]).contains(&5));

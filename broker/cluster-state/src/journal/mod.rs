@@ -8,6 +8,7 @@
 //! * [`JournalOwner`] knows which writes are acknowledged.
 //! * [`JournalTails`] are the writes that a broker keeps for others.
 //! * [`TailSearch`] finds the member that a new owner reads from.
+//! * [`JournalWaits`] and [`ForgottenMembers`] end the wait for members that do not answer.
 //! * [`choose_members`] selects the members of a shard.
 //!
 //! Invariants, each of which the simulation checks by violating it:
@@ -21,21 +22,28 @@
 //! * A new owner reads the row after the old owner is fenced. It makes the recovered writes durable, under their old
 //!   numbers, and then removes the row. Only then does it read the headers, write, name members, and serve.
 //! * Members acknowledge only while the owner has a lease, because their answers may have waited for long.
-//! * A member counts as lost only when its address answers with another incarnation, or when an operator says so.
+//! * A member counts as lost only when its address answers with another incarnation, when an operator says so, or
+//!   when it has neither been registered nor answered for the configured time.
 
+mod forgotten;
 mod members;
 mod owner;
 mod recovery;
 mod row;
 mod tails;
+#[cfg(test)]
+mod testing;
+mod waits;
 
 use super::message::{Address, Incarnation};
 
+pub use forgotten::ForgottenMembers;
 pub use members::choose_members;
 pub use owner::JournalOwner;
 pub use recovery::{SearchStep, TailAnswer, TailSearch};
 pub use row::JournalRow;
 pub use tails::{JournalRefusal, JournalTails, JournalWrite};
+pub use waits::{AwaitedMember, JournalWaits, MemberReport, MemberState};
 
 /// Number of a write in a shard's database. Each write has the number after the one before it.
 pub type Sequence = u64;

@@ -1,15 +1,15 @@
 //! The search of a new owner for the writes that the bucket lacks.
 
 use super::{JournalMember, JournalRow, Sequence};
+use crate::Incarnation;
 
 /// The answer of a member that was asked for its writes. It refuses older owners since then.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TailAnswer<W> {
     Writes(Vec<(Sequence, W)>),
-    /// The writes are gone: the member's address answers with another incarnation, or an operator says so.
+    /// The writes are gone: the member's address answers with another incarnation, an operator says so, or the member
+    /// has been silent for too long.
     Lost,
-    /// Nothing is known about the member.
-    Unreachable,
 }
 
 /// What a new owner does next.
@@ -17,13 +17,14 @@ pub enum TailAnswer<W> {
 pub enum SearchStep<W> {
     /// Writes to repeat, in this order and with these numbers. Empty if the bucket has all of them.
     Found(Vec<(Sequence, W)>),
-    Ask(JournalMember),
+    /// Another member may still answer.
+    Waiting,
     /// No member has kept its memory. Acknowledged writes may be lost.
     Lost,
 }
 
-/// Asks the members of a row one after the other, until one answers with its writes: each of them has every acknowledged
-/// write. Members that cannot be reached are asked again.
+/// All members of a row are asked at once, and the first one that answers with its writes ends the search: each of them
+/// has every acknowledged write. Members that cannot be reached are asked again.
 #[derive(Debug)]
 pub struct TailSearch {
     unanswered: Vec<JournalMember>,
@@ -36,19 +37,19 @@ impl TailSearch {
         Self { unanswered: row.members.clone(), last }
     }
 
-    /// The member to ask first. The row must not be empty.
-    pub fn start<W>(&self) -> SearchStep<W> {
-        self.unanswered.first().map_or(SearchStep::Lost, |member| SearchStep::Ask(member.clone()))
+    /// The members to ask.
+    pub fn unanswered(&self) -> &[JournalMember] {
+        &self.unanswered
     }
 
-    /// Takes the answer of the member that was asked last.
-    pub fn answered<W>(&mut self, answer: TailAnswer<W>) -> SearchStep<W> {
+    /// Takes the answer of a member.
+    pub fn answered<W>(&mut self, member: Incarnation, answer: TailAnswer<W>) -> SearchStep<W> {
+        self.unanswered.retain(|unanswered| unanswered.incarnation != member);
         match answer {
-            TailAnswer::Writes(writes) => return SearchStep::Found(self.missing(writes)),
-            TailAnswer::Lost => drop(self.unanswered.remove(0)),
-            TailAnswer::Unreachable => self.unanswered.rotate_left(1),
+            TailAnswer::Writes(writes) => SearchStep::Found(self.missing(writes)),
+            TailAnswer::Lost if self.unanswered.is_empty() => SearchStep::Lost,
+            TailAnswer::Lost => SearchStep::Waiting,
         }
-        self.start()
     }
 
     /// The writes that follow the last one in the bucket without a gap.
@@ -61,34 +62,30 @@ impl TailSearch {
 
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
+    use super::super::testing::member;
     use super::*;
-    use crate::Incarnation;
 
     fn search() -> (TailSearch, [JournalMember; 2]) {
-        let members = [1, 2].map(|number| JournalMember {
-            incarnation: Incarnation(Uuid::from_u128(number)),
-            address: format!("b{number}:9").into(),
-        });
+        let members = [1, 2].map(member);
         (TailSearch::new(&JournalRow { epoch: 5, members: members.to_vec() }, 10), members)
     }
 
     #[test]
     fn unreachable_members_are_asked_again_and_restarted_ones_are_not() {
         let (mut search, [one, two]) = search();
-        assert_eq!(search.start::<()>(), SearchStep::Ask(one.clone()));
-        assert_eq!(search.answered::<()>(TailAnswer::Unreachable), SearchStep::Ask(two));
-        assert_eq!(search.answered::<()>(TailAnswer::Lost), SearchStep::Ask(one.clone()));
-        assert_eq!(search.answered::<()>(TailAnswer::Unreachable), SearchStep::Ask(one));
-        assert_eq!(search.answered::<()>(TailAnswer::Lost), SearchStep::Lost);
+        assert_eq!(search.unanswered(), [one.clone(), two.clone()]);
+        for _ in 0..2 {
+            assert_eq!(search.answered::<()>(two.incarnation, TailAnswer::Lost), SearchStep::Waiting);
+            assert_eq!(search.unanswered(), std::slice::from_ref(&one));
+        }
+        assert_eq!(search.answered::<()>(one.incarnation, TailAnswer::Lost), SearchStep::Lost);
     }
 
     #[test]
     fn only_writes_that_follow_the_bucket_are_repeated() {
         let found = |writes: &[Sequence]| {
             let writes = writes.iter().map(|sequence| (*sequence, ())).collect();
-            match search().0.answered(TailAnswer::Writes(writes)) {
+            match search().0.answered(member(1).incarnation, TailAnswer::Writes(writes)) {
                 SearchStep::Found(writes) => writes.into_iter().map(|(sequence, ())| sequence).collect::<Vec<_>>(),
                 other => panic!("{other:?}"),
             }

@@ -77,6 +77,11 @@ impl<W: JournalWrite> JournalTails<W> {
         self.bytes
     }
 
+    /// Whether writes of a shard are kept.
+    pub fn has_writes(&self, shard: ShardId) -> bool {
+        self.shards.get(&shard).is_some_and(|tail| !tail.writes.is_empty())
+    }
+
     /// Starts to keep the writes of an owner after its row `joined`, instead of any earlier ones of the shard.
     pub fn join(&mut self, shard: ShardId, epoch: Epoch, joined: Sequence) -> Result<(), JournalRefusal> {
         let tail = self.known(shard, epoch)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::super::journal::{JournalOwner, JournalRow, JournalTails, Sequence};
+use super::super::journal::{JournalOwner, JournalRow, JournalTails, JournalWaits, Sequence};
 use super::super::{
     Address, BrokerFeatures, BrokerId, ClockReading, ClusterNode, ClusterTiming, Epoch, Feature, FeatureSet, Identity,
     Incarnation, Message, MonotonicTime, ShardId,
@@ -131,6 +131,9 @@ pub(super) struct Host {
     pub(super) refused: Option<Arc<str>>,
     /// The writes that this broker keeps as a journal member.
     pub(super) tails: JournalTails<WriteOp>,
+    /// `cluster.journal_wait_ms`.
+    pub(super) journal_wait_ms: Option<u64>,
+    pub(super) journal_waits: JournalWaits,
     pub(super) takeovers: BTreeMap<ShardId, Takeover>,
     /// With a mutation: the members rows before the old owner was fenced.
     pub(super) early_rows: BTreeMap<ShardId, Option<JournalRow>>,
@@ -162,6 +165,8 @@ impl Host {
             opening: BTreeMap::new(),
             refused: None,
             tails: JournalTails::new(usize::MAX),
+            journal_wait_ms: None,
+            journal_waits: JournalWaits::default(),
             takeovers: BTreeMap::new(),
             early_rows: BTreeMap::new(),
         }
@@ -219,6 +224,7 @@ impl Host {
         self.inbox.clear();
         self.opening.clear();
         self.takeovers.clear();
+        self.journal_waits = JournalWaits::default();
         self.tails = JournalTails::new(usize::MAX);
         self.applied = 0;
         self.resume_clock(0);

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use rand::Rng as _;
 
 use super::super::journal::{
-    JournalMember, JournalRefusal, JournalRow, SearchStep, Sequence, TailAnswer, TailSearch, choose_members,
+    JournalMember, JournalRefusal, JournalRow, MemberReport, MemberState, SearchStep, Sequence, TailAnswer, TailSearch,
+    choose_members,
 };
 use super::super::{Epoch, Event, Incarnation, ShardId};
 use super::bucket::WriteOp;
@@ -61,7 +62,12 @@ enum JournalMessage {
     },
     Tail {
         request: u64,
+        member: Incarnation,
         answer: TailAnswer<WriteOp>,
+    },
+    /// The time for the members' answers is over.
+    Unanswered {
+        request: u64,
     },
     /// A newer owner is known, so the opening fails.
     Deposed {
@@ -82,7 +88,7 @@ pub(super) struct Takeover {
     epoch: Epoch,
     row: JournalRow,
     search: TailSearch,
-    /// Number of the last question. Answers to earlier ones do not count.
+    /// Number of the last round of questions. Answers to earlier ones do not count.
     request: u64,
     began: u64,
     last: Sequence,
@@ -217,6 +223,7 @@ impl SimulatedCluster {
             return;
         }
         let Some(view) = self.hosts[index].node.as_ref().map(|node| node.view().clone()) else { return };
+        self.hosts[index].journal_waits.observe(&view);
         view.shards.iter().for_each(|(shard, owned)| self.hosts[index].tails.forget_before(*shard, owned.epoch));
     }
 
@@ -261,12 +268,16 @@ impl SimulatedCluster {
                 return;
             }
             JournalMessage::Read { request, .. } if restarted => {
-                JournalMessage::Tail { request, answer: TailAnswer::Lost }
+                JournalMessage::Tail { request, member, answer: TailAnswer::Lost }
             }
-            JournalMessage::Read { request, owner, after } => {
-                self.read_tail(index, shard, epoch, request, owner, after)
+            JournalMessage::Read { request, owner, after } => match self.read_tail(index, shard, epoch, owner, after) {
+                Some(answer) => JournalMessage::Tail { request, member, answer },
+                None => JournalMessage::Deposed { request },
+            },
+            JournalMessage::Tail { request, member, answer } => {
+                return self.tail_answered(index, shard, request, member, answer);
             }
-            JournalMessage::Tail { request, answer } => return self.tail_answered(index, shard, request, answer),
+            JournalMessage::Unanswered { request } => return self.members_silent(index, shard, request),
             JournalMessage::Deposed { request } => {
                 if self.hosts[index].takeovers.get(&shard).is_some_and(|takeover| takeover.request == request) {
                     self.takeover_failed(index, shard);
@@ -294,21 +305,20 @@ impl SimulatedCluster {
         }
     }
 
+    /// `None` if a newer owner is known.
     fn read_tail(
         &mut self,
         index: usize,
         shard: ShardId,
         epoch: Epoch,
-        request: u64,
         owner: Epoch,
         after: Sequence,
-    ) -> JournalMessage {
+    ) -> Option<TailAnswer<WriteOp>> {
         let tails = &mut self.hosts[index].tails;
         if self.mutation != Some(Mutation::NotSealed) && tails.seal(shard, epoch).is_err() {
-            return JournalMessage::Deposed { request };
+            return None;
         }
-        let answer = tails.read(shard, owner, after).map_or(TailAnswer::Lost, TailAnswer::Writes);
-        JournalMessage::Tail { request, answer }
+        Some(tails.read(shard, owner, after).map_or(TailAnswer::Lost, TailAnswer::Writes))
     }
 
     pub(super) fn is_taking_over(&self, index: usize, shard: ShardId, epoch: Epoch) -> bool {
@@ -333,11 +343,10 @@ impl SimulatedCluster {
             return self.opened(index, shard, OpenShard::new(epoch, last, end));
         };
         let search = TailSearch::new(&row, last);
-        let step = search.start();
         let (request, began) = (self.next_request(), self.time);
         let takeover = Takeover { epoch, row, search, request, began, last, end, unwritten: Vec::new() };
         self.hosts[index].takeovers.insert(shard, takeover);
-        self.follow_search(index, shard, step);
+        self.ask_members(index, shard);
     }
 
     fn next_request(&mut self) -> u64 {
@@ -345,7 +354,7 @@ impl SimulatedCluster {
         self.records
     }
 
-    fn follow_search(&mut self, index: usize, shard: ShardId, step: SearchStep<WriteOp>) {
+    fn ask_members(&mut self, index: usize, shard: ShardId) {
         let request = self.next_request();
         let time = self.time;
         let Some(takeover) = self.hosts[index].takeovers.get_mut(&shard) else { return };
@@ -354,38 +363,55 @@ impl SimulatedCluster {
         }
         takeover.request = request;
         let (epoch, owner, after) = (takeover.epoch, takeover.row.epoch, takeover.last);
-        match step {
-            SearchStep::Ask(member) => {
-                self.send_to_member(index, &member, shard, epoch, JournalMessage::Read { request, owner, after });
-                let answer = match self.mutation {
-                    Some(Mutation::UnreachableIsLost) => TailAnswer::Lost,
-                    _ => TailAnswer::Unreachable,
-                };
-                let message = JournalMessage::Tail { request, answer };
-                let input = HostInput::Journal(JournalInput { from: index, to: None, shard, epoch, message });
-                self.push(READ_TIMEOUT_MS, ScheduledEvent::HostInput { host: index, input });
+        let members = takeover.search.unanswered().to_vec();
+        for member in members {
+            self.send_to_member(index, &member, shard, epoch, JournalMessage::Read { request, owner, after });
+        }
+        let message = JournalMessage::Unanswered { request };
+        let input = HostInput::Journal(JournalInput { from: index, to: None, shard, epoch, message });
+        self.push(READ_TIMEOUT_MS, ScheduledEvent::HostInput { host: index, input });
+    }
+
+    fn current_takeover(&mut self, index: usize, shard: ShardId, request: u64) -> Option<&mut Takeover> {
+        self.hosts[index].takeovers.get_mut(&shard).filter(|takeover| takeover.request == request)
+    }
+
+    fn members_silent(&mut self, index: usize, shard: ShardId, request: u64) {
+        let Some(takeover) = self.current_takeover(index, shard, request) else { return };
+        let (owner, members) = (takeover.row.epoch, takeover.search.unanswered().to_vec());
+        for member in members {
+            let (incarnation, limit_ms) = (member.incarnation, self.hosts[index].journal_wait_ms);
+            let report = MemberReport { shard, owner, member, state: MemberState::Silent, limit_ms };
+            if self.is_overdue(index, report) || self.mutation == Some(Mutation::UnreachableIsLost) {
+                self.tail_answered(index, shard, request, incarnation, TailAnswer::Lost);
             }
-            SearchStep::Found(writes) => self.recover(index, shard, writes),
-            SearchStep::Lost => {
-                let members = takeover.row.members.clone();
-                let kept = |member: &JournalMember| {
-                    self.hosts.iter().any(|host| host.node.is_some() && host.incarnation() == member.incarnation)
-                };
-                if members.iter().any(kept) {
-                    self.check(Err(format!("shard {shard} was given up although a member has its writes")));
-                }
-                self.checker.lost(shard);
-                self.recover(index, shard, Vec::new());
-            }
+        }
+        if self.current_takeover(index, shard, request).is_some() {
+            self.ask_members(index, shard);
         }
     }
 
-    fn tail_answered(&mut self, index: usize, shard: ShardId, request: u64, answer: TailAnswer<WriteOp>) {
-        let Some(takeover) = self.hosts[index].takeovers.get_mut(&shard) else { return };
-        if takeover.request == request {
-            let step = takeover.search.answered(answer);
-            self.follow_search(index, shard, step);
+    fn tail_answered(
+        &mut self,
+        index: usize,
+        shard: ShardId,
+        request: u64,
+        member: Incarnation,
+        answer: TailAnswer<WriteOp>,
+    ) {
+        let unused_request = self.next_request();
+        let Some(takeover) = self.current_takeover(index, shard, request) else { return };
+        let writes = match takeover.search.answered(member, answer) {
+            SearchStep::Waiting => return,
+            SearchStep::Found(writes) => Some(writes),
+            SearchStep::Lost => None,
+        };
+        takeover.request = unused_request;
+        if writes.is_none() {
+            let members = takeover.row.members.clone();
+            self.journal_lost(shard, &members);
         }
+        self.recover(index, shard, writes.unwrap_or_default());
     }
 
     /// Writes what the bucket lacks, and at last removes the members.

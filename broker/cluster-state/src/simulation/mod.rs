@@ -9,6 +9,7 @@ mod faults;
 mod health;
 mod host;
 mod journal;
+mod journal_loss;
 mod mutation;
 mod network;
 mod newcomer;

@@ -4,10 +4,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use lockgate_auth::quota::{QuotaShare, QuotaUsage};
+use lockgate_cluster_state::journal::{AwaitedMember, MemberReport};
 use lockgate_cluster_state::{Address, Incarnation};
 use lockgate_service::RelayedRequest;
 use lockgate_service::schemas::{SchemaLogRequest, SchemaLogResponse};
 use lockgate_storage::store::{Offset, PartitionId};
+use tonic::{Code, Response, Status};
 
 use super::PeerError;
 use super::connection::PeerConnection;
@@ -31,14 +33,49 @@ impl PeerMesh {
         Ok(if refusal.is_empty() { Ok(()) } else { Err(refusal) })
     }
 
-    /// Tells another broker that the one at `lost` is lost.
-    pub async fn forget_broker(&self, to: &Address, lost: &Address) -> Result<(), PeerError> {
+    /// Tells another broker that the processes at `lost` are lost, except the `running` one.
+    pub async fn forget_broker(
+        &self,
+        to: &Address,
+        lost: &Address,
+        running: Option<Incarnation>,
+    ) -> Result<(), PeerError> {
+        let request = proto::ForgetMembersRequest {
+            version: JOURNAL_PROTOCOL,
+            address: lost.to_string(),
+            running: running.map(|running| Bytes::copy_from_slice(running.0.as_bytes())),
+        };
+        let ask = |mut client: ClusterClient<PeerConnection>| {
+            let request = request.clone();
+            async move { if_implemented(client.forget_members(request).await) }
+        };
+        // An earlier release would count the running process as lost, too.
+        if self.ask(to, ask).await?.is_some() || running.is_some() {
+            return Ok(());
+        }
         let request = proto::ForgetBrokerRequest { version: JOURNAL_PROTOCOL, address: lost.to_string() };
         let ask = |mut client: ClusterClient<PeerConnection>| {
             let request = request.clone();
             async move { client.forget_broker(request).await }
         };
         self.ask(to, ask).await.map(drop)
+    }
+
+    /// Reports on a journal member, and returns for how long it is waited for. Without a report, returns all members that
+    /// are. `None` if the broker is of a release without this request.
+    pub async fn await_members(
+        &self,
+        to: &Address,
+        report: Option<&MemberReport>,
+    ) -> Result<Option<Vec<AwaitedMember>>, PeerError> {
+        let request = proto::AwaitMembersRequest { version: JOURNAL_PROTOCOL, report: report.map(WireFormat::encode) };
+        let ask = |mut client: ClusterClient<PeerConnection>| {
+            let request = request.clone();
+            async move { if_implemented(client.await_members(request).await) }
+        };
+        let Some(response) = self.ask(to, ask).await? else { return Ok(None) };
+        let members: Result<_, _> = response.members.into_iter().map(AwaitedMember::decode).collect();
+        members.map(Some).map_err(|error| PeerError::Broken { address: to.clone(), reason: error.to_string() })
     }
 
     /// Reports this broker's usage of quotas to the controller, and returns its parts.
@@ -95,5 +132,13 @@ impl PeerMesh {
             async move { client.high_watermarks(request).await }
         };
         Ok(wire::watermarks(&partitions, self.ask(to, ask).await?))
+    }
+}
+
+/// `None` if the other broker does not know the request.
+fn if_implemented<T>(answer: Result<Response<T>, Status>) -> Result<Response<Option<T>>, Status> {
+    match answer {
+        Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
+        answer => answer.map(|response| response.map(Some)),
     }
 }

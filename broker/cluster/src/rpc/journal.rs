@@ -1,6 +1,9 @@
 //! Journals between brokers: owners stream their writes to members, and a new owner reads them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
@@ -10,17 +13,41 @@ use lockgate_cluster_state::{Epoch, Incarnation, ShardId, View};
 use lockgate_common::limits;
 use parking_lot::Mutex;
 use thiserror::Error;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::{Code, Status, Streaming};
 
 use super::PeerError;
 use super::mesh::{PeerMesh, failed, late};
 use super::wire::{self, JOURNAL_PROTOCOL, JournalMembership, WireFormat, proto};
 
+/// An owner that still has its shard this long after it has stopped sending to a member has made the member's writes
+/// durable: it would have lost the shard otherwise. Also longer than a view with a lease can show a failed owner.
+const OWNER_FLUSH_TIME: Duration = Duration::from_secs(12);
+
 /// The writes that this broker keeps as a journal member, for the owners of other shards.
 pub struct JournalKeeper {
     own: Incarnation,
     tails: Mutex<JournalTails<Bytes>>,
+    /// The newest membership in each shard, and when its stream has ended.
+    memberships: Mutex<BTreeMap<ShardId, (JournalMembership, Option<Instant>)>>,
+    /// The broker is about to stop.
+    closed: AtomicBool,
+}
+
+/// The stream of writes from an owner. Its end is noted when it is dropped.
+struct OwnerStream {
+    keeper: Arc<JournalKeeper>,
+    membership: JournalMembership,
+}
+
+impl Drop for OwnerStream {
+    fn drop(&mut self) {
+        let mut memberships = self.keeper.memberships.lock();
+        if let Some((_, ended)) = memberships.get_mut(&self.membership.shard).filter(|known| known.0 == self.membership)
+        {
+            *ended = Some(Instant::now());
+        }
+    }
 }
 
 /// Writes of an owner, and the last write that the bucket has.
@@ -51,17 +78,44 @@ pub enum TailError {
     Lost,
     #[error(transparent)]
     Unreachable(PeerError),
+    /// A broker has accepted the connection.
+    #[error(transparent)]
+    Interrupted(PeerError),
 }
 
 impl JournalKeeper {
     /// `own`: this process.
     pub fn new(own: Incarnation) -> Arc<Self> {
-        Arc::new(Self { own, tails: Mutex::new(JournalTails::new(limits::JOURNAL_BYTES)) })
+        Arc::new(Self {
+            own,
+            tails: Mutex::new(JournalTails::new(limits::JOURNAL_BYTES)),
+            memberships: Mutex::default(),
+            closed: AtomicBool::new(false),
+        })
     }
 
     /// Memory of the kept writes (bytes).
     pub fn bytes(&self) -> usize {
         self.tails.lock().bytes()
+    }
+
+    /// Keeps no further writes, so that the bucket has to acknowledge them.
+    pub fn close(&self) {
+        self.closed.store(true, Ordering::Release);
+    }
+
+    /// The shards of which this broker keeps writes that the bucket may lack. `view`: only if it is current.
+    ///
+    /// A member that has failed, or whose owner is of an earlier release, does not learn that the bucket has its last writes.
+    pub fn needed_by(&self, view: Option<&View>, now: Instant) -> Vec<ShardId> {
+        let mut memberships = self.memberships.lock();
+        memberships.retain(|shard, (membership, ended)| {
+            let served = view.and_then(|view| view.shards.get(shard));
+            let has_same_owner = served.is_some_and(|served| served.epoch == membership.epoch);
+            !(has_same_owner && ended.is_some_and(|ended| now >= ended + OWNER_FLUSH_TIME))
+        });
+        let tails = self.tails.lock();
+        memberships.keys().copied().filter(|shard| tails.has_writes(*shard)).collect()
     }
 
     /// Forgets the writes of owners that others have replaced.
@@ -81,11 +135,15 @@ impl JournalKeeper {
         })
     }
 
-    fn join(&self, membership: &JournalMembership) -> Result<(), Status> {
+    fn join(self: Arc<Self>, membership: JournalMembership) -> Result<OwnerStream, Status> {
         if membership.member != self.own {
             return Err(Status::not_found("the broker was restarted"));
         }
-        self.tails.lock().join(membership.shard, membership.epoch, membership.joined).map_err(refusal)
+        let mut memberships = self.memberships.lock();
+        self.tails.lock().join(membership.shard, membership.epoch, membership.joined).map_err(refusal)?;
+        memberships.insert(membership.shard, (membership, None));
+        drop(memberships);
+        Ok(OwnerStream { keeper: self, membership })
     }
 
     /// Keeps writes, and returns the last one that is kept.
@@ -93,6 +151,9 @@ impl JournalKeeper {
         let JournalMembership { shard, epoch, joined, .. } = *membership;
         let mut tails = self.tails.lock();
         let mut held = tails.trim(shard, epoch, joined, request.durable).map_err(refusal)?;
+        if self.closed.load(Ordering::Acquire) {
+            return Ok(held);
+        }
         for proto::JournalWrite { sequence, write } in request.writes {
             held = tails.append(shard, epoch, joined, request.durable, (sequence, write)).map_err(refusal)?;
         }
@@ -108,11 +169,10 @@ impl JournalKeeper {
         let first = first.ok_or_else(|| Status::invalid_argument("the first request has no membership"))?;
         wire::check_version(first.version)?;
         let membership = JournalMembership::decode(first).map_err(wire::refusal)?;
-        self.join(&membership)?;
-        let answers = stream::try_unfold((self, requests), move |(keeper, mut requests)| async move {
+        let answers = stream::try_unfold((self.join(membership)?, requests), |(owner, mut requests)| async move {
             let Some(request) = requests.message().await? else { return Ok(None) };
-            let held = keeper.keep(&membership, request)?;
-            Ok(Some((proto::KeepWritesResponse { held }, (keeper, requests))))
+            let held = owner.keeper.keep(&owner.membership, request)?;
+            Ok(Some((proto::KeepWritesResponse { held }, (owner, requests))))
         });
         Ok(answers.boxed())
     }
@@ -179,29 +239,29 @@ impl PeerMesh {
         let TailRequest { shard, epoch, owner, after } = request;
         let incarnation = Bytes::copy_from_slice(from.incarnation.0.as_bytes());
         let request = proto::ReadWritesRequest { version: JOURNAL_PROTOCOL, incarnation, shard, epoch, owner, after };
-        let unreachable = |status: &Status| match status.code() {
+        let tail_error = |status: &Status| match status.code() {
             Code::Aborted => TailError::NewerOwner,
             Code::NotFound => TailError::Lost,
-            _ => TailError::Unreachable(failed(&from.address, status)),
+            _ => TailError::Interrupted(failed(&from.address, status)),
         };
         let ask = |mut client: wire::proto::cluster_client::ClusterClient<_>| {
             let request = request.clone();
             async move { client.read_writes(request).await }
         };
+        let connection = self.connect(&from.address).await.map_err(|error| match error {
+            // Another process has the address, or this is a copy of the bucket that the member works for.
+            PeerError::OtherBucket { .. } => TailError::Lost,
+            error => TailError::Unreachable(error),
+        })?;
         let read = async {
-            let connection = self.connect(&from.address).await.map_err(|error| match error {
-                // Another process has the address, or this is a copy of the bucket that the member works for.
-                PeerError::OtherBucket { .. } => TailError::Lost,
-                error => TailError::Unreachable(error),
-            })?;
-            let response = ask(connection.client()).await.map_err(|status| unreachable(&status))?;
+            let response = ask(connection.client()).await.map_err(|status| tail_error(&status))?;
             let writes = response.into_inner().map_ok(|part| part.write.unwrap_or_default());
             let writes = writes.map_ok(|write| (write.sequence, write.write));
-            writes.try_collect().await.map_err(|status| unreachable(&status))
+            writes.try_collect().await.map_err(|status| tail_error(&status))
         };
         match timeout(self.timeouts().ask, read).await {
             Ok(read) => read,
-            Err(_) => Err(TailError::Unreachable(PeerError::Broken {
+            Err(_) => Err(TailError::Interrupted(PeerError::Broken {
                 reason: late(&from.address),
                 address: from.address.clone(),
             })),

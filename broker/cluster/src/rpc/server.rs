@@ -19,6 +19,7 @@ use kafka_protocol::ResponseError;
 use lockgate_auth::quota::{QuotaShare, QuotaUsage};
 use lockgate_catalog::CatalogError;
 use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
+use lockgate_cluster_state::journal::{AwaitedMember, MemberReport};
 use lockgate_cluster_state::{Address, Incarnation, Message};
 use lockgate_common::limits;
 use lockgate_coordinator::txn::{
@@ -94,8 +95,10 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     fn readable(&self, partition: PartitionId) -> Option<Range<Offset>>;
     /// The writes that this broker keeps for the owners of shards.
     fn journal_keeper(&self) -> Arc<JournalKeeper>;
-    /// The broker at this address is lost, with the writes that only its memory had. Must not block.
-    fn forget_broker(&self, address: Address);
+    /// The processes at this address except the running one are lost, with the writes in their memory. Must not block.
+    fn forget_broker(&self, address: Address, running: Option<Incarnation>);
+    /// Takes a report and returns its journal member, or else all that shards wait for. Must not block.
+    fn await_members(&self, report: Option<MemberReport>) -> Vec<AwaitedMember>;
 }
 
 /// Serves other brokers until `stop`.
@@ -407,8 +410,31 @@ impl Cluster for PeerService {
     ) -> Result<Response<proto::ForgetBrokerResponse>, Status> {
         let proto::ForgetBrokerRequest { version, address } = request.into_inner();
         wire::check_version(version)?;
-        self.handler.forget_broker(wire::address("address", address).map_err(wire::refusal)?);
+        self.handler.forget_broker(wire::address("address", address).map_err(wire::refusal)?, None);
         Ok(Response::new(proto::ForgetBrokerResponse {}))
+    }
+
+    async fn forget_members(
+        &self,
+        request: Request<proto::ForgetMembersRequest>,
+    ) -> Result<Response<proto::ForgetBrokerResponse>, Status> {
+        let proto::ForgetMembersRequest { version, address, running } = request.into_inner();
+        wire::check_version(version)?;
+        let address = wire::address("address", address).map_err(wire::refusal)?;
+        let running = running.map(|running| wire::incarnation("running", &running)).transpose();
+        self.handler.forget_broker(address, running.map_err(wire::refusal)?);
+        Ok(Response::new(proto::ForgetBrokerResponse {}))
+    }
+
+    async fn await_members(
+        &self,
+        request: Request<proto::AwaitMembersRequest>,
+    ) -> Result<Response<proto::AwaitMembersResponse>, Status> {
+        let proto::AwaitMembersRequest { version, report } = request.into_inner();
+        wire::check_version(version)?;
+        let report = report.map(MemberReport::decode).transpose().map_err(wire::refusal)?;
+        let members = self.handler.await_members(report).iter().map(WireFormat::encode).collect();
+        Ok(Response::new(proto::AwaitMembersResponse { members }))
     }
 }
 

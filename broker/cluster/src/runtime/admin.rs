@@ -86,14 +86,23 @@ impl ClusterAdmin {
     async fn declare_lost(&self, address: Address) -> Result<(), ControlError> {
         let view = self.handle.status().borrow().view.clone();
         let refused = |reason| ControlError { code: ResponseError::PolicyViolation, reason };
-        if view.brokers.values().any(|broker| broker.address == address) {
-            return Err(refused(format!("the broker at {address} is registered, so it is not lost")));
+        let running = view.brokers.values().find(|broker| broker.address == address).map(|broker| broker.incarnation);
+        if let Some(running) = running {
+            let awaited =
+                self.journal_reader.waits.ask(None).await.map_err(|error| no_controller(error.to_string()))?;
+            let mut members = awaited.iter().map(|awaited| &awaited.report.member);
+            if !members.any(|member| member.address == address && member.incarnation != running) {
+                return Err(refused(format!(
+                    "the broker at {address} is registered, so it is not lost, and no shard waits for an earlier process at \
+                     this address; see `lockgate cluster status`"
+                )));
+            }
         }
         let own = self.handle.status().borrow().id;
         for (id, broker) in &view.brokers {
             if Some(*id) == own {
-                self.journal_reader.forget_broker(address.clone());
-            } else if let Err(error) = self.mesh.forget_broker(&broker.address, &address).await {
+                self.journal_reader.waits.forget(address.clone(), running);
+            } else if let Err(error) = self.mesh.forget_broker(&broker.address, &address, running).await {
                 let reason = format!("not all brokers were notified, repeat the command: {error}");
                 return Err(ControlError { code: ResponseError::RequestTimedOut, reason });
             }

@@ -96,12 +96,8 @@ impl ClusterBootstrap {
         let disconnect = CancellationToken::new();
         let mesh = Arc::new(PeerMesh::new(self.address.clone(), self.tls.clone(), disconnect.clone()));
         let journal_keeper = JournalKeeper::new(self.incarnation);
-        let journal_reader = PeerJournalReader::new(
-            mesh.clone(),
-            journal_keeper.clone(),
-            self.incarnation,
-            config.cluster.accept_journal_loss,
-        );
+        let journal_reader =
+            PeerJournalReader::new(mesh.clone(), journal_keeper.clone(), self.incarnation, &config.cluster);
         let driver_config = DriverConfig {
             identity: self.identity(config, &advertised),
             timing: timing(),
@@ -114,6 +110,7 @@ impl ClusterBootstrap {
         };
         let (handle, notices, driver) = driver::start(driver_config, stop);
         let driver = tokio::spawn(driver);
+        tokio::spawn(journal_reader.waits.clone().follow(handle.status(), disconnect.clone()));
         let catalog =
             Catalog::for_cluster(Arc::new(ControllerProposals { handle: handle.clone(), mesh: mesh.clone() }));
         let store = bucket_store(catalog.clone());

@@ -1,33 +1,40 @@
 //! The recovery of journals: a new owner reads the writes that the bucket lacks from a member.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use lockgate_cluster_state::journal::{JournalMember, JournalRow, SearchStep, Sequence, TailAnswer, TailSearch};
-use lockgate_cluster_state::{Address, Epoch, Incarnation, ShardId};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use lockgate_cluster_state::journal::{
+    AwaitedMember, JournalMember, JournalRow, MemberReport, MemberState, SearchStep, Sequence, TailAnswer, TailSearch,
+};
+use lockgate_cluster_state::{Epoch, Incarnation, ShardId};
+use lockgate_config::ClusterSettings;
 use lockgate_storage::store::StoreError;
 use lockgate_storage::store::bucket::JournalReader;
-use parking_lot::Mutex;
+use tokio::time::Instant;
 
-use crate::rpc::{JournalKeeper, PeerError, PeerMesh, TailError, TailRequest};
+use super::journal_waits::MemberWaits;
+use crate::rpc::{JournalKeeper, PeerMesh, TailError, TailRequest};
 
 /// Pause after a member could not be reached.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Interval of the log message about a member that a shard waits for.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reads from other brokers, or from this one if it was a member.
 pub(super) struct PeerJournalReader {
-    pub(super) mesh: Arc<PeerMesh>,
-    pub(super) keeper: Arc<JournalKeeper>,
-    pub(super) own: Incarnation,
+    mesh: Arc<PeerMesh>,
+    keeper: Arc<JournalKeeper>,
+    own: Incarnation,
     /// Whether restarted members count as lost before an operator has said so.
-    pub(super) accepts_loss: bool,
-    /// Addresses of brokers that an operator has declared lost.
-    pub(super) forgotten: Mutex<HashSet<Address>>,
+    accepts_loss: bool,
+    /// Silent members count as lost after this time (ms).
+    limit_ms: Option<u64>,
+    pub(super) waits: Arc<MemberWaits>,
     /// Shards whose owner and journal members had all failed.
     pub(super) lost: AtomicU64,
 }
@@ -60,18 +67,15 @@ impl PeerJournalReader {
         mesh: Arc<PeerMesh>,
         keeper: Arc<JournalKeeper>,
         own: Incarnation,
-        accepts_loss: bool,
+        settings: &ClusterSettings,
     ) -> Arc<Self> {
-        Arc::new(Self { mesh, keeper, own, accepts_loss, forgotten: Mutex::default(), lost: AtomicU64::new(0) })
+        let accepts_loss = settings.accept_journal_loss;
+        let limit_ms = settings.journal_wait_ms.filter(|_| accepts_loss);
+        let waits = MemberWaits::new(mesh.clone(), own);
+        Arc::new(Self { mesh, keeper, own, accepts_loss, limit_ms, waits, lost: AtomicU64::new(0) })
     }
 
-    /// From now on, the writes that only the broker at this address has count as lost.
-    pub(super) fn forget_broker(&self, address: Address) {
-        tracing::warn!(%address, "broker declared lost by an administrator");
-        self.forgotten.lock().insert(address);
-    }
-
-    /// Repeats the question to unreachable members for as long as the caller waits.
+    /// Asks all members at once, for as long as the caller waits.
     async fn search(
         &self,
         shard: ShardId,
@@ -80,52 +84,97 @@ impl PeerJournalReader {
         after: Sequence,
     ) -> Result<Vec<(Sequence, Bytes)>, StoreError> {
         let mut search = TailSearch::new(row, after);
-        let mut step = search.start();
         let request = TailRequest { shard, epoch, owner: row.epoch, after };
-        loop {
-            let member = match step {
-                SearchStep::Found(writes) => return Ok(writes),
-                SearchStep::Lost => {
-                    self.lost.fetch_add(1, Ordering::Relaxed);
-                    tracing::error!(
-                        shard,
-                        epoch,
-                        "journal lost: the owner and all members have failed, acknowledged records may be missing"
-                    );
-                    return Ok(Vec::new());
-                }
-                SearchStep::Ask(member) => member,
-            };
-            let answer = match self.ask(&member, request).await {
-                Ok(writes) => TailAnswer::Writes(writes),
-                Err(TailError::NewerOwner) => {
-                    return Err(StoreError::NotOwner(format!("shard {shard} was opened by another broker").into()));
-                }
-                Err(TailError::Lost) => TailAnswer::Lost,
-                Err(TailError::Unreachable(error)) => {
-                    tracing::warn!(shard, epoch, %error, "journal member not reached, retrying");
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                    TailAnswer::Unreachable
-                }
-            };
-            step = search.answered(answer);
+        let mut answers = FuturesUnordered::new();
+        for member in search.unanswered().iter().cloned() {
+            answers.push(async move { (member.incarnation, self.await_answer(&member, request).await) });
         }
+        while let Some((member, answer)) = answers.next().await {
+            match search.answered(member, answer?) {
+                SearchStep::Found(writes) => return Ok(writes),
+                SearchStep::Waiting => {}
+                SearchStep::Lost => break,
+            }
+        }
+        self.lost.fetch_add(1, Ordering::Relaxed);
+        tracing::error!(
+            shard,
+            epoch,
+            "journal lost: the owner and all members have failed, acknowledged records may be missing"
+        );
+        Ok(Vec::new())
     }
 
-    async fn ask(&self, member: &JournalMember, request: TailRequest) -> Result<Vec<(Sequence, Bytes)>, TailError> {
-        if member.incarnation == self.own {
-            return self.keeper.read(request);
-        }
-        let read = self.mesh.read_writes(member, request).await;
-        let is_forgotten = self.forgotten.lock().contains(&member.address);
-        match read {
-            Err(TailError::Unreachable(_)) if is_forgotten => Err(TailError::Lost),
-            Err(TailError::Lost) if !self.accepts_loss && !is_forgotten => {
-                let reason =
-                    "it was restarted, so its writes are lost; `lockgate broker forget` accepts that".to_owned();
-                Err(TailError::Unreachable(PeerError::Refused { address: member.address.clone(), reason }))
+    /// Repeats the question until the member answers, or counts as lost.
+    async fn await_answer(
+        &self,
+        member: &JournalMember,
+        request: TailRequest,
+    ) -> Result<TailAnswer<Bytes>, StoreError> {
+        let TailRequest { shard, epoch, owner, .. } = request;
+        let report = |state| MemberReport { shard, owner, member: member.clone(), state, limit_ms: self.limit_ms };
+        let mut next_reminder = Instant::now();
+        let answer = loop {
+            let read = match member.incarnation == self.own {
+                true => self.keeper.read(request),
+                false => self.mesh.read_writes(member, request).await,
+            };
+            let error = match read {
+                Ok(writes) => break Ok(TailAnswer::Writes(writes)),
+                Err(error) => error,
+            };
+            let state = match error {
+                TailError::NewerOwner => {
+                    break Err(StoreError::NotOwner(format!("shard {shard} was opened by another broker").into()));
+                }
+                _ if self.waits.is_forgotten(shard, member) => break Ok(TailAnswer::Lost),
+                TailError::Lost if self.accepts_loss || member.incarnation == self.own => break Ok(TailAnswer::Lost),
+                TailError::Lost => MemberState::Restarted,
+                TailError::Interrupted(_) => MemberState::Running,
+                TailError::Unreachable(_) => MemberState::Silent,
+            };
+            // Without the controller's time, the wait goes on.
+            let awaited = self.waits.ask(Some(report(state))).await.ok().and_then(|mut members| members.pop());
+            if let Some(AwaitedMember { silent_ms, .. }) = awaited.as_ref().filter(|awaited| awaited.is_overdue()) {
+                let member = &*member.address;
+                tracing::warn!(
+                    shard,
+                    epoch,
+                    member,
+                    silent_ms,
+                    "journal member counts as lost: `cluster.journal_wait_ms` has passed"
+                );
+                return Ok(TailAnswer::Lost);
             }
-            read => read,
-        }
+            if Instant::now() >= next_reminder {
+                next_reminder = Instant::now() + REMINDER_INTERVAL;
+                self.remind(request, member, awaited.as_ref(), &error);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        };
+        // If this opening fails, the next one must not count an earlier silence. The opening does not wait for that.
+        let (waits, settled) = (self.waits.clone(), report(MemberState::Settled));
+        tokio::spawn(async move { waits.ask(Some(settled)).await });
+        answer
+    }
+
+    /// Logs what a shard waits for, since when, and what ends the wait.
+    fn remind(&self, request: TailRequest, member: &JournalMember, awaited: Option<&AwaitedMember>, error: &TailError) {
+        let until = match awaited.map(|awaited| (awaited.report.state, awaited.silent_ms)).zip(self.limit_ms) {
+            _ if matches!(error, TailError::Lost) => format!("`lockgate broker forget {}`", member.address),
+            Some(((MemberState::Silent, silent_ms), limit_ms)) => {
+                format!("it answers, or {} s have passed", limit_ms.saturating_sub(silent_ms).div_ceil(1_000))
+            }
+            _ => format!("it answers, or `lockgate broker forget {}`", member.address),
+        };
+        tracing::warn!(
+            shard = request.shard,
+            epoch = request.epoch,
+            member = &*member.address,
+            waited_ms = awaited.map(|awaited| awaited.waited_ms),
+            until,
+            %error,
+            "journal member not reached, retrying"
+        );
     }
 }

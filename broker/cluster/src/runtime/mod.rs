@@ -11,6 +11,7 @@ pub mod driver;
 mod hanging_transactions;
 mod joined;
 mod journal_reader;
+mod journal_waits;
 mod observer;
 mod peers;
 mod quotas;
@@ -28,9 +29,10 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use lockgate_catalog::Catalog;
-use lockgate_cluster_state::{Event, Feature};
+use lockgate_cluster_state::{Event, Feature, ShardId};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::admin::ClusterAdmin;
@@ -43,6 +45,8 @@ use crate::runtime::driver::DriverHandle;
 
 /// Interval of the log message of a broker that waits for its registration.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval at which a stopping broker checks whether it still keeps writes for others.
+const JOURNAL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Time for writes with acks=0 to become durable: no producer waits for them.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for the other brokers to receive the message that this one leaves.
@@ -125,14 +129,37 @@ impl ClusterRuntime {
         }
     }
 
-    /// Hands all shards over to other brokers, within the time limit.
+    /// Hands all shards over to other brokers, and waits until the bucket has the writes that this one keeps as a journal
+    /// member. Both happen within the time limit.
     pub async fn drain(&self, time_limit: Duration) {
+        let began = Instant::now();
         self.admin.stopping.store(true, Ordering::Release);
+        // Writes that are obsolete can be recognized only while their owner runs, and it may be stopping, too.
+        self.shards_that_need_this_member();
         self.handle.send_event(Event::Drain);
         let mut status = self.handle.status();
         if tokio::time::timeout(time_limit, status.wait_for(|status| status.drained)).await.is_err() {
             tracing::warn!("drain timed out: other brokers take the remaining shards over after this one has stopped");
         }
+        self.observer.journal_keeper.close();
+        loop {
+            let shards = self.shards_that_need_this_member();
+            if shards.is_empty() {
+                return;
+            }
+            if began.elapsed() >= time_limit {
+                return tracing::warn!(
+                    ?shards,
+                    "drain timed out: this broker keeps journal writes that the bucket may lack"
+                );
+            }
+            tokio::time::sleep(JOURNAL_CHECK_INTERVAL).await;
+        }
+    }
+
+    fn shards_that_need_this_member(&self) -> Vec<ShardId> {
+        let view = self.handle.status().borrow().view.clone();
+        self.observer.journal_keeper.needed_by(self.handle.has_catalog_lease().then_some(&*view), Instant::now())
     }
 
     /// Leaves the cluster and ends all tasks.

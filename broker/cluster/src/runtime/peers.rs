@@ -10,6 +10,7 @@ use futures_util::{FutureExt, StreamExt};
 use kafka_protocol::ResponseError;
 use lockgate_auth::quota::{QuotaShare, QuotaUsage};
 use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
+use lockgate_cluster_state::journal::{AwaitedMember, MemberReport};
 use lockgate_cluster_state::{Address, Incarnation, Message};
 use lockgate_coordinator::txn::{
     FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
@@ -133,7 +134,11 @@ impl PeerRequestHandler for BrokerRequestHandler {
         self.journal_keeper.clone()
     }
 
-    fn forget_broker(&self, address: Address) {
-        self.journal_reader.forget_broker(address);
+    fn forget_broker(&self, address: Address, running: Option<Incarnation>) {
+        self.journal_reader.waits.forget(address, running);
+    }
+
+    fn await_members(&self, report: Option<MemberReport>) -> Vec<AwaitedMember> {
+        self.journal_reader.waits.keep_time(report)
     }
 }

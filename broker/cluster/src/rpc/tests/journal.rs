@@ -1,5 +1,6 @@
 use futures_util::TryStreamExt;
-use lockgate_cluster_state::journal::JournalMember;
+use lockgate_cluster_state::journal::{JournalMember, MemberState};
+use lockgate_cluster_state::{ShardView, View};
 
 use super::*;
 
@@ -31,8 +32,13 @@ async fn journal_member_keeps_writes_until_a_new_owner_reads_them() {
     assert!(refused.to_string().contains("newer owner"), "{refused}");
 
     let lost: Address = "10.0.0.9:9094".into();
-    owner.mesh.forget_broker(&member.address, &lost).await.expect("it knows");
-    assert_eq!(*member.handler.forgotten.lock(), [lost]);
+    owner.mesh.forget_broker(&member.address, &lost, None).await.expect("it knows");
+    owner.mesh.forget_broker(&member.address, &lost, Some(own)).await.expect("it knows");
+    assert_eq!(*member.handler.forgotten.lock(), [(lost.clone(), None), (lost, Some(own))]);
+
+    let report = MemberReport { shard: 3, owner: 5, member: to.clone(), state: MemberState::Silent, limit_ms: Some(9) };
+    let awaited = owner.mesh.await_members(&member.address, Some(&report)).await.expect("it keeps the time");
+    assert_eq!(awaited, Some(vec![AwaitedMember { report, waited_ms: 2, silent_ms: 1 }]));
 
     let older = owner.mesh.read_writes(&to, TailRequest { epoch: 5, ..request }).await;
     assert!(matches!(older, Err(TailError::NewerOwner)), "{older:?}");
@@ -42,5 +48,40 @@ async fn journal_member_keeps_writes_until_a_new_owner_reads_them() {
     member.stop().await;
     let stopped = owner.mesh.read_writes(&to, request).await;
     assert!(matches!(stopped, Err(TailError::Unreachable(_))), "{stopped:?}");
+    owner.stop().await;
+}
+
+#[tokio::test]
+async fn stopping_member_is_needed_until_the_bucket_has_its_writes() {
+    let cluster = Cluster::new().await;
+    let (owner, member) = (cluster.broker().await, cluster.broker().await);
+    let (own, keeper) = (Incarnation(Uuid::from_u128(7)), member.handler.journal.clone());
+    let to = JournalMember { incarnation: own, address: member.address.clone() };
+    let membership = JournalMembership { member: own, shard: 3, epoch: 5, joined: 10 };
+    let (parts, receiver) = mpsc::unbounded_channel();
+    let parts_sent = stream::unfold(receiver, |mut parts| async move { Some((parts.recv().await?, parts)) });
+    let mut held = owner.mesh.keep_writes(&to, membership, parts_sent).await.expect("it joins");
+    let served = View { shards: [(3, ShardView { owner: 0, incarnation: own, epoch: 5 })].into(), ..View::default() };
+    let is_needed_after =
+        |view, seconds| keeper.needed_by(view, tokio::time::Instant::now() + Duration::from_secs(seconds)) == [3];
+    let mut send = async |part| {
+        parts.send(part).expect("open");
+        held.try_next().await.expect("an answer")
+    };
+    assert_eq!(send(part(10, &[(11, "a")])).await, Some(11));
+    assert!(is_needed_after(Some(&served), 60));
+    assert_eq!(send(part(11, &[])).await, Some(11));
+    assert!(!is_needed_after(Some(&served), 0));
+    assert_eq!(send(part(11, &[(12, "b")])).await, Some(12));
+    keeper.close();
+    assert_eq!(send(part(11, &[(13, "c")])).await, Some(12), "it keeps no further writes");
+
+    // The owner does not say what has become of write 12.
+    drop(parts);
+    assert_eq!(held.try_next().await.expect("the end"), None);
+    let unserved = View::default();
+    assert!(is_needed_after(Some(&served), 0) && is_needed_after(None, 60) && is_needed_after(Some(&unserved), 60));
+    assert!(!is_needed_after(Some(&served), 60), "the owner has kept the shard");
+    member.stop().await;
     owner.stop().await;
 }

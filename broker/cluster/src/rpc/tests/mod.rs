@@ -20,6 +20,7 @@ use lockgate_auth::Principal;
 use lockgate_auth::quota::{QuotaShare, QuotaUsage};
 use lockgate_bucket::Bucket;
 use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
+use lockgate_cluster_state::journal::{AwaitedMember, MemberReport};
 use lockgate_cluster_state::{Address, Incarnation, Message};
 use lockgate_common::clock::{Clock, SystemClock};
 use lockgate_coordinator::txn::{
@@ -114,7 +115,7 @@ struct TestHandler {
     asked: Mutex<Answers<VerifyPartitionsRequest, Result<TransactionPartitions, ResponseError>>>,
     status: Mutex<Option<Bytes>>,
     journal: Arc<JournalKeeper>,
-    forgotten: Mutex<Vec<Address>>,
+    forgotten: Mutex<Vec<(Address, Option<Incarnation>)>>,
 }
 
 impl PeerRequestHandler for TestHandler {
@@ -181,8 +182,12 @@ impl PeerRequestHandler for TestHandler {
         self.journal.clone()
     }
 
-    fn forget_broker(&self, address: Address) {
-        self.forgotten.lock().push(address);
+    fn forget_broker(&self, address: Address, running: Option<Incarnation>) {
+        self.forgotten.lock().push((address, running));
+    }
+
+    fn await_members(&self, report: Option<MemberReport>) -> Vec<AwaitedMember> {
+        report.map(|report| AwaitedMember { report, waited_ms: 2, silent_ms: 1 }).into_iter().collect()
     }
 }
 

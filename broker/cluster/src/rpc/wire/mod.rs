@@ -149,7 +149,7 @@ fn uuid_bytes(value: Uuid) -> Bytes {
     Bytes::copy_from_slice(value.as_bytes())
 }
 
-fn incarnation(field: &'static str, value: &Bytes) -> Result<Incarnation, MalformedMessage> {
+pub(super) fn incarnation(field: &'static str, value: &Bytes) -> Result<Incarnation, MalformedMessage> {
     uuid(field, value).map(Incarnation)
 }
 

@@ -1,0 +1,27 @@
+//! Members and views for the unit tests of journals.
+
+use uuid::Uuid;
+
+use super::JournalMember;
+use crate::{BrokerView, Epoch, Incarnation, ShardId, ShardView, View};
+
+pub(super) fn member(number: u128) -> JournalMember {
+    JournalMember { incarnation: Incarnation(Uuid::from_u128(number)), address: format!("b{number}:9").into() }
+}
+
+/// These members are registered, and no shard has an owner.
+pub(super) fn view(numbers: &[u128]) -> View {
+    let broker = |number: &u128| {
+        let JournalMember { incarnation, address } = member(*number);
+        let broker =
+            BrokerView { incarnation, address, listeners: [].into(), zone: "".into(), metrics: None, draining: false };
+        (*number as i32, broker)
+    };
+    View { brokers: numbers.iter().map(broker).collect(), ..View::default() }
+}
+
+/// Member 2 owns the shard.
+pub(super) fn serve(mut view: View, shard: ShardId, epoch: Epoch) -> View {
+    view.shards.insert(shard, ShardView { owner: 2, incarnation: member(2).incarnation, epoch });
+    view
+}

@@ -1,0 +1,185 @@
+//! For how long the openings of shards have waited for journal members.
+//!
+//! An opening is given up after some seconds, and the next one may be on another broker. So each reports what it finds to
+//! the controller, which keeps the time. A new controller starts at 0: a wait may become longer, but never shorter.
+
+use std::collections::BTreeMap;
+
+use super::JournalMember;
+use crate::{Epoch, Incarnation, ShardId, View};
+
+/// Time between two reports that counts as silence at most (ms). It covers the step from one opening to the next. In a
+/// longer gap, such as an outage of the bucket, the member was not asked.
+const MAX_REPORT_GAP_MS: u64 = 30_000;
+
+/// Why an opening does not have the writes of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberState {
+    /// No broker answers at its address.
+    Silent,
+    /// It is registered or accepts connections, but its writes were not read.
+    Running,
+    /// Its writes are gone, and only an operator may accept that.
+    Restarted,
+    /// It is not waited for any more.
+    Settled,
+}
+
+/// The result of one question to a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberReport {
+    pub shard: ShardId,
+    /// Epoch of the owner that named the member.
+    pub owner: Epoch,
+    pub member: JournalMember,
+    pub state: MemberState,
+    /// After this much silence, the reporting broker counts the member as lost (ms).
+    pub limit_ms: Option<u64>,
+}
+
+/// A member that a shard waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AwaitedMember {
+    /// The newest report.
+    pub report: MemberReport,
+    /// Time from the first report to the newest (ms).
+    pub waited_ms: u64,
+    /// For how long the member has neither been registered nor answered (ms).
+    pub silent_ms: u64,
+}
+
+impl AwaitedMember {
+    /// Whether the member has been silent for so long that it counts as lost.
+    pub fn is_overdue(&self) -> bool {
+        self.report.state == MemberState::Silent && self.report.limit_ms.is_some_and(|limit| self.silent_ms >= limit)
+    }
+}
+
+/// The members that shards wait for.
+#[derive(Debug, Default)]
+pub struct JournalWaits {
+    /// The controller under which the times were measured.
+    controller: Epoch,
+    /// With the time of the newest report.
+    members: BTreeMap<(ShardId, Epoch, Incarnation), (AwaitedMember, u64)>,
+}
+
+impl JournalWaits {
+    /// Takes a report, and returns the member unless it is settled. `now_ms`: a monotonic time.
+    pub fn report(&mut self, now_ms: u64, view: &View, mut report: MemberReport) -> Option<AwaitedMember> {
+        self.observe(view);
+        let key = (report.shard, report.owner, report.member.incarnation);
+        let before = self.members.remove(&key);
+        match report.state {
+            MemberState::Settled => return None,
+            MemberState::Silent if is_registered(view, &report.member) => report.state = MemberState::Running,
+            MemberState::Silent | MemberState::Running | MemberState::Restarted => {}
+        }
+        let mut awaited = AwaitedMember { report, waited_ms: 0, silent_ms: 0 };
+        if let Some((before, reported_ms)) = before {
+            let gap_ms = now_ms.saturating_sub(reported_ms);
+            awaited.waited_ms = before.waited_ms + gap_ms;
+            if (before.report.state, awaited.report.state) == (MemberState::Silent, MemberState::Silent) {
+                awaited.silent_ms = before.silent_ms + gap_ms.min(MAX_REPORT_GAP_MS);
+            }
+        }
+        self.members.insert(key, (awaited.clone(), now_ms));
+        Some(awaited)
+    }
+
+    /// Ends the waits of shards that have a new owner, and the silence of registered members. Needed for every view.
+    pub fn observe(&mut self, view: &View) {
+        if std::mem::replace(&mut self.controller, view.controller) != view.controller {
+            self.members.clear();
+        }
+        self.members.retain(|(shard, owner, _), _| view.shards.get(shard).is_none_or(|served| served.epoch <= *owner));
+        for (awaited, _) in self.members.values_mut() {
+            if awaited.report.state == MemberState::Silent && is_registered(view, &awaited.report.member) {
+                (awaited.report.state, awaited.silent_ms) = (MemberState::Running, 0);
+            }
+        }
+    }
+
+    /// In the order of their shards.
+    pub fn members(&self) -> impl Iterator<Item = &AwaitedMember> {
+        self.members.values().map(|(awaited, _)| awaited)
+    }
+}
+
+fn is_registered(view: &View, member: &JournalMember) -> bool {
+    view.brokers.values().any(|broker| broker.incarnation == member.incarnation)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{member, serve, view};
+    use super::MemberState::{Restarted, Running, Settled, Silent};
+    use super::*;
+
+    /// Member 1 of shard 3, whose owner had epoch 5, with a limit of a minute.
+    fn report(state: MemberState) -> MemberReport {
+        MemberReport { shard: 3, owner: 5, member: member(1), state, limit_ms: Some(60_000) }
+    }
+
+    /// Reports silence at these seconds, and returns the first at which the member is overdue.
+    fn overdue_at(waits: &mut JournalWaits, view: &View, seconds: impl IntoIterator<Item = u64>) -> Option<u64> {
+        seconds.into_iter().find(|second| {
+            waits.report(second * 1_000, view, report(Silent)).is_some_and(|awaited| awaited.is_overdue())
+        })
+    }
+
+    #[test]
+    fn silence_adds_up_over_openings_with_pauses_between_them() {
+        let asked = (100..).filter(|second| second % 20 < 15);
+        assert_eq!(overdue_at(&mut JournalWaits::default(), &view(&[2]), asked), Some(160));
+    }
+
+    #[test]
+    fn member_is_never_overdue_without_a_limit() {
+        let (mut waits, view) = (JournalWaits::default(), view(&[2]));
+        let unlimited =
+            |second: u64| waits.report(second * 1_000, &view, MemberReport { limit_ms: None, ..report(Silent) });
+        let last = (0..=1_000).filter_map(unlimited).fold(None, |_, awaited| Some(awaited)).expect("awaited");
+        assert_eq!((last.silent_ms, last.is_overdue()), (1_000_000, false));
+    }
+
+    #[test]
+    fn any_answer_restarts_the_time() {
+        for answer in [Running, Restarted, Settled] {
+            let (mut waits, view) = (JournalWaits::default(), view(&[2]));
+            assert_eq!(overdue_at(&mut waits, &view, 0..60), None);
+            assert!(waits.report(60_000, &view, report(answer)).is_none_or(|awaited| !awaited.is_overdue()));
+            assert_eq!(overdue_at(&mut waits, &view, 61..200), Some(121), "{answer:?}");
+        }
+    }
+
+    #[test]
+    fn registered_member_is_not_silent() {
+        let mut waits = JournalWaits::default();
+        assert_eq!(overdue_at(&mut waits, &view(&[1, 2]), 0..200), None);
+        assert_eq!(overdue_at(&mut waits, &view(&[2]), 200..250), None);
+        // Also between two reports.
+        waits.observe(&view(&[1, 2]));
+        assert_eq!(overdue_at(&mut waits, &view(&[2]), 250..400), Some(310));
+        assert_eq!(waits.members().map(|awaited| awaited.waited_ms).collect::<Vec<_>>(), [310_000]);
+    }
+
+    #[test]
+    fn time_without_questions_counts_only_in_part() {
+        let asked = [0].into_iter().chain(1_000..2_000);
+        assert_eq!(overdue_at(&mut JournalWaits::default(), &view(&[2]), asked), Some(1_030));
+    }
+
+    #[test]
+    fn wait_ends_with_a_new_owner_or_controller() {
+        let mut waits = JournalWaits::default();
+        let mut left_after = |later: View| {
+            waits.report(0, &view(&[2]), report(Silent));
+            waits.observe(&later);
+            waits.members().count()
+        };
+        assert_eq!(left_after(serve(view(&[2]), 3, 5)), 1, "the view still shows the failed owner");
+        assert_eq!(left_after(serve(view(&[2]), 3, 6)), 0);
+        assert_eq!(left_after(View { controller: 9, ..view(&[2]) }), 0);
+    }
+}
