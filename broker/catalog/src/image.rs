@@ -88,6 +88,8 @@ pub struct CatalogImage {
     /// The first producer id that is not allocated yet.
     pub next_producer_id: i64,
     pub schema_ids: SchemaIds,
+    /// Whether shards may write data objects, and topics may choose what acknowledges their records.
+    pub has_format_5: bool,
 }
 
 impl CatalogImage {
@@ -138,6 +140,7 @@ impl CatalogImage {
             CatalogRecord::GroupConfig { group, name, value } => self.set_group_config(group, name, value.as_deref()),
             CatalogRecord::ClientQuota { entity, key, value } => self.set_quota(entity, *key, *value),
             CatalogRecord::DataShards { count } => self.data_shards = self.data_shards.max(*count),
+            CatalogRecord::Format5 => self.has_format_5 = true,
             CatalogRecord::ProducerIds { next } => self.next_producer_id = self.next_producer_id.max(*next),
         }
     }
@@ -195,6 +198,7 @@ impl CatalogImage {
     /// The records that rebuild this image.
     pub fn snapshot(&self) -> Vec<CatalogRecord> {
         let mut records = vec![CatalogRecord::SnapshotStart];
+        records.extend(self.has_format_5.then_some(CatalogRecord::Format5));
         records.push(CatalogRecord::ProducerIds { next: self.next_producer_id });
         records.extend((self.data_shards > 0).then_some(CatalogRecord::DataShards { count: self.data_shards }));
         records.extend((self.schema_ids != SchemaIds::default()).then(|| self.schema_ids.record()));
@@ -229,5 +233,20 @@ impl CatalogImage {
         }
         records.push(CatalogRecord::SnapshotEnd);
         records
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_5_is_a_record_of_its_own_that_survives_snapshots() {
+        assert_eq!(serde_json::json!(CatalogRecord::Format5), serde_json::json!({"type": "format-5"}));
+        let mut image = CatalogImage::default();
+        assert!(!image.snapshot().contains(&CatalogRecord::Format5), "earlier releases read all other snapshots");
+        image.apply(&CatalogRecord::Format5);
+        image.snapshot().iter().for_each(|record| image.apply(record));
+        assert!(image.has_format_5);
     }
 }

@@ -54,6 +54,9 @@ pub enum CatalogRecord {
     DataShards {
         count: u32,
     },
+    /// The cluster has switched to format 5, for good. Earlier releases stop at this record.
+    #[serde(rename = "format-5")]
+    Format5,
 }
 
 /// Binary fields as base64 text.

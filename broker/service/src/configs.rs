@@ -11,8 +11,9 @@ use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic, TopicNam
 use lockgate_config::Config;
 use lockgate_config::kafka_configs;
 use lockgate_coordinator::group::limits::MAX_NAME_BYTES;
+use lockgate_storage::log::LogConfig;
 
-use super::{Services, schemas, topics};
+use super::{Services, acknowledgement, schemas, topics};
 
 /// Kafka's codes of the resource types that have configs.
 pub(super) const TOPIC: i8 = 2;
@@ -173,6 +174,7 @@ fn decide_change(
             };
             let configs = apply_edits(current, edits, known, in_effect, ResponseError::InvalidConfig)?;
             topic_config::validate_together(&configs, &defaults).map_err(invalid)?;
+            acknowledgement::check_change(config, image, &topic.configs, &configs).map_err(invalid)?;
             schemas::check_configs(config, image, &topic, &configs)
                 .map_err(|message| (ResponseError::PolicyViolation, message))?;
             let changed = configs != topic.configs;
@@ -313,7 +315,9 @@ fn configure_topic_logs(services: &Services, topic: Arc<Topic>) {
             return;
         }
         let defaults = services.topic_defaults(&image);
-        services.cluster.logs.configure(topic.id, Arc::new(log_config(&topic.configs, &defaults, false)));
+        let journaled = acknowledgement::is_journaled(&services.config, topic);
+        let config = LogConfig { journaled, ..log_config(&topic.configs, &defaults, false) };
+        services.cluster.logs.configure(topic.id, Arc::new(config));
         if services.cluster.catalog.image().version == image.version {
             return;
         }

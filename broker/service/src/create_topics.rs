@@ -9,11 +9,11 @@ use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::{ResponseError, messages};
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::acl::{Operation, ResourceType};
-use lockgate_catalog::topic_config::min_insync;
+use lockgate_catalog::topic_config::{TopicDefaults, min_insync};
 use lockgate_catalog::{Topic, topic_config};
 
 use super::topics::{self, NewTopic, TopicError};
-use super::{RequestContext, RequestHandler, Services};
+use super::{RequestContext, RequestHandler, Services, acknowledgement};
 
 /// First version that is refused when a quota is used up, instead of only being throttled (KIP-599).
 const STRICT_QUOTA: i16 = 6;
@@ -140,7 +140,8 @@ fn new_topic(topic: CreatableTopic, brokers: &[i32]) -> Result<NewTopic, (Respon
 /// The configs in effect, for the response.
 fn effective_configs(services: &Services, topic: &Topic) -> Vec<CreatableTopicConfigs> {
     let image = services.cluster.catalog.image();
-    let defaults = services.topic_defaults(&image);
+    let file = acknowledgement::file_defaults(&services.config);
+    let defaults = TopicDefaults { file: &file, dynamic: &image.broker_configs };
     let configs = topic_config::effective_configs(&topic.configs, &defaults).map(|effective| {
         let setting = services.config.mask_min_insync_replicas;
         let is_masked = min_insync::is_masked(effective.config.name, effective.value, setting, &image);

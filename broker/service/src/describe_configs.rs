@@ -12,14 +12,15 @@ use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::group_config::{self, GROUP_CONFIGS};
 use lockgate_catalog::topic_config::{
-    ConfigDefinition, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicDefaults, effective_configs, min_insync,
+    ConfigDefinition, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicDefaults, acknowledge, effective_configs,
+    min_insync,
 };
 use lockgate_config::Config;
 use lockgate_config::kafka_configs;
 use lockgate_config::kafka_configs::FixedConfig;
 
 use super::configs::{ConfigsError, Resource, find_resource};
-use super::{RequestContext, RequestHandler, Services};
+use super::{RequestContext, RequestHandler, Services, acknowledgement};
 
 impl RequestHandler for DescribeConfigsRequest {
     async fn handle(
@@ -85,7 +86,8 @@ fn describe_resource(
 ) -> Result<Vec<DescribeConfigsResourceResult>, ConfigsError> {
     let keys = requested.configuration_keys.as_deref().filter(|keys| !keys.is_empty());
     let is_requested = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| &**key == name));
-    let defaults = TopicDefaults { file: &config.topic_defaults, dynamic: &image.broker_configs };
+    let file = acknowledgement::file_defaults(config);
+    let defaults = TopicDefaults { file: &file, dynamic: &image.broker_configs };
     let dynamic = TOPIC_CONFIGS.iter().filter(|known| is_requested(known.broker_name) && !known.broker_name.is_empty());
     let finish = |described: ConfigDescription| described.into_masked_result(config, image, options);
     Ok(match find_resource(image, node_id, requested.resource_type, &requested.resource_name)? {
@@ -137,7 +139,10 @@ fn describe_own_config(
     defaults: &TopicDefaults,
 ) -> ConfigDescription {
     let own = own.and_then(|own| own.get(known.name)).map(|value| (source, known.name, value.clone()));
-    let broker_name = if known.broker_name.is_empty() { known.name } else { known.broker_name };
+    let broker_name = match (known.name, known.broker_name) {
+        (acknowledge::NAME, _) => acknowledgement::SETTING,
+        (name, "") | (_, name) => name,
+    };
     let others = defaults.values_of(known).map(|(source, value)| (source, broker_name, value.to_owned()));
     let values = own.into_iter().chain(others).collect();
     ConfigDescription { name: known.name, kind: known.kind, doc: known.doc, read_only: false, values }

@@ -1,5 +1,6 @@
 //! Handlers of Kafka's requests, one file per API: an authorized request in, its response out. They know no sockets.
 
+pub mod acknowledgement;
 mod acl_filter;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;

@@ -24,7 +24,7 @@ use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::{Services, schemas};
+use super::{Services, acknowledgement, schemas};
 
 /// How long the creation of a topic waits until partitions of this broker are open, and how often it checks.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -255,6 +255,8 @@ fn validate_topic(
         *value = topic_config::find(key).map_or_else(String::new, |config| topic_config::normalize(config.kind, value));
     }
     topic_config::validate_together(&wanted.configs, &services.topic_defaults(image)).map_err(TopicError::Config)?;
+    acknowledgement::check_change(&services.config, image, &BTreeMap::new(), &wanted.configs)
+        .map_err(TopicError::Config)?;
     let shards = assign_shards(services, image, &[], partitions)?;
     let id = Uuid::new_v4();
     Ok(Arc::new(Topic { id, name, partitions, replication_factor, configs: wanted.configs, shards }))

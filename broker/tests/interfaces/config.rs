@@ -1,6 +1,6 @@
 //! Keys of the config file and their variables, from the reference of all settings, which other tests keep complete.
 
-use lockgate_catalog::topic_config::TOPIC_CONFIGS;
+use lockgate_catalog::topic_config::{TOPIC_CONFIGS, acknowledge};
 use lockgate_config::{Config, load, reference};
 
 /// One value of each type that a setting may have.
@@ -25,7 +25,8 @@ pub(crate) fn entries() -> Vec<String> {
             describe(&section, cells[0], cells[1], &mut found);
         }
     }
-    for config in TOPIC_CONFIGS {
+    // Its default is `cluster.acknowledge`.
+    for config in TOPIC_CONFIGS.iter().filter(|config| config.name != acknowledge::NAME) {
         let name = format!("topic_defaults.{}", config.name);
         found.push(format!("{name} defaults to {:?}", config.default));
         found.extend((!config.broker_name.is_empty()).then(|| format!("{name} is {} of brokers", config.broker_name)));

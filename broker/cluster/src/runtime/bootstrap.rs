@@ -13,7 +13,8 @@ use lockgate_cluster_state::{
     Address, BrokerFeatures, CATALOG_SHARD, ClusterTiming, Feature, Identity, Incarnation, ListenerAddress,
 };
 use lockgate_common::clock::Clock;
-use lockgate_config::{Acknowledgement, Config};
+use lockgate_config::Config;
+use lockgate_service::acknowledgement::allows_journals;
 use lockgate_storage::log::LogManager;
 use lockgate_storage::store::PartitionId;
 use lockgate_storage::store::bucket::clock::ClusterClock;
@@ -193,7 +194,7 @@ async fn check_address_is_free(listener: &TcpListener, address: &Address, tls: A
 
 fn features(config: &Config) -> BrokerFeatures {
     let is_wanted = |feature: &Feature| match feature {
-        Feature::Journal => config.cluster.acknowledge == Acknowledgement::Journal,
+        Feature::Journal => allows_journals(config),
         Feature::SubjectAcls => config.schema_registry.enabled,
         Feature::BucketCheck | Feature::DataObjects => true,
     };
@@ -251,10 +252,15 @@ impl Clock for RecordClock {
     }
 }
 
-/// In a development build, end-to-end tests shorten the times of failure detection with `LOCKGATE_TEST_TIME_SCALE`.
+/// In a development build, end-to-end tests shorten the times of failure detection with `LOCKGATE_TEST_TIME_SCALE`, and
+/// the time for a rollback with `LOCKGATE_TEST_ROLLBACK_MS`.
 fn timing() -> ClusterTiming {
-    let scale = cfg!(debug_assertions).then(|| std::env::var("LOCKGATE_TEST_TIME_SCALE").ok()).flatten();
-    let Some(scale) = scale else { return ClusterTiming::default() };
-    let timing = ClusterTiming::default().scaled(scale.parse().expect("LOCKGATE_TEST_TIME_SCALE must be a number"));
+    let variable = |name| cfg!(debug_assertions).then(|| std::env::var(name).ok()).flatten();
+    let mut timing = ClusterTiming::default();
+    if let Some(rollback_ms) = variable("LOCKGATE_TEST_ROLLBACK_MS") {
+        timing.rollback_ms = rollback_ms.parse().expect("LOCKGATE_TEST_ROLLBACK_MS must be a number");
+    }
+    let Some(scale) = variable("LOCKGATE_TEST_TIME_SCALE") else { return timing };
+    let timing = timing.scaled(scale.parse().expect("LOCKGATE_TEST_TIME_SCALE must be a number"));
     timing.expect("LOCKGATE_TEST_TIME_SCALE must keep the timing safe")
 }

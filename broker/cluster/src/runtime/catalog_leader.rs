@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use lockgate_catalog::replication::VersionBarrier;
 use lockgate_catalog::topic_config::min_insync::mask_in_new_catalog;
 use lockgate_catalog::{CATALOG_PARTITION, Catalog, CatalogRecord, PartitionCatalogLog};
-use lockgate_cluster_state::Event;
+use lockgate_cluster_state::{Event, Feature};
 use lockgate_common::clock::Clock;
 use lockgate_storage::log::LogManager;
 use lockgate_storage::store::bucket::{BucketStore, Shard};
@@ -18,6 +18,7 @@ use lockgate_trust::ClusterTrust;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::catalog_format::switch_format;
 use crate::runtime::driver::{DriverHandle, DriverStatus};
 
 /// Published addresses are written again after this time, in case their object was deleted.
@@ -66,6 +67,20 @@ impl CatalogLeader {
             tracing::warn!(%error, "catalog not opened by the new controller, retrying");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
+        tokio::join!(self.switch_format_when_active(shard), self.publish_addresses());
+    }
+
+    async fn switch_format_when_active(&self, shard: &Shard) {
+        if self.handle.status().wait_for(|status| status.view.is_active(Feature::DataObjects)).await.is_err() {
+            return;
+        }
+        while let Err(error) = switch_format(&self.catalog, shard, true).await {
+            tracing::warn!(%error, "format not switched, retrying");
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn publish_addresses(&self) {
         let mut status = self.handle.status();
         let mut published = (Vec::new(), Instant::now());
         loop {
@@ -95,7 +110,8 @@ impl CatalogLeader {
         self.handle.send_event(Event::CatalogCommitted { version });
         tracing::info!(version, "broker became controller");
         mask_in_new_catalog(&self.catalog).await?;
-        // Brokers accept clients as soon as there are data shards, so the first users have to exist before.
+        // Brokers accept clients as soon as there are data shards, so the format and the first users come before.
+        switch_format(&self.catalog, shard, false).await?;
         self.trust.install_users(&self.catalog).await?;
         self.add_data_shards().await?;
         Ok(())

@@ -7,7 +7,7 @@ use lockgate_catalog::Catalog;
 use lockgate_cluster_state::Incarnation;
 use lockgate_cluster_state::view::Membership;
 use lockgate_common::clock::Clock;
-use lockgate_config::Acknowledgement;
+use lockgate_service::acknowledgement::allows_journals;
 use lockgate_service::{ClusterControl, PeerBrokers, Services};
 use lockgate_storage::log::LogManager;
 use lockgate_storage::store::bucket::BucketStore;
@@ -181,9 +181,8 @@ impl JoinedCluster {
 
     fn shard_server(&self, services: &Services) -> ShardServer {
         let (handle, mesh, own) = (self.handle.clone(), self.mesh.clone(), self.incarnation);
-        let has_journal = services.config.cluster.acknowledge == Acknowledgement::Journal;
         ShardServer {
-            journal: has_journal.then_some(JournalSettings { handle, mesh, own }),
+            journal: allows_journals(&services.config).then_some(JournalSettings { handle, mesh, own }),
             handle: self.handle.clone(),
             config: services.config.clone(),
             store: self.store.clone(),

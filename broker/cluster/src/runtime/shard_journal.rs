@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use lockgate_cluster_state::journal::{JournalMember, JournalOwner, JournalRow, Sequence};
-use lockgate_cluster_state::{Address, Epoch, Feature, Incarnation, ShardId};
+use lockgate_cluster_state::{Address, Epoch, Feature, Incarnation, ShardId, View};
 use lockgate_storage::store::bucket::{Shard, ShardJournal};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
@@ -61,6 +61,8 @@ struct JournalState {
     unacknowledged: Option<(Sequence, Instant)>,
     /// Members that have failed a short time ago.
     backing_off: Vec<(Incarnation, Instant)>,
+    /// The shard has a partition that the journal acknowledges.
+    is_needed: bool,
     closed: bool,
 }
 
@@ -86,6 +88,13 @@ impl OwnedJournal {
         })
     }
 
+    /// The shard has members only while they are needed: without them, no failure can delay its next owner.
+    pub(super) fn set_needed(&self, is_needed: bool) {
+        if std::mem::replace(&mut self.state.lock().is_needed, is_needed) != is_needed {
+            self.changed.notify_one();
+        }
+    }
+
     /// Names other members whenever the cluster changes or one fails, until `stop`.
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut status = self.settings.handle.status();
@@ -96,7 +105,8 @@ impl OwnedJournal {
                 state.backing_off.retain(|(_, since)| since.elapsed() < MEMBER_RETRY_DELAY);
                 let backing_off = state.backing_off.iter().map(|(member, _)| *member);
                 let excluded: Vec<_> = std::iter::once(self.settings.own).chain(backing_off).collect();
-                let next = state.owner.next_members(&view, self.number, &excluded);
+                let candidates = if state.is_needed { &*view } else { &View::default() };
+                let next = state.owner.next_members(candidates, self.number, &excluded);
                 let next = next.filter(|_| !state.closed && state.proposed.is_none());
                 if let (Some(members), Some(shard)) = (next, self.shard.upgrade()) {
                     let row = JournalRow { epoch: self.epoch, members: members.clone() };
@@ -227,6 +237,7 @@ impl JournalState {
             deferred: Vec::new(),
             unacknowledged: None,
             backing_off: Vec::new(),
+            is_needed: false,
             closed: false,
         }
     }

@@ -13,6 +13,7 @@ use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
 use lockgate_coordinator::runtime::DynCoordinator;
 use lockgate_coordinator::txn;
+use lockgate_service::acknowledgement::is_journaled;
 use lockgate_storage::log::{LogConfig, LogManager};
 use lockgate_storage::store::bucket::{BucketStore, Shard};
 use lockgate_storage::store::{PartitionId, Store, StoreError};
@@ -65,13 +66,12 @@ impl OpenPartitions {
 impl ShardServer {
     /// Serves the shard until `stop`, or until the shard fails, and then releases its partitions.
     pub(super) async fn run(&self, shard: Arc<Shard>, stop: CancellationToken) {
-        let number = shard.number();
         let journal_stop = stop.child_token();
         let _journal_guard = journal_stop.clone().drop_guard();
-        if let Some(settings) = &self.journal {
-            let journal = OwnedJournal::new(&shard, settings.clone());
+        let journal = self.journal.clone().map(|settings| OwnedJournal::new(&shard, settings));
+        if let Some(journal) = &journal {
             shard.attach_journal(journal.clone());
-            tokio::spawn(journal.run(journal_stop));
+            tokio::spawn(journal.clone().run(journal_stop));
         }
         self.store.insert(shard.clone());
         let mut open_partitions = OpenPartitions::default();
@@ -81,7 +81,7 @@ impl ShardServer {
         let mut has_strays = true;
         loop {
             changes.mark_unchanged();
-            let done = stop.run_until_cancelled(self.sync_partitions(number, &mut open_partitions)).await;
+            let done = stop.run_until_cancelled(self.sync(&shard, journal.as_deref(), &mut open_partitions)).await;
             let next_change = async {
                 match done {
                     Some(true) => _ = changes.changed().await,
@@ -111,14 +111,33 @@ impl ShardServer {
         }
     }
 
-    /// Opens, reconfigures and deletes partitions to match the catalog. Returns false if something has to be
+    /// Makes the shard's format, journal and partitions match the catalog. Returns false if something has to be
     /// repeated.
-    async fn sync_partitions(&self, shard: u32, open_partitions: &mut OpenPartitions) -> bool {
+    async fn sync(&self, shard: &Shard, journal: Option<&OwnedJournal>, open_partitions: &mut OpenPartitions) -> bool {
         let image = self.catalog.image();
+        if image.has_format_5
+            && let Err(error) = shard.enable_data_objects().await
+        {
+            tracing::warn!(shard = shard.number(), %error, "shard format not switched, retrying");
+            return false;
+        }
         if open_partitions.is_up_to_date(&image) {
             return true;
         }
-        let wanted = image.partitions_of_shard(shard);
+        let wanted = image.partitions_of_shard(shard.number());
+        if let Some(journal) = journal {
+            journal.set_needed(wanted.iter().any(|(_, topic)| is_journaled(&self.config, topic)));
+        }
+        self.sync_partitions(&image, wanted, open_partitions).await
+    }
+
+    /// Opens, reconfigures and deletes partitions. Returns false if something has to be repeated.
+    async fn sync_partitions(
+        &self,
+        image: &CatalogImage,
+        wanted: Vec<(PartitionId, &Arc<Topic>)>,
+        open_partitions: &mut OpenPartitions,
+    ) -> bool {
         let is_new = |(id, topic): &(PartitionId, &Arc<Topic>)| {
             let same = |(known, defaults): &(Arc<Topic>, Defaults)| {
                 Arc::ptr_eq(known, topic) && Arc::ptr_eq(defaults, &image.broker_configs)
@@ -136,7 +155,7 @@ impl ShardServer {
         let opening: Vec<_> = fresh
             .into_iter()
             .map(|(id, topic)| {
-                let config = configs.entry(id.topic).or_insert_with(|| self.log_config(&image, topic)).clone();
+                let config = configs.entry(id.topic).or_insert_with(|| self.log_config(image, topic)).clone();
                 let topic = topic.clone();
                 async move {
                     let result = self.logs.open(id, config, true).await;
@@ -216,6 +235,6 @@ impl ShardServer {
             Some(kind) => kind.topic().log_config(),
             None => log_config(&topic.configs, &defaults, false),
         };
-        Arc::new(LogConfig { journaled: self.journal.is_some(), ..config })
+        Arc::new(LogConfig { journaled: is_journaled(&self.config, topic), ..config })
     }
 }

@@ -1,0 +1,42 @@
+//! The switch of a cluster to format 5, which the controller stores in the catalog.
+//!
+//! The record comes first, and then the header of each shard. Active features are forgotten when all brokers stop: the
+//! record activates the feature again, and the header of shard 0 keeps an earlier release from becoming controller.
+
+use std::convert::Infallible;
+
+use lockgate_catalog::{Catalog, CatalogImage, CatalogRecord};
+use lockgate_storage::store::bucket::Shard;
+
+/// Switches the catalog and its shard if that is due. `is_active`: all brokers support format 5.
+pub(super) async fn switch_format(catalog: &Catalog, shard: &Shard, is_active: bool) -> anyhow::Result<()> {
+    if is_due(&catalog.image(), is_active) {
+        let switched = catalog.change(|_| Ok::<_, Infallible>((vec![CatalogRecord::Format5], ())));
+        switched.await.map_err(|error| anyhow::anyhow!("{error}"))?;
+        tracing::info!(format = 5, "cluster switched format");
+    }
+    if catalog.image().has_format_5 {
+        shard.enable_data_objects().await?;
+    }
+    Ok(())
+}
+
+/// A cluster without data shards is new: no broker has served a client, so there is nothing to roll back to.
+fn is_due(image: &CatalogImage, is_active: bool) -> bool {
+    !image.has_format_5 && (is_active || image.data_shards == 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_cluster_switches_at_once_and_an_existing_one_with_the_feature() {
+        let mut image = CatalogImage::default();
+        assert!(is_due(&image, false));
+        image.apply(&CatalogRecord::DataShards { count: 4 });
+        assert!(!is_due(&image, false) && is_due(&image, true));
+        image.apply(&CatalogRecord::Format5);
+        assert!(!is_due(&image, true));
+    }
+}
