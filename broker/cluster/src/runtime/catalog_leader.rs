@@ -1,6 +1,8 @@
 //! The controller's work on the catalog: opens it from shard 0, publishes the bootstrap addresses, and adds data
 //! shards.
 
+mod format;
+
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,7 +20,7 @@ use lockgate_trust::ClusterTrust;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::catalog_format::switch_format;
+use self::format::switch_format;
 use crate::runtime::driver::{DriverHandle, DriverStatus};
 
 /// Published addresses are written again after this time, in case their object was deleted.

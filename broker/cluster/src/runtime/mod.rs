@@ -6,7 +6,6 @@
 mod admin;
 mod bootstrap;
 mod catalog_follower;
-mod catalog_format;
 mod catalog_leader;
 pub mod driver;
 mod hanging_transactions;
