@@ -31,8 +31,8 @@ pub(super) struct ControllerState {
     place_shards_at: ActiveTime,
     /// From then on, features can be activated: all running brokers have had time to register.
     activate_features_at: ActiveTime,
-    /// The same for [`Feature::BucketCheck`]. No setting asks for it, so it waits for brokers that are rolled back.
-    check_buckets_at: ActiveTime,
+    /// The same for the features that no setting asks for. They wait for brokers that are rolled back.
+    delayed_features: [(Feature, ActiveTime); 2],
     /// The active features, which the next view shows.
     features: FeatureSet,
     /// The first controller of a cluster does not have to wait for brokers.
@@ -69,7 +69,7 @@ impl ControllerState {
         let all_registered_at = if is_first { at.active_time } else { at.active_time + timing.failover_ms };
         let place_shards_at = at.active_time + timing.heartbeat_ms;
         let activate_features_at = at.active_time + timing.failover_ms;
-        let check_buckets_at = if is_first { activate_features_at } else { at.active_time + timing.rollback_ms };
+        let delayed_until = if is_first { activate_features_at } else { at.active_time + timing.rollback_ms };
         let named = predecessor.filter(|predecessor| predecessor.epoch == view.controller);
         let mut state = Self {
             replication: CatalogReplication::new(at, timing.catalog_bound_ms, !is_first),
@@ -78,7 +78,7 @@ impl ControllerState {
             all_registered_at,
             place_shards_at,
             activate_features_at,
-            check_buckets_at,
+            delayed_features: [Feature::BucketCheck, Feature::DataObjects].map(|feature| (feature, delayed_until)),
             features: view.features,
             is_first,
             registry: BrokerRegistry::default(),
@@ -111,8 +111,10 @@ impl ControllerState {
         let incarnation = heartbeat.broker.incarnation;
         let may_assign_ids = at.active_time >= self.all_registered_at;
         self.features = self.features.union(heartbeat.active_flags);
-        if !heartbeat.broker.features.supported.contains(Feature::BucketCheck) {
-            self.check_buckets_at = at.active_time + self.timing.rollback_ms;
+        for (feature, until) in &mut self.delayed_features {
+            if !heartbeat.broker.features.supported.contains(*feature) {
+                *until = at.active_time + self.timing.rollback_ms;
+            }
         }
         let arrival = self.registry.heartbeat(at, heartbeat, skewed, may_assign_ids, self.features);
         if matches!(arrival, HeartbeatOutcome::Outdated) {
@@ -213,8 +215,9 @@ impl ControllerState {
         let mut brokers: BTreeMap<_, _> =
             self.registry.registered().map(|(id, registration)| (id, broker_view(registration))).collect();
         if at.active_time >= self.activate_features_at {
-            let delayed = (at.active_time < self.check_buckets_at).then_some(Feature::BucketCheck);
-            self.features = self.features.union(self.registry.wanted_features().without(delayed.into_iter().collect()));
+            let delayed = self.delayed_features.iter().filter(|(_, until)| at.active_time < *until);
+            let delayed = delayed.map(|(feature, _)| *feature).collect();
+            self.features = self.features.union(self.registry.wanted_features().without(delayed));
         }
         let features = self.features;
         debug_assert!(features.includes(self.view.features), "a controller never deactivates a feature");

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::features::FeatureSet;
 use super::liveness::{LivenessNote, LivenessObject};
 use super::message::{Address, BrokerId, ControllerRef, Epoch, Message, ShardId};
 use super::time::{ClockReading, MonotonicTime};
@@ -91,6 +92,8 @@ pub enum Event {
     DataShards {
         count: u32,
     },
+    /// The catalog shows that these features were activated, perhaps before all brokers stopped.
+    FeaturesStored(FeatureSet),
 
     /// Hand all shards over and accept none. Ends with [`Effect::DrainedChanged`].
     Drain,

@@ -10,7 +10,7 @@
 //! another one, which refuses it.
 //!
 //! Nothing of this is stored. A feature that changes stored data also has to write something that earlier releases
-//! refuse to open, because all brokers may stop at once.
+//! refuse to open, because all brokers may stop at once. Brokers that find it report the feature as active.
 //!
 //! Two features are older than the flags. They are sent as the version numbers that release 0.1.0 knows, and a
 //! controller without a view activates them again instead of adopting them.

@@ -7,6 +7,7 @@ use super::clock_monitor::ClockMonitor;
 use super::controller::ControllerState;
 use super::election::ControllerElection;
 use super::event::{Effect, Event};
+use super::features::FeatureSet;
 use super::lease::Lease;
 use super::liveness::{Liveness, LivenessObject};
 use super::message::{BrokerId, CATALOG_SHARD, ControllerRef, Epoch, Identity, Message, ShardId, View};
@@ -41,6 +42,7 @@ pub struct ClusterNode {
     pub(super) broker_lease: Option<Lease>,
     pub(super) catalog_version: u64,
     data_shards: u32,
+    pub(super) stored_features: FeatureSet,
     pub(super) requests: u64,
     pub(super) store_clock_due: ActiveTime,
     /// Whether the wall clock was compared with the bucket's at least once.
@@ -73,6 +75,7 @@ impl ClusterNode {
             broker_lease: None,
             catalog_version: 0,
             data_shards,
+            stored_features: FeatureSet::default(),
             requests: 0,
             store_clock_due: ActiveTime::default(),
             clock_checked: false,
@@ -162,6 +165,7 @@ impl ClusterNode {
                     state.set_data_shards(self.data_shards);
                 }
             }
+            Event::FeaturesStored(features) => self.stored_features = features,
             Event::StoreClockRead { wall_ms } => {
                 if let Some(store_ms) = wall_ms {
                     self.clock.compare_with_store(at.now, store_ms);

@@ -111,7 +111,7 @@ impl ClusterNode {
             draining: self.draining,
             leaving: self.stopped,
             catalog_version: self.catalog_version,
-            active_flags: self.view.features.flagged(),
+            active_flags: self.view.features.union(self.stored_features).flagged(),
             shards: self.ownership.claims(at),
             failed_orders: self.ownership.failed_orders(),
         };

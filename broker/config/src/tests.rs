@@ -154,6 +154,7 @@ fn variables_override_file() {
     assert_eq!((config.listeners[0].name.as_str(), config.listeners[0].bind.port()), ("one", 1));
     assert_eq!(config.listeners[1].mechanisms, [SaslMechanism::ScramSha512, SaslMechanism::Plain]);
     assert_eq!(config.topic_defaults["retention.ms"], "5");
+    assert!(problem("[topic_defaults]\nacknowledge = 'journal'").contains("set `cluster.acknowledge` instead"));
 }
 
 #[test]

@@ -403,6 +403,8 @@ fn check_topic_defaults(config: &Config, found: &mut ConfigProblems) {
         if topic_config::find(name).is_none() {
             let hint = nearest.map(|known| format!("; did you mean `{}`?", known.name)).unwrap_or_default();
             found.require(false, &key, format!("is not a topic config{hint}"));
+        } else if name == topic_config::acknowledge::NAME {
+            found.require(false, &key, "cannot be set here; set `cluster.acknowledge` instead");
         } else if let Err(message) = topic_config::validate(name, value) {
             found.require(false, &key, format!("is refused: {message}"));
         }

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use lockgate_catalog::Catalog;
 use lockgate_catalog::replication::{CatalogProposal, ControllerClient, ProposeError};
-use lockgate_cluster_state::{Address, Event};
+use lockgate_cluster_state::{Address, Event, Feature};
 use tokio_util::sync::CancellationToken;
 
 use crate::rpc::PeerMesh;
@@ -43,13 +43,16 @@ impl CatalogFollower {
     }
 
     /// The controller acknowledges a change when all brokers have applied it. A broker that becomes controller needs
-    /// the number of shards.
+    /// the number of shards, and the features that the catalog has stored.
     async fn report_versions(&self) {
         let mut versions = self.catalog.watch();
         loop {
             let version = *versions.borrow_and_update();
             if self.catalog.is_usable() {
-                self.handle.send_event(Event::DataShards { count: self.catalog.image().data_shards });
+                let image = self.catalog.image();
+                let stored = image.has_format_5.then_some(Feature::DataObjects);
+                self.handle.send_event(Event::FeaturesStored(stored.into_iter().collect()));
+                self.handle.send_event(Event::DataShards { count: image.data_shards });
                 self.handle.send_event(Event::CatalogApplied { version });
             }
             if versions.changed().await.is_err() {
