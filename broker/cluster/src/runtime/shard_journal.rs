@@ -125,6 +125,7 @@ impl OwnedJournal {
             }
         }
         self.close();
+        self.state.lock().followers.clear();
     }
 
     /// Requests flushes while the members do not acknowledge. Ends when one has failed.
@@ -187,7 +188,7 @@ impl OwnedJournal {
             Err(error) => error.to_string(),
         };
         let mut state = self.state.lock();
-        if state.is_following(member.incarnation, joined) {
+        if !state.closed && state.is_following(member.incarnation, joined) {
             tracing::info!(shard, epoch, member = &*member.address, reason, "journal member failed");
             state.fail(member.incarnation, joined);
             drop(state);
@@ -254,6 +255,15 @@ impl JournalState {
         }
     }
 
+    /// Members that the durable row does not name may forget all writes: no new owner will ask them.
+    fn dismiss_replaced(&mut self) {
+        for follower in
+            self.followers.extract_if(.., |follower| !self.owner.is_follower(follower.member, follower.joined))
+        {
+            let _ = follower.parts.send(JournalPart { durable: self.last, writes: Vec::new() });
+        }
+    }
+
     /// Returns what all members have.
     fn acknowledged(&mut self) -> Sequence {
         let acknowledged = self.owner.acknowledged();
@@ -281,7 +291,8 @@ impl JournalState {
 
 impl ShardJournal for OwnedJournal {
     fn has_followers(&self) -> bool {
-        !self.state.lock().followers.is_empty()
+        let state = self.state.lock();
+        !state.closed && !state.followers.is_empty()
     }
 
     fn written(&self, sequence: u64, write: Option<Bytes>, names_members: bool) {
@@ -324,13 +335,16 @@ impl ShardJournal for OwnedJournal {
         let acknowledged = {
             let mut guard = self.state.lock();
             let state = &mut *guard;
-            if state.closed || sequence <= state.owner.durable_sequence() {
+            if sequence <= state.owner.durable_sequence() {
                 return;
             }
             let was_changing = !state.owner.may_change();
             state.owner.durable(sequence);
-            let (owner, followers) = (&state.owner, &mut state.followers);
-            followers.retain(|follower| owner.is_follower(follower.member, follower.joined));
+            if state.closed {
+                // A member that is stopping waits for this.
+                return state.send(&[]);
+            }
+            state.dismiss_replaced();
             let deferred = if state.is_deferring() { Vec::new() } else { std::mem::take(&mut state.deferred) };
             if !deferred.is_empty() {
                 // The members' time to answer begins now.
@@ -355,7 +369,6 @@ impl ShardJournal for OwnedJournal {
         let mut state = self.state.lock();
         state.closed = true;
         state.owner.close();
-        state.followers.clear();
         state.deferred.clear();
     }
 }
@@ -396,6 +409,23 @@ mod tests {
             assert!(bytes < limits::PEER_REQUEST_BYTES, "a message of {bytes} bytes");
         }
         assert!(messages.into_iter().flat_map(|message| message.writes).eq(writes), "all writes, in order");
+    }
+
+    #[test]
+    fn replaced_member_forgets_its_writes_when_the_next_row_is_durable() {
+        let member = JournalMember { incarnation: Incarnation(uuid::Uuid::nil()), address: "member:9093".into() };
+        let (parts, mut receiver) = mpsc::unbounded_channel();
+        let mut state = JournalState { last: 9, ..JournalState::new() };
+        state.owner.named(1, std::slice::from_ref(&member));
+        state.followers.push(Follower { member: member.incarnation, address: member.address, joined: 1, parts });
+        state.owner.durable(1);
+        state.owner.named(5, &[]);
+        for (durable, forgotten) in [(4, None), (5, Some(9))] {
+            state.owner.durable(durable);
+            state.dismiss_replaced();
+            assert_eq!(receiver.try_recv().ok().map(|part| part.durable), forgotten);
+        }
+        assert!(receiver.is_closed());
     }
 
     #[tokio::test]
