@@ -35,6 +35,7 @@ impl ClusterNode {
             epoch: Some(state.controller.epoch),
             partitions: 1,
             oldest_write_ms: self.ownership.undurable_ms(&at, CATALOG_SHARD),
+            waits_for: Vec::new(),
         };
         let mut brokers: Vec<_> =
             state.registry.registered().map(|(id, registration)| describe_broker(id, registration)).collect();
@@ -60,6 +61,7 @@ impl ControllerState {
             epoch: served.map(|served| served.epoch),
             partitions: partitions.get(&shard).map_or(0, |count| count.unsigned_abs()),
             oldest_write_ms: claim.map_or(0, |claim| claim.undurable_ms),
+            waits_for: Vec::new(),
         }
     }
 

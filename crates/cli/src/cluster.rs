@@ -156,6 +156,10 @@ fn balance_problem(status: &ClusterStatus, wanted: usize) -> Option<String> {
         status.shards.iter().filter(|shard| shard.owner.is_none()).map(|shard| shard.shard).collect();
     match (status.balanced, unserved.is_empty()) {
         (true, _) => None,
+        (false, false) if status.shards.iter().any(|shard| !shard.waits_for.is_empty()) => Some(format!(
+            "no broker serves shard {} now; `lockgate cluster status` shows the journal members that are waited for.",
+            join_list(&unserved)
+        )),
         (false, false) => Some(format!("no broker serves shard {} now.", join_list(&unserved))),
         (false, true) => Some("a broker sends no heartbeats, or shard moves are pending.".to_owned()),
     }
@@ -167,6 +171,9 @@ fn text(status: &ClusterStatus) -> String {
     let _ = write!(text, "\n{}", brokers(status));
     if !status.shards.is_empty() {
         let _ = write!(text, "\n{}", shards(status));
+    }
+    if status.shards.iter().any(|shard| !shard.waits_for.is_empty()) {
+        let _ = write!(text, "\n{}", journal_waits(status));
     }
     text
 }
@@ -244,6 +251,21 @@ fn shards(status: &ClusterStatus) -> Table {
     table
 }
 
+fn journal_waits(status: &ClusterStatus) -> Table {
+    let mut table = Table::new(&["SHARD", "WAITS FOR JOURNAL MEMBER", "STATE", "WAITED", "COUNTS AS LOST"]);
+    for shard in &status.shards {
+        for member in &shard.waits_for {
+            let lost = match member.lost_in_ms {
+                Some(left_ms) => format!("in {}", duration(left_ms.div_ceil(1_000))),
+                None => format!("after `lockgate broker forget {}`", member.address),
+            };
+            let waited = duration(member.waited_ms / 1_000);
+            table.add_row(vec![shard.shard.to_string(), member.address.clone(), member.state.clone(), waited, lost]);
+        }
+    }
+    table
+}
+
 /// A duration in its two largest units: `3d 4h`.
 fn duration(seconds: u64) -> String {
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
@@ -257,7 +279,7 @@ fn duration(seconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_client::admin::{ActiveVersions, ShardStatus};
+    use lockgate_client::admin::{ActiveVersions, JournalMemberStatus, ShardStatus};
 
     use super::*;
 
@@ -279,6 +301,7 @@ mod tests {
             epoch: Some(epoch),
             partitions,
             oldest_write_ms: 0,
+            waits_for: Vec::new(),
         };
         ClusterStatus {
             cluster_id: "y5mPfUQvTAm0mMxkqzrmJg".to_owned(),
@@ -303,6 +326,25 @@ mod tests {
         let page = std::fs::read_to_string(page).expect("the page");
         let shown = format!("```text\n$ lockgate cluster status\n{}```\n", text(&status()));
         assert!(page.contains(&shown), "docs/cluster-operations.md lacks this:\n{shown}");
+    }
+
+    #[test]
+    fn example_of_a_wait_in_docs_is_up_to_date() {
+        let member = |host: u8, state: &str, lost_in_ms| JournalMemberStatus {
+            address: format!("10.0.{host}.12:9094"),
+            incarnation: String::new(),
+            state: state.to_owned(),
+            waited_ms: 45_200,
+            lost_in_ms,
+        };
+        let mut status = status();
+        status.shards[1].waits_for = vec![member(1, "silent", Some(74_800)), member(2, "silent", Some(74_800))];
+        let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/durability.md");
+        let page = std::fs::read_to_string(page).expect("the page");
+        let table = journal_waits(&status).to_string();
+        assert!(text(&status).ends_with(&table) && page.contains(&table), "docs/durability.md lacks this:\n{table}");
+        status.shards[1].waits_for = vec![member(1, "restarted", None)];
+        assert!(text(&status).contains("after `lockgate broker forget 10.0.1.12:9094`"));
     }
 
     #[test]

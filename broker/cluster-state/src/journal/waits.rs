@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use lockgate_common::extensions::JournalMemberStatus;
+
 use super::JournalMember;
 use crate::{Epoch, Incarnation, ShardId, View};
 
@@ -51,7 +53,29 @@ pub struct AwaitedMember {
 impl AwaitedMember {
     /// Whether the member has been silent for so long that it counts as lost.
     pub fn is_overdue(&self) -> bool {
-        self.report.state == MemberState::Silent && self.report.limit_ms.is_some_and(|limit| self.silent_ms >= limit)
+        self.lost_in_ms() == Some(0)
+    }
+
+    /// Time until the member counts as lost, if it is silent and there is a limit (ms).
+    pub fn lost_in_ms(&self) -> Option<u64> {
+        let limit_ms = self.report.limit_ms.filter(|_| self.report.state == MemberState::Silent)?;
+        Some(limit_ms.saturating_sub(self.silent_ms))
+    }
+
+    /// The member for `lockgate cluster status`.
+    pub fn describe(&self) -> JournalMemberStatus {
+        let state = match self.report.state {
+            MemberState::Silent => "silent",
+            MemberState::Running | MemberState::Settled => "running",
+            MemberState::Restarted => "restarted",
+        };
+        JournalMemberStatus {
+            address: self.report.member.address.to_string(),
+            incarnation: self.report.member.incarnation.0.to_string(),
+            state: state.to_owned(),
+            waited_ms: self.waited_ms,
+            lost_in_ms: self.lost_in_ms(),
+        }
     }
 }
 

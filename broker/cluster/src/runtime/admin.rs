@@ -11,6 +11,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::Catalog;
+use lockgate_cluster_state::journal::AwaitedMember;
 use lockgate_cluster_state::{Address, BrokerId, Event};
 use lockgate_common::extensions::{ClusterStatus, Rotation};
 use lockgate_service::{ClusterControl, ControlError, encode_status, rotate_secret};
@@ -37,8 +38,13 @@ impl ClusterAdmin {
     /// The cluster's status; `None` unless this broker is the controller.
     pub(super) async fn status_as_controller(&self) -> Option<Result<Bytes, ControlError>> {
         let image = self.catalog.image();
-        let described = self.handle.describe(image.shard_loads.clone()).await?;
+        let mut described = self.handle.describe(image.shard_loads.clone()).await?;
         let view = self.handle.status().borrow().view.clone();
+        let awaited = self.journal_reader.waits.keep_time(None);
+        for shard in &mut described.shards {
+            let members = awaited.iter().filter(|awaited| awaited.report.shard == shard.shard);
+            shard.waits_for = members.map(AwaitedMember::describe).collect();
+        }
         let status = ClusterStatus {
             cluster_id: self.trust.cluster_id().to_owned(),
             controller: view.controller_id,

@@ -160,12 +160,10 @@ impl PeerJournalReader {
 
     /// Logs what a shard waits for, since when, and what ends the wait.
     fn remind(&self, request: TailRequest, member: &JournalMember, awaited: Option<&AwaitedMember>, error: &TailError) {
-        let until = match awaited.map(|awaited| (awaited.report.state, awaited.silent_ms)).zip(self.limit_ms) {
+        let until = match awaited.and_then(AwaitedMember::lost_in_ms) {
             _ if matches!(error, TailError::Lost) => format!("`lockgate broker forget {}`", member.address),
-            Some(((MemberState::Silent, silent_ms), limit_ms)) => {
-                format!("it answers, or {} s have passed", limit_ms.saturating_sub(silent_ms).div_ceil(1_000))
-            }
-            _ => format!("it answers, or `lockgate broker forget {}`", member.address),
+            Some(left_ms) => format!("it answers, or {} s have passed", left_ms.div_ceil(1_000)),
+            None => format!("it answers, or `lockgate broker forget {}`", member.address),
         };
         tracing::warn!(
             shard = request.shard,

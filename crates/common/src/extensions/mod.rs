@@ -6,7 +6,7 @@ mod rotation;
 mod status;
 
 pub use rotation::{AuthorityProgress, AuthorityStage, AuthorityStep, Rotation};
-pub use status::{ActiveVersions, BrokerStatus, ClusterStatus, ShardStatus};
+pub use status::{ActiveVersions, BrokerStatus, ClusterStatus, JournalMemberStatus, ShardStatus};
 
 macro_rules! tagged_fields {
     ($($(#[$doc:meta])* $name:ident = $tag:literal;)*) => {

@@ -60,6 +60,21 @@ pub struct ShardStatus {
     pub partitions: u64,
     /// How long its oldest write waits to be durable; 0 when none waits.
     pub oldest_write_ms: u64,
+    /// The journal members whose writes the next owner waits for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits_for: Vec<JournalMemberStatus>,
+}
+
+/// A journal member that a shard waits for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JournalMemberStatus {
+    pub address: String,
+    pub incarnation: String,
+    /// `silent`, `running` or `restarted`.
+    pub state: String,
+    pub waited_ms: u64,
+    /// Time until it counts as lost, if there is a limit.
+    pub lost_in_ms: Option<u64>,
 }
 
 impl ClusterStatus {

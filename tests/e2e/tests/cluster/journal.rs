@@ -1,5 +1,7 @@
 //! A cluster whose brokers keep each other's newest writes until the bucket has them: `cluster.acknowledge = "journal"`.
 
+mod members;
+
 use std::thread;
 use std::time::{Duration, Instant};
 
