@@ -113,12 +113,16 @@ spec:
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             - name: LOCKGATE_CLUSTER
               value: "s3://my-bucket/kafka"
+            - name: LOCKGATE_CLUSTER__ACKNOWLEDGE
+              value: "journal"
             - name: LOCKGATE_CLUSTER__ADVERTISED
               value: "$(POD_IP):9094"
             - name: LOCKGATE_CLUSTER__BIND
               value: "0.0.0.0:9094"
             - name: LOCKGATE_CLUSTER__BOOTSTRAP_SERVERS
               value: "lockgate.$(POD_NAMESPACE).svc:9093"
+            - name: LOCKGATE_CLUSTER__JOURNAL_WAIT_MS
+              value: "120000"
             - name: LOCKGATE_CLUSTER__SHARDS
               value: "4"
             - name: LOCKGATE_CLUSTER__URL

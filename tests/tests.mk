@@ -183,7 +183,7 @@ test-compose: container-dev $(KUBERNETES)/done $(TEST_CACHE)/venv.done ## Test t
 	tests/containers/isolated tests/containers/compose
 
 manifests: $(KUBERNETES)/done ## Write kubernetes/lockgate.yaml from the Helm chart
-	$(KUBERNETES)/bin/helm template lockgate kubernetes/chart --set url=s3://my-bucket/kafka >kubernetes/lockgate.yaml
+	$(KUBERNETES)/bin/helm template lockgate kubernetes/chart --set url=s3://my-bucket/kafka,acknowledge=journal,journalWaitMs=120000 >kubernetes/lockgate.yaml
 
 $(KUBERNETES)/done: | requirements-kubernetes
 	micromamba create --quiet --yes --prefix $(CURDIR)/$(KUBERNETES) --channel conda-forge \

@@ -2,6 +2,11 @@
 url: ""
 replicas: 3
 
+# What producers with acks=all wait for: bucket, or journal for the memory of three brokers. Empty means bucket.
+acknowledge: ""
+# Time after which a shard is opened without its silent journal members (ms). With 0, it waits for an operator when all pods were lost.
+journalWaitMs: 0
+
 image:
   repository: localhost/lockgate
   # By default the chart's appVersion.
@@ -29,7 +34,7 @@ external:
 schemaRegistry:
   enabled: false
 
-# Additional settings, such as LOCKGATE_CLUSTER__ACKNOWLEDGE: journal. They override those of the chart.
+# Additional settings, such as LOCKGATE_LOG__LEVEL: debug. They override those of the chart.
 env: {}
 # Volumes for files that settings refer to.
 volumes: []

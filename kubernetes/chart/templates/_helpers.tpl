@@ -20,6 +20,12 @@ LOCKGATE_LISTENERS__0__ADVERTISED: $(POD_IP):9093
 LOCKGATE_HTTP__BIND: 0.0.0.0:9644
 LOCKGATE_HTTP__TLS: true
 LOCKGATE_LOG__FORMAT: json
+{{- with .Values.acknowledge }}
+LOCKGATE_CLUSTER__ACKNOWLEDGE: {{ quote . }}
+{{- end }}
+{{- with .Values.journalWaitMs }}
+LOCKGATE_CLUSTER__JOURNAL_WAIT_MS: {{ kindIs "string" . | ternary . (toJson .) | quote }}
+{{- end }}
 {{- if $external.host }}
 LOCKGATE_LISTENERS__1__NAME: external
 LOCKGATE_LISTENERS__1__BIND: 0.0.0.0:9095

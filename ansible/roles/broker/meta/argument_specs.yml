@@ -23,6 +23,19 @@ argument_specs:
           - Without it the host is a single broker, which stores its records in C(broker_data).
         type: str
         default: ""
+      broker_acknowledge:
+        description:
+          - What producers with C(acks=all) wait for in a cluster, the bucket or the memory of three brokers.
+          - By default the setting is not written, which means C(bucket).
+        type: str
+        choices: ["", bucket, journal]
+        default: ""
+      broker_journal_wait_ms:
+        description:
+          - Time after which a shard is opened without its silent journal members, in milliseconds.
+          - With 0 the setting is not written, and such a shard waits for an operator.
+        type: int
+        default: 0
       broker_host:
         description: Host name or address at which clients and other brokers can reach this machine.
         type: str

@@ -44,6 +44,8 @@ fn init_writes_complete_configuration_for_each_cloud() {
         let read = |file: &str| std::fs::read_to_string(folder.join(file)).expect(file);
         let main = read("main.tf");
         assert!(main.contains("\"orders\"") && main.contains(&format!("./modules/{}", cloud.folder())), "{main}");
+        assert!(main.contains(r#""cluster.acknowledge"     = "journal""#), "{main}");
+        assert!(main.contains(r#""cluster.journal_wait_ms" = 120000"#), "{main}");
         assert!(read("README.md").starts_with("# orders"));
         assert!(read(&format!("modules/{}/main.tf", cloud.folder())).contains("../user-data/broker"));
         assert!(!read(&format!("modules/{}/README.md", cloud.folder())).contains("](../"), "dead links");
@@ -101,6 +103,7 @@ fn update_replaces_what_comes_from_lockgate() {
         std::fs::write(file(name), text).expect("written");
     };
     write("kafka.tf", "mine");
+    write("main.tf", "without a journal");
     write("modules/gcp/main.tf", "old");
     write("modules/gcp/renamed.tf", "old");
     write(PACKAGE, "old");
@@ -111,6 +114,7 @@ fn update_replaces_what_comes_from_lockgate() {
     init(InitArgs { package: Some(package(parent.path())), ..update() }).expect("written");
     let read = |name: &str| std::fs::read(file(name)).expect(name);
     assert_eq!(read("kafka.tf"), b"mine");
+    assert_eq!(read("main.tf"), b"without a journal");
     assert_ne!(read("modules/gcp/main.tf"), b"old");
     assert_ne!(read(PACKAGE), b"old");
     assert!(!file("modules/gcp/renamed.tf").exists() && !file(old_provider).exists());

@@ -60,6 +60,11 @@ resource "lockgate_fleet" "events" {
     new_hosts        = "pin"
   }
 
+  config = {
+    "cluster.acknowledge"     = "journal"
+    "cluster.journal_wait_ms" = 120000
+  }
+
   environment         = var.bucket_credentials
   environment_version = 1 # raise it to set new credentials
 }

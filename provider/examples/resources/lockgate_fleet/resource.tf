@@ -12,6 +12,11 @@ resource "lockgate_fleet" "events" {
     kafka-2 = { address = "root@10.0.2.11", zone = "b" }
     kafka-3 = { address = "root@10.0.3.11", zone = "c" }
   }
+
+  config = {
+    "cluster.acknowledge"     = "journal"
+    "cluster.journal_wait_ms" = 120000
+  }
 }
 
 provider "lockgate" {

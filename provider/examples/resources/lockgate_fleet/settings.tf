@@ -14,6 +14,8 @@ resource "lockgate_fleet" "events" {
   }
 
   config = {
+    "cluster.acknowledge"         = "journal"
+    "cluster.journal_wait_ms"     = 120000
     "limits.connections"          = 5000
     "super_users"                 = jsonencode(["User:admin", "User:terraform", "User:ops"])
     "topic_defaults.retention.ms" = 24 * 60 * 60 * 1000

@@ -26,6 +26,12 @@ module "cluster" {
     cidrs    = ["${chomp(data.http.caller.response_body)}/32"]
   }
 
+  # With more than one broker, producers wait for the brokers' memory instead of the bucket.
+  settings = {
+    "cluster.acknowledge"     = "journal"
+    "cluster.journal_wait_ms" = 120000
+  }
+
   # For testing: `terraform destroy` also deletes the records.
   deletion_protection = false
 }

@@ -40,6 +40,12 @@ module "cluster" {
   # It has to be enabled in the subscription first.
   encryption_at_host = false
 
+  # With more than one broker, producers wait for the brokers' memory instead of the bucket.
+  settings = {
+    "cluster.acknowledge"     = "journal"
+    "cluster.journal_wait_ms" = 120000
+  }
+
   # For testing: `terraform destroy` also deletes the records.
   deletion_protection = false
 }

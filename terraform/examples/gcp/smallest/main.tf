@@ -28,6 +28,12 @@ module "cluster" {
   client_cidrs = [google_compute_subnetwork.this.ip_cidr_range]
   jump_host    = { ssh_keys = [file(var.ssh_key_file)], cidrs = var.access_cidrs }
 
+  # With more than one broker, producers wait for the brokers' memory instead of the bucket.
+  settings = {
+    "cluster.acknowledge"     = "journal"
+    "cluster.journal_wait_ms" = 120000
+  }
+
   # For testing: `terraform destroy` also deletes the records.
   deletion_protection = false
 }

@@ -19,6 +19,12 @@ module "cluster" {
     cidrs    = local.access_cidrs
   }
 
+  # Producers wait for the memory of three brokers instead of the bucket: see "Durability" in README.md.
+  settings = {
+    "cluster.acknowledge"     = "journal"
+    "cluster.journal_wait_ms" = 120000
+  }
+
   # To delete the cluster with all records, set this to false and apply it first.
   deletion_protection = true
 }

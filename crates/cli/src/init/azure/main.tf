@@ -25,6 +25,12 @@ module "cluster" {
   # modules/azure/README.md says how.
   encryption_at_host = false
 
+  # Producers wait for the memory of three brokers instead of the bucket: see "Durability" in README.md.
+  settings = {
+    "cluster.acknowledge"     = "journal"
+    "cluster.journal_wait_ms" = 120000
+  }
+
   # To delete the cluster with all records, set this to false and apply it first.
   deletion_protection = true
 }

@@ -17,6 +17,12 @@ module "cluster" {
     cidrs    = var.access_cidrs == null ? ["${trimspace(data.http.address[0].response_body)}/32"] : var.access_cidrs
   } : null
 
+  # Producers wait for the memory of three brokers instead of the bucket: see "Durability" in README.md.
+  settings = {
+    "cluster.acknowledge"     = "journal"
+    "cluster.journal_wait_ms" = 120000
+  }
+
   # To delete the cluster with all records, set this to false and apply it first.
   deletion_protection = true
 }

@@ -38,6 +38,8 @@ module "cluster" {
   settings = {
     "cluster.shards"            = 6
     "cluster.flush_interval_ms" = 250
+    "cluster.acknowledge"       = "journal"
+    "cluster.journal_wait_ms"   = 120000
   }
 }
 
