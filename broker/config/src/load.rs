@@ -109,6 +109,7 @@ pub(super) fn all_settings() -> Table {
         url: Some("s3://bucket/prefix".to_owned()),
         advertised: Some("host:9094".to_owned()),
         node_id: Some(1),
+        journal_wait_ms: Some(120_000),
         auto_scaling_group: Some("group".to_owned()),
         ..ClusterSettings::default()
     };
