@@ -86,9 +86,9 @@ impl Mutation {
             Self::NoSettling => 406,
             Self::ProofUndated => 1_773,
             Self::OlderOwnersJoined => 360,
-            Self::NotSealed => 176,
-            Self::RowKept => 155,
-            Self::RowReadEarly => 178,
+            Self::NotSealed => 206,
+            Self::RowKept => 201,
+            Self::RowReadEarly => 317,
             _ => 1,
         }
     }

@@ -245,6 +245,8 @@ impl MonitoredCluster {
             "broker_package": packages::deb(&folder, version)?,
             "broker_cluster_url": self.cluster.url(),
             "broker_environment": {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"},
+            "broker_acknowledge": "journal",
+            "broker_journal_wait_ms": 120_000,
             "broker_metrics_token": "for Prometheus alone",
             "monitoring_receiver": {"webhook_configs": [{"url": format!("http://{}", self.operator.address)}]},
         });
