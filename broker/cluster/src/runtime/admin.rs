@@ -11,6 +11,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::Catalog;
+use lockgate_cluster_state::journal::AwaitedMember;
 use lockgate_cluster_state::{Address, BrokerId, Event};
 use lockgate_common::extensions::{ClusterStatus, Rotation};
 use lockgate_service::{ClusterControl, ControlError, encode_status, rotate_secret};
@@ -37,8 +38,13 @@ impl ClusterAdmin {
     /// The cluster's status; `None` unless this broker is the controller.
     pub(super) async fn status_as_controller(&self) -> Option<Result<Bytes, ControlError>> {
         let image = self.catalog.image();
-        let described = self.handle.describe(image.shard_loads.clone()).await?;
+        let mut described = self.handle.describe(image.shard_loads.clone()).await?;
         let view = self.handle.status().borrow().view.clone();
+        let awaited = self.journal_reader.waits.keep_time(None);
+        for shard in &mut described.shards {
+            let members = awaited.iter().filter(|awaited| awaited.report.shard == shard.shard);
+            shard.waits_for = members.map(AwaitedMember::describe).collect();
+        }
         let status = ClusterStatus {
             cluster_id: self.trust.cluster_id().to_owned(),
             controller: view.controller_id,
@@ -86,14 +92,23 @@ impl ClusterAdmin {
     async fn declare_lost(&self, address: Address) -> Result<(), ControlError> {
         let view = self.handle.status().borrow().view.clone();
         let refused = |reason| ControlError { code: ResponseError::PolicyViolation, reason };
-        if view.brokers.values().any(|broker| broker.address == address) {
-            return Err(refused(format!("the broker at {address} is registered, so it is not lost")));
+        let running = view.brokers.values().find(|broker| broker.address == address).map(|broker| broker.incarnation);
+        if let Some(running) = running {
+            let awaited =
+                self.journal_reader.waits.ask(None).await.map_err(|error| no_controller(error.to_string()))?;
+            let mut members = awaited.iter().map(|awaited| &awaited.report.member);
+            if !members.any(|member| member.address == address && member.incarnation != running) {
+                return Err(refused(format!(
+                    "the broker at {address} is registered, so it is not lost, and no shard waits for an earlier process at \
+                     this address; see `lockgate cluster status`"
+                )));
+            }
         }
         let own = self.handle.status().borrow().id;
         for (id, broker) in &view.brokers {
             if Some(*id) == own {
-                self.journal_reader.forget_broker(address.clone());
-            } else if let Err(error) = self.mesh.forget_broker(&broker.address, &address).await {
+                self.journal_reader.waits.forget(address.clone(), running);
+            } else if let Err(error) = self.mesh.forget_broker(&broker.address, &address, running).await {
                 let reason = format!("not all brokers were notified, repeat the command: {error}");
                 return Err(ControlError { code: ResponseError::RequestTimedOut, reason });
             }

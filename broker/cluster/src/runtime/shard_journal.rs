@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use lockgate_cluster_state::journal::{JournalMember, JournalOwner, JournalRow, Sequence};
-use lockgate_cluster_state::{Address, Epoch, Feature, Incarnation, ShardId};
+use lockgate_cluster_state::{Address, Epoch, Feature, Incarnation, ShardId, View};
 use lockgate_storage::store::bucket::{Shard, ShardJournal};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
@@ -61,6 +61,8 @@ struct JournalState {
     unacknowledged: Option<(Sequence, Instant)>,
     /// Members that have failed a short time ago.
     backing_off: Vec<(Incarnation, Instant)>,
+    /// The shard has a partition that the journal acknowledges.
+    is_needed: bool,
     closed: bool,
 }
 
@@ -86,6 +88,13 @@ impl OwnedJournal {
         })
     }
 
+    /// The shard has members only while they are needed: without them, no failure can delay its next owner.
+    pub(super) fn set_needed(&self, is_needed: bool) {
+        if std::mem::replace(&mut self.state.lock().is_needed, is_needed) != is_needed {
+            self.changed.notify_one();
+        }
+    }
+
     /// Names other members whenever the cluster changes or one fails, until `stop`.
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut status = self.settings.handle.status();
@@ -96,7 +105,8 @@ impl OwnedJournal {
                 state.backing_off.retain(|(_, since)| since.elapsed() < MEMBER_RETRY_DELAY);
                 let backing_off = state.backing_off.iter().map(|(member, _)| *member);
                 let excluded: Vec<_> = std::iter::once(self.settings.own).chain(backing_off).collect();
-                let next = state.owner.next_members(&view, self.number, &excluded);
+                let candidates = if state.is_needed { &*view } else { &View::default() };
+                let next = state.owner.next_members(candidates, self.number, &excluded);
                 let next = next.filter(|_| !state.closed && state.proposed.is_none());
                 if let (Some(members), Some(shard)) = (next, self.shard.upgrade()) {
                     let row = JournalRow { epoch: self.epoch, members: members.clone() };
@@ -115,6 +125,7 @@ impl OwnedJournal {
             }
         }
         self.close();
+        self.state.lock().followers.clear();
     }
 
     /// Requests flushes while the members do not acknowledge. Ends when one has failed.
@@ -177,7 +188,7 @@ impl OwnedJournal {
             Err(error) => error.to_string(),
         };
         let mut state = self.state.lock();
-        if state.is_following(member.incarnation, joined) {
+        if !state.closed && state.is_following(member.incarnation, joined) {
             tracing::info!(shard, epoch, member = &*member.address, reason, "journal member failed");
             state.fail(member.incarnation, joined);
             drop(state);
@@ -227,6 +238,7 @@ impl JournalState {
             deferred: Vec::new(),
             unacknowledged: None,
             backing_off: Vec::new(),
+            is_needed: false,
             closed: false,
         }
     }
@@ -240,6 +252,15 @@ impl JournalState {
                 // A failed member is removed when its task ends.
                 let _ = follower.parts.send(JournalPart { durable, writes: writes.to_vec() });
             }
+        }
+    }
+
+    /// Members that the durable row does not name may forget all writes: no new owner will ask them.
+    fn dismiss_replaced(&mut self) {
+        for follower in
+            self.followers.extract_if(.., |follower| !self.owner.is_follower(follower.member, follower.joined))
+        {
+            let _ = follower.parts.send(JournalPart { durable: self.last, writes: Vec::new() });
         }
     }
 
@@ -270,7 +291,8 @@ impl JournalState {
 
 impl ShardJournal for OwnedJournal {
     fn has_followers(&self) -> bool {
-        !self.state.lock().followers.is_empty()
+        let state = self.state.lock();
+        !state.closed && !state.followers.is_empty()
     }
 
     fn written(&self, sequence: u64, write: Option<Bytes>, names_members: bool) {
@@ -313,13 +335,16 @@ impl ShardJournal for OwnedJournal {
         let acknowledged = {
             let mut guard = self.state.lock();
             let state = &mut *guard;
-            if state.closed || sequence <= state.owner.durable_sequence() {
+            if sequence <= state.owner.durable_sequence() {
                 return;
             }
             let was_changing = !state.owner.may_change();
             state.owner.durable(sequence);
-            let (owner, followers) = (&state.owner, &mut state.followers);
-            followers.retain(|follower| owner.is_follower(follower.member, follower.joined));
+            if state.closed {
+                // A member that is stopping waits for this.
+                return state.send(&[]);
+            }
+            state.dismiss_replaced();
             let deferred = if state.is_deferring() { Vec::new() } else { std::mem::take(&mut state.deferred) };
             if !deferred.is_empty() {
                 // The members' time to answer begins now.
@@ -344,7 +369,6 @@ impl ShardJournal for OwnedJournal {
         let mut state = self.state.lock();
         state.closed = true;
         state.owner.close();
-        state.followers.clear();
         state.deferred.clear();
     }
 }
@@ -385,6 +409,23 @@ mod tests {
             assert!(bytes < limits::PEER_REQUEST_BYTES, "a message of {bytes} bytes");
         }
         assert!(messages.into_iter().flat_map(|message| message.writes).eq(writes), "all writes, in order");
+    }
+
+    #[test]
+    fn replaced_member_forgets_its_writes_when_the_next_row_is_durable() {
+        let member = JournalMember { incarnation: Incarnation(uuid::Uuid::nil()), address: "member:9093".into() };
+        let (parts, mut receiver) = mpsc::unbounded_channel();
+        let mut state = JournalState { last: 9, ..JournalState::new() };
+        state.owner.named(1, std::slice::from_ref(&member));
+        state.followers.push(Follower { member: member.incarnation, address: member.address, joined: 1, parts });
+        state.owner.durable(1);
+        state.owner.named(5, &[]);
+        for (durable, forgotten) in [(4, None), (5, Some(9))] {
+            state.owner.durable(durable);
+            state.dismiss_replaced();
+            assert_eq!(receiver.try_recv().ok().map(|part| part.durable), forgotten);
+        }
+        assert!(receiver.is_closed());
     }
 
     #[tokio::test]
