@@ -1,5 +1,8 @@
 //! Fetch: reads whole batches from many partitions, and waits for new records as long as the client allows. Responses refer to
 //! records in files.
+//!
+//! No read waits for a bucket. A fetch returns what is in memory and starts the loads of the rest, which run concurrently and
+//! outlive it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +18,13 @@ use lockgate_catalog::quota::QuotaKey;
 use lockgate_cluster_state::view::Node;
 use lockgate_common::limits;
 use lockgate_protocol::fetch::{FetchResponse, FetchedPartition, FetchedTopic, NodeEndpoint};
+use lockgate_storage::limits::STORED_RECORDS_WAIT;
 use lockgate_storage::log::{IsolationLevel, LogBounds, LogError, Partition};
-use lockgate_storage::store::Offset;
+use lockgate_storage::store::{ColdRead, Offset};
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use super::fetch_read_ahead::{ColdPartition, start_loads};
 use super::fetch_session::{FetchKey, FetchPlan, FetchPosition};
 use super::{RequestContext, Services};
 
@@ -101,6 +107,10 @@ struct FetchReader<'a> {
     max_bytes: usize,
     min_bytes: usize,
     deadline: Instant,
+    /// Applies instead while records are being loaded.
+    load_deadline: Instant,
+    /// Notified when a load has ended.
+    loaded: Arc<Notify>,
 }
 
 /// The result of reading all partitions once.
@@ -108,7 +118,9 @@ struct ReadResult {
     partitions: Vec<FetchedPartition>,
     bytes: usize,
     has_errors: bool,
-    last_with_data: Option<usize>,
+    /// The next fetch of the session starts after this partition.
+    last_served: Option<usize>,
+    cold: Vec<ColdPartition>,
 }
 
 impl<'a> FetchReader<'a> {
@@ -123,6 +135,7 @@ impl<'a> FetchReader<'a> {
         let allowance =
             services.clients.quotas.rate(QUOTA_KEY, context.client()).map_or(usize::MAX, |rate| rate as usize);
         let wait = Duration::from_millis(request.max_wait_ms.clamp(0, limits::FETCH_WAIT_MS) as u64);
+        let now = Instant::now();
         Self {
             services,
             context,
@@ -136,7 +149,9 @@ impl<'a> FetchReader<'a> {
             },
             max_bytes: (request.max_bytes.max(0) as usize).min(limits::FETCH_BYTES).min(allowance),
             min_bytes: (request.min_bytes.max(0) as usize).min(allowance),
-            deadline: Instant::now() + wait,
+            deadline: now + wait,
+            load_deadline: now + if wait.is_zero() { STORED_RECORDS_WAIT } else { wait },
+            loaded: Arc::default(),
         }
     }
 
@@ -148,7 +163,8 @@ impl<'a> FetchReader<'a> {
             result = self.read_partitions().await;
             while !self.is_complete(&result) {
                 let changed = tokio::select! {
-                    changed = timeout_at(self.deadline, changes.next()) => changed.is_ok(),
+                    changed = timeout_at(self.deadline(&result), changes.next()) => changed.is_ok(),
+                    () = self.loaded.notified() => true,
                     () = self.services.stopping.cancelled() => false,
                 };
                 if !changed || changes.is_empty() && !self.has_open_partitions() {
@@ -163,7 +179,13 @@ impl<'a> FetchReader<'a> {
     }
 
     fn is_complete(&self, result: &ReadResult) -> bool {
-        result.has_errors || result.bytes >= self.min_bytes || Instant::now() >= self.deadline
+        // Records in the bucket count towards `min_bytes`, like those of older segments in Kafka.
+        let min_bytes = if result.cold.is_empty() { self.min_bytes } else { 1 };
+        result.has_errors || result.bytes >= min_bytes || Instant::now() >= self.deadline(result)
+    }
+
+    fn deadline(&self, result: &ReadResult) -> Instant {
+        if result.cold.is_empty() { self.deadline } else { self.load_deadline }
     }
 
     fn has_open_partitions(&self) -> bool {
@@ -180,14 +202,21 @@ impl<'a> FetchReader<'a> {
 
     async fn read_partitions(&self) -> ReadResult {
         let partitions = Vec::with_capacity(self.partitions.len());
-        let mut result = ReadResult { partitions, bytes: 0, has_errors: false, last_with_data: None };
+        let mut result = ReadResult { partitions, bytes: 0, has_errors: false, last_served: None, cold: Vec::new() };
         for (at, partition) in self.partitions.iter().enumerate() {
             let (key, position) = &self.plan.partitions[at];
             let left = self.max_bytes.saturating_sub(result.bytes);
             let fetched = match partition {
                 Ok(partition) => {
                     let read = self.read_partition(partition, key, position, left, result.bytes == 0).await;
-                    self.check_lease(at).and(read).unwrap_or_else(|error| self.partition_error(at, &error))
+                    match self.check_lease(at).and(read) {
+                        Ok((fetched, cold)) => {
+                            let (next_offset, has_records) = (fetched.records.next_offset, !fetched.records.is_empty());
+                            result.cold.extend(cold.map(|read| ColdPartition { at, next_offset, has_records, read }));
+                            fetched
+                        }
+                        Err(error) => self.partition_error(at, &error),
+                    }
                 }
                 // For partitions that it does not have, Kafka returns an empty list of aborted transactions instead of none.
                 Err(error) => FetchedPartition { aborted: Some(Vec::new()), ..self.partition_error(at, error) },
@@ -195,11 +224,38 @@ impl<'a> FetchReader<'a> {
             result.has_errors |= fetched.error_code != 0 || fetched.diverging.is_some();
             if !fetched.records.is_empty() {
                 result.bytes += fetched.records.len();
-                result.last_with_data = Some(at);
+                result.last_served = Some(at);
             }
             result.partitions.push(fetched);
         }
+        self.read_ahead(&mut result);
         result
+    }
+
+    fn read_ahead(&self, result: &mut ReadResult) {
+        let start = |cold: &ColdPartition, bytes| {
+            let partition = self.partitions[cold.at].as_ref();
+            partition.map_or(0, |partition| partition.read_ahead(cold.next_offset, bytes, &self.loaded))
+        };
+        // A partition without a load must not be passed over, but records that did not fit come first.
+        if let Some(first_without_load) = start_loads(&result.cold, self.max_bytes, start)
+            && !self.has_omitted_records(result)
+        {
+            result.last_served = result.last_served.min(first_without_load.checked_sub(1));
+        }
+    }
+
+    /// Whether a partition after the last served one has records in memory, for which the response had no room.
+    fn has_omitted_records(&self, result: &ReadResult) -> bool {
+        let later = result.last_served.map_or(0, |at| at + 1);
+        result.partitions.iter().enumerate().skip(later).any(|(at, fetched)| {
+            let end = match self.isolation {
+                IsolationLevel::ReadUncommitted => fetched.high_watermark,
+                IsolationLevel::ReadCommitted => fetched.last_stable,
+            };
+            let cold = result.cold.binary_search_by_key(&at, |cold| cold.at);
+            self.plan.partitions[at].1.offset < end && !cold.is_ok_and(|found| result.cold[found].is_waiting())
+        })
     }
 
     async fn read_partition(
@@ -209,21 +265,23 @@ impl<'a> FetchReader<'a> {
         position: &FetchPosition,
         left: usize,
         at_least_one: bool,
-    ) -> Result<FetchedPartition, LogError> {
+    ) -> Result<(FetchedPartition, Option<ColdRead>), LogError> {
         partition.check_epoch(position.current_epoch)?;
         if let Some(diverging) = self.diverging_epoch(partition, position)? {
             let bounds = partition.bounds();
-            return Ok(FetchedPartition {
+            let fetched = FetchedPartition {
                 high_watermark: bounds.high_watermark,
                 last_stable: bounds.last_stable,
                 log_start: bounds.log_start,
                 diverging: Some(diverging),
                 ..FetchedPartition::error(key.index, 0)
-            });
+            };
+            return Ok((fetched, None));
         }
         let max_bytes = (position.max_bytes.max(0) as usize).min(left);
-        let fetched = partition.fetch(position.offset, max_bytes, at_least_one, self.isolation).await?;
-        Ok(FetchedPartition {
+        let (fetched, cold) =
+            partition.fetch_buffered(position.offset, max_bytes, at_least_one, self.isolation, &self.loaded).await?;
+        let fetched = FetchedPartition {
             index: key.index,
             error_code: 0,
             high_watermark: fetched.bounds.high_watermark,
@@ -233,7 +291,8 @@ impl<'a> FetchReader<'a> {
             diverging: None,
             current_leader: None,
             records: fetched.slice,
-        })
+        };
+        Ok((fetched, cold))
     }
 
     /// The epoch and end offset from which the client's log diverges: the epoch of its last record ended earlier in this log.
@@ -304,7 +363,7 @@ impl<'a> FetchReader<'a> {
             .iter()
             .map(|fetched| (fetched.error_code == 0).then_some((fetched.high_watermark, fetched.log_start)))
             .collect();
-        self.services.clients.fetch_sessions.record_response(&self.plan, &sent, result.last_with_data);
+        self.services.clients.fetch_sessions.record_response(&self.plan, &sent, result.last_served);
         let mut topics: Vec<FetchedTopic> = Vec::new();
         let mut leaders = Vec::new();
         for (at, fetched) in result.partitions.into_iter().enumerate() {

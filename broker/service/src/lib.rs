@@ -36,6 +36,7 @@ mod dispatch;
 mod elect_leaders;
 mod end_txn;
 mod fetch;
+mod fetch_read_ahead;
 mod fetch_session;
 mod find_coordinator;
 mod heartbeat;

@@ -37,3 +37,27 @@ pub const MIN_OBJECT_BATCH_BYTES: usize = 4 << 10;
 /// Batches of internal topics that the bucket may lack, for each shard (bytes). They are not throttled, so only a bucket that
 /// accepts no writes gets near this.
 pub const MAX_UNDURABLE_INTERNAL_BYTES: usize = 80 << 20;
+
+/// Loads for consumers that a broker runs at the same time. With 256 KiB and 100 ms each, they give 640 MiB/s.
+pub const COLD_READS: usize = 256;
+
+/// Requests for records that a broker sends to the bucket at the same time. Each needs a connection.
+pub const COLD_REQUESTS: usize = 128;
+
+/// Size of the first load at a new position in a partition, and of the largest one (bytes).
+pub const FIRST_READ_AHEAD_BYTES: usize = 32 << 10;
+pub const MAX_READ_AHEAD_BYTES: usize = 8 << 20;
+
+/// How long loaded records are kept without a fetch, and how long at most while other loads wait for memory.
+pub const READ_AHEAD_IDLE: std::time::Duration = std::time::Duration::from_secs(30);
+pub const READ_AHEAD_AGE_WHEN_FULL: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// Least size of a load for a sequential consumer (bytes). A fetch of many partitions rather reads some of them at a time.
+pub const MIN_READ_AHEAD_BYTES: usize = 256 << 10;
+
+/// What is read ahead for a fetch with a smaller `max_bytes` (bytes).
+pub const MIN_FETCH_READ_AHEAD_BYTES: usize = 8 << 20;
+
+/// How long a fetch with a `max_wait_ms` of 0 waits for its first stored records. Such clients ask not to wait for new records,
+/// and may take an empty response for the end of the log.
+pub const STORED_RECORDS_WAIT: std::time::Duration = std::time::Duration::from_secs(5);

@@ -6,13 +6,15 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use tokio::sync::Notify;
+
 use super::handle::PartitionHandle;
 use super::header::{BatchHeader, HEADER_LEN, RecordBatches};
 use super::partition::Partition;
 use super::records::{self, RecordError};
 use super::slices::{read_slice_blocking, run_blocking};
 use super::{FetchDataInfo, IsolationLevel, LogBounds, LogError, TimestampOffset};
-use crate::store::{BatchSlice, Offset, ReadRange, StoreError};
+use crate::store::{BatchSlice, BufferedRead, ColdRead, Offset, ReadRange, StoreError};
 
 /// Bytes that a lookup by timestamp reads at a time.
 const LOOKUP_BYTES: usize = 256 * 1024;
@@ -26,18 +28,51 @@ impl Partition {
         at_least_one: bool,
         isolation: IsolationLevel,
     ) -> Result<FetchDataInfo, LogError> {
+        Ok(self.fetch_with(from, max_bytes, at_least_one, isolation, None).await?.0)
+    }
+
+    /// Like [`fetch`](Self::fetch), but does not wait for a bucket: it returns what [`read_ahead`](Self::read_ahead) has loaded.
+    /// `loaded` is notified when there may be more.
+    pub fn fetch_buffered(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        at_least_one: bool,
+        isolation: IsolationLevel,
+        loaded: &Arc<Notify>,
+    ) -> impl Future<Output = Result<(FetchDataInfo, Option<ColdRead>), LogError>> {
+        self.fetch_with(from, max_bytes, at_least_one, isolation, Some(loaded))
+    }
+
+    /// Starts to load up to about `max_bytes` for a consumer at `from`. Returns the size of the new load, or 0.
+    pub fn read_ahead(&self, from: Offset, max_bytes: usize, loaded: &Arc<Notify>) -> usize {
+        self.handle().map_or(0, |handle| handle.bytes.read_ahead(from, max_bytes, loaded))
+    }
+
+    async fn fetch_with(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        at_least_one: bool,
+        isolation: IsolationLevel,
+        loaded: Option<&Arc<Notify>>,
+    ) -> Result<(FetchDataInfo, Option<ColdRead>), LogError> {
         let handle = self.handle()?;
         let bounds = check_in_range(&handle, from)?;
         let until = match isolation {
             IsolationLevel::ReadUncommitted => bounds.high_watermark,
             IsolationLevel::ReadCommitted => bounds.last_stable,
         };
-        let slice = if from >= until {
-            BatchSlice { pieces: Vec::new(), next_offset: from }
+        let (slice, cold) = if from >= until {
+            (BatchSlice { pieces: Vec::new(), next_offset: from }, None)
         } else {
             let read = ReadRange { from, until, max_bytes, at_least_one };
-            let slice = self.read(&handle, read).await?;
-            self.with_readable_lz4(&handle, read, slice).await?
+            let BufferedRead { slice, cold } = match loaded.and_then(|loaded| handle.bytes.read_buffered(read, loaded))
+            {
+                Some(found) => self.check_read(&handle, from, found)?,
+                None => BufferedRead { slice: self.read(&handle, read).await?, cold: None },
+            };
+            (self.with_readable_lz4(&handle, read, slice).await?, cold)
         };
         let aborted = match isolation {
             IsolationLevel::ReadCommitted if !slice.is_empty() => {
@@ -45,7 +80,7 @@ impl Partition {
             }
             _ => Vec::new(),
         };
-        Ok(FetchDataInfo { slice, bounds, aborted })
+        Ok((FetchDataInfo { slice, bounds, aborted }, cold))
     }
 
     /// Whole batches up to the log end, durable or not: for the broker's own topics, which are read when they are
@@ -58,10 +93,19 @@ impl Partition {
 
     pub(super) async fn read(&self, handle: &Arc<PartitionHandle>, read: ReadRange) -> Result<BatchSlice, LogError> {
         let found = handle.bytes.read(read).await;
+        self.check_read(handle, read.from, found)
+    }
+
+    fn check_read<T>(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        from: Offset,
+        found: Result<T, StoreError>,
+    ) -> Result<T, LogError> {
         // The records at `from` may have been deleted during the read. Returning the next ones would hide that.
         let start = handle.pending_log_start.load(Ordering::Acquire);
-        if read.from < start {
-            return Err(LogError::OffsetOutOfRange { wanted: read.from, start, end: handle.bounds().log_end });
+        if from < start {
+            return Err(LogError::OffsetOutOfRange { wanted: from, start, end: handle.bounds().log_end });
         }
         found.map_err(|error| self.read_error(handle, error))
     }

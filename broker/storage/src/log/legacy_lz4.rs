@@ -74,8 +74,13 @@ impl Partition {
         if handle.checked_lz4.covers(&offsets) {
             return Ok(slice);
         }
-        let checked = slice.clone();
-        let found = run_blocking(move || has_legacy_lz4(&checked).map_err(read_failed)).await;
+        // Headers in memory are checked faster than another thread wakes up.
+        let found = if slice.pieces.iter().all(|piece| matches!(piece, ByteSource::Memory(_))) {
+            has_legacy_lz4(&slice).map_err(read_failed)
+        } else {
+            let checked = slice.clone();
+            run_blocking(move || has_legacy_lz4(&checked).map_err(read_failed)).await
+        };
         if !found.map_err(|error| self.read_error(handle, error))? {
             handle.checked_lz4.add(offsets);
             return Ok(slice);

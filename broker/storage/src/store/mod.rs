@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use thiserror::Error;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
 use crate::descriptors::StoredFile;
@@ -190,6 +190,30 @@ pub struct ReadRange {
     pub at_least_one: bool,
 }
 
+impl ReadRange {
+    /// Whether a batch of `batch_bytes` may follow `len` bytes.
+    fn fits(&self, len: usize, batch_bytes: usize) -> bool {
+        len + batch_bytes <= self.max_bytes || (len == 0 && self.at_least_one)
+    }
+}
+
+/// The result of a read that does not wait.
+#[derive(Debug)]
+pub struct BufferedRead {
+    pub slice: BatchSlice,
+    /// `Some` if more batches follow that have to be loaded, or were.
+    pub cold: Option<ColdRead>,
+}
+
+/// What follows the slice of a [`BufferedRead`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ColdRead {
+    /// The next batch is not loaded. Otherwise it did not fit.
+    pub is_missing: bool,
+    /// Bytes that are loaded or being loaded.
+    pub bytes_ahead: usize,
+}
+
 /// A segment of a partition's log. It is deleted or replaced as a whole.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSegment {
@@ -269,6 +293,15 @@ pub trait PartitionStore: Send + Sync + 'static {
         Box::pin(async { Ok(()) })
     }
     fn read(&self, read: ReadRange) -> BoxFuture<'_, Result<BatchSlice, StoreError>>;
+    /// Reads what is in memory; `loaded` is notified when a load that it lacks has ended. `None` from stores whose
+    /// [`read`](Self::read) needs no network.
+    fn read_buffered(&self, _read: ReadRange, _loaded: &Arc<Notify>) -> Option<Result<BufferedRead, StoreError>> {
+        None
+    }
+    /// Starts to load up to about `max_bytes` for a consumer at `from`, unless enough is loaded. Returns the size of the new load.
+    fn read_ahead(&self, _from: Offset, _max_bytes: usize, _loaded: &Arc<Notify>) -> usize {
+        0
+    }
     /// Offset at or before the first batch with a timestamp at or after `timestamp` (ms). The caller finds the batch by reading on
     /// from there. `None` if there is no such batch.
     fn seek_time(&self, timestamp: i64) -> BoxFuture<'_, Result<Option<Offset>, StoreError>>;

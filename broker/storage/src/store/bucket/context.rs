@@ -10,7 +10,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::clock::ClusterClock;
-use super::cold::ColdReads;
+use super::cold::ShardReads;
 use super::journal::{MAX_UNDURABLE_AGE, ShardJournal};
 use super::memory::ShardMemory;
 use super::objects::DataObjects;
@@ -30,7 +30,7 @@ pub(super) struct ShardContext {
     pub(super) settings: BucketSettings,
     pub(super) registry: Arc<PartitionRegistry>,
     pub(super) objects: DataObjects,
-    pub(super) cold_reads: Arc<ColdReads>,
+    pub(super) reads: ShardReads,
     pub(super) memory: ShardMemory,
     pub(super) throttle: Throttle,
     pub(super) stats: Arc<WriteStats>,
@@ -68,8 +68,8 @@ impl ShardContext {
             epoch,
             clock,
             registry,
+            reads: ShardReads::new(cold_reads, objects.store.clone()),
             objects,
-            cold_reads,
             memory: ShardMemory::new(memory),
             throttle: Throttle::new(&settings),
             stats,

@@ -68,7 +68,7 @@ impl Shard {
         if has_writes {
             self.context.wait_durable().await?;
         }
-        let handle = BucketPartitionHandle { shard: self.context.clone(), partition, generation };
+        let handle = BucketPartitionHandle::new(self.context.clone(), partition, generation);
         let state = handle.read_state().await?;
         let loaded = {
             let mut log = handle.partition.log.lock();
@@ -100,7 +100,7 @@ impl Shard {
         let number = partition.number;
         let generation = partition.log.lock().invalidate_handle("the partition was deleted");
         self.context.wait_readable().await?;
-        let handle = BucketPartitionHandle { shard: self.context.clone(), partition: partition.clone(), generation };
+        let handle = BucketPartitionHandle::new(self.context.clone(), partition.clone(), generation);
         let state = handle.read_state().await?;
         let deleted = {
             let mut partitions = self.context.registry.write();

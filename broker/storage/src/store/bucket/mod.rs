@@ -56,6 +56,7 @@ use futures_util::future::{BoxFuture, join_all};
 use parking_lot::RwLock;
 
 pub use self::cold::ColdReads;
+pub use self::cold::filter::fuzz_offset_filter;
 pub use self::journal::{JournalReader, ShardJournal, fuzz_journal_write};
 pub use self::memory::BrokerMemory;
 pub use self::objects::layout::fuzz_object_layout;

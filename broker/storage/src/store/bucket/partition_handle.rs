@@ -6,25 +6,32 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
+use super::cold::read_ahead::ReadAhead;
 use super::context::ShardContext;
 use super::partition::{AppendOps, BucketPartition, MAX_SEGMENT_BYTES};
 use super::writer::{AppendedBatch, WriteCallback};
 use super::{rejected, unknown};
 use crate::store::{
-    BatchSlice, DurableEnd, FlushTiming, LogSegment, NewBatch, Offset, PartitionOptions, PartitionStore, ReadRange,
-    StateEntry, StoreError,
+    BatchSlice, BufferedRead, DurableEnd, FlushTiming, LogSegment, NewBatch, Offset, PartitionOptions, PartitionStore,
+    ReadRange, StateEntry, StoreError,
 };
 
+#[derive(Clone)]
 pub(super) struct BucketPartitionHandle {
     pub(super) shard: Arc<ShardContext>,
     pub(super) partition: Arc<BucketPartition>,
     /// The handle works as long as the partition has the same generation.
     pub(super) generation: u64,
+    pub(super) read_ahead: Arc<ReadAhead>,
 }
 
 impl BucketPartitionHandle {
+    pub(super) fn new(shard: Arc<ShardContext>, partition: Arc<BucketPartition>, generation: u64) -> Self {
+        Self { shard, partition, generation, read_ahead: Arc::default() }
+    }
+
     /// Waits until all records below `end` are durable.
     pub(super) async fn wait_durable(&self, end: Offset) -> Result<(), StoreError> {
         let mut durable = {
@@ -110,7 +117,15 @@ impl PartitionStore for BucketPartitionHandle {
     }
 
     fn read(&self, read: ReadRange) -> BoxFuture<'_, Result<BatchSlice, StoreError>> {
-        self.read_with_timeout(read).boxed()
+        self.read_slice(read).boxed()
+    }
+
+    fn read_buffered(&self, read: ReadRange, loaded: &Arc<Notify>) -> Option<Result<BufferedRead, StoreError>> {
+        Some(self.read_loaded(read, loaded))
+    }
+
+    fn read_ahead(&self, from: Offset, max_bytes: usize, loaded: &Arc<Notify>) -> usize {
+        self.start_load(from, max_bytes, loaded)
     }
 
     fn seek_time(&self, timestamp: i64) -> BoxFuture<'_, Result<Option<Offset>, StoreError>> {

@@ -119,7 +119,8 @@ impl BucketPartitionHandle {
             log.tail.remove_below(last.row.end);
             self.shard.write_durably(ops, log.next_route())?
         };
-        stored.await
+        // Loads that ran before SlateDB had the write found the old batches.
+        stored.await.inspect(|()| self.read_ahead.clear())
     }
 }
 

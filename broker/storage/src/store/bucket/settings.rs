@@ -95,6 +95,7 @@ impl BucketSettings {
             // Files of an older manifest may already be deleted.
             manifest_poll_interval: self.manifest_poll.min(self.garbage_age / 4),
             manifest_update_timeout: MANIFEST_UPDATE_TIMEOUT,
+            min_filter_keys: 0,
             l0_sst_size_bytes: self.l0_bytes,
             l0_max_ssts: MAX_L0_FILES,
             l0_max_ssts_per_key: MAX_L0_FILES,

@@ -19,6 +19,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::acknowledger::run_acknowledger;
+use super::cold::filter::filter_policies;
+use super::cold::warm::warm_headers;
 use super::committer::run_committer;
 use super::context::ShardContext;
 use super::flusher::{run_flusher, run_memtable_flusher};
@@ -95,8 +97,11 @@ impl Shard {
         let writer_epoch = db.manifest().writer_epoch();
         let epoch = i32::try_from(writer_epoch)
             .map_err(|_| rejected("the shard's writer epoch exceeds the largest leader epoch"))?;
-        let recovering =
-            tokio::time::timeout(settings.open_timeout, recover(&db, number, clock, journal.as_deref())).await;
+        let recovering = async {
+            warm_headers(&db).await;
+            recover(&db, number, clock, journal.as_deref()).await
+        };
+        let recovering = tokio::time::timeout(settings.open_timeout, recovering).await;
         recovering.map_err(|_| unknown("the journal members of the last owner are unreachable"))??;
         let loading = tokio::time::timeout(settings.open_timeout, load_partitions(&db)).await;
         let (partitions, written_ms) = loading.map_err(|_| unknown("reading the headers timed out"))??;
@@ -250,16 +255,17 @@ async fn open_database(
         .with_options(settings.compactor())
         .with_scheduler_supplier(retention.clone())
         .with_compaction_filter_supplier(retention);
-    let mut builder = Db::builder(path, bucket.store.clone())
+    let mut builder = Db::builder(path, cold_reads.queued_store(bucket.store.clone()))
         .with_settings(settings.slatedb(bucket.local))
         .with_segment_extractor(Arc::new(SegmentPrefixExtractor))
         .with_compactor_builder(compactor)
         .with_db_cache(cold_reads.cache.clone(), u64::from(number))
         .with_system_clock(clock)
-        // All reads are scans, which do not use filters.
-        .with_filter_policies(Vec::new())
+        .with_filter_policies(filter_policies())
         // New records are read from memory, see `tail`.
-        .with_block_cache_policy(BlockCachePolicy::default().with_flush_targets(&[CacheTarget::Index]));
+        .with_block_cache_policy(
+            BlockCachePolicy::default().with_flush_targets(&[CacheTarget::Index, CacheTarget::Filters]),
+        );
     if let Some(expected) = expected_epoch {
         builder = builder.with_expected_epoch(expected);
     }

@@ -47,8 +47,7 @@ impl LogTail {
         let first = self.batches.partition_point(|batch| batch.last_offset < from);
         let mut len = slice.len();
         for batch in self.batches.range(first..) {
-            let fits = len + batch.bytes.len() <= read.max_bytes || (len == 0 && read.at_least_one);
-            if batch.last_offset >= read.until || !fits {
+            if batch.last_offset >= read.until || !read.fits(len, batch.bytes.len()) {
                 return;
             }
             len += batch.bytes.len();

@@ -4,7 +4,6 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use object_store::ObjectStoreExt;
 
 use super::super::context::ShardContext;
 use super::super::keys::SegmentPrefix;
@@ -15,6 +14,7 @@ use crate::store::{Offset, StoreError};
 
 /// Requests of one read at the same time.
 const PARALLEL_REQUESTS: usize = 64;
+const REMEDY: &str = "restore it from a backup or an earlier version, or move consumers past it";
 
 /// The row of a batch in SlateDB.
 pub(in crate::store::bucket) struct BatchRow {
@@ -48,6 +48,10 @@ impl BatchRow {
             BatchValue::Inline(batch) => batch.len(),
             BatchValue::Pointer { range, .. } => (range.end - range.start) as usize,
         }
+    }
+
+    pub(in crate::store::bucket) fn is_inline(&self) -> bool {
+        matches!(self.value, BatchValue::Inline(_))
     }
 
     /// Whether one request reads this batch and the next one, or neither needs a request.
@@ -96,8 +100,8 @@ async fn load_run(shard: &ShardContext, run: &[BatchRow]) -> Vec<Result<LoadedBa
     };
     let path = shard.objects.path(*object);
     let range = range.start..range.start + run.iter().map(|row| row.len() as u64).sum::<u64>();
-    let mut rest = match shard.objects.store.get_range(&path, range).await {
-        Ok(bytes) => bytes,
+    let mut rest = match shard.reads.queue.get(path.clone(), range).await {
+        Ok(response) => response.bytes,
         Err(object_store::Error::NotFound { .. }) => {
             return vec![Err(corrupt(format_args!("data object {path} is missing; {REMEDY}")))];
         }
@@ -115,8 +119,6 @@ async fn load_run(shard: &ShardContext, run: &[BatchRow]) -> Vec<Result<LoadedBa
     };
     run.iter().map(check).collect()
 }
-
-const REMEDY: &str = "restore it from a backup or an earlier version, or move consumers past it";
 
 fn find_damage(row: &BatchRow, batch: &[u8]) -> Option<&'static str> {
     match StoredBatchHeader::parse(batch) {

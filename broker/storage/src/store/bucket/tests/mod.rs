@@ -1,6 +1,7 @@
 //! Tests of the bucket store on object stores in memory and in directories, also on failing ones.
 
 mod acknowledgement;
+mod catch_up;
 mod conformance;
 mod faults;
 mod fencing;

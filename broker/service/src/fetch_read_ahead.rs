@@ -1,0 +1,81 @@
+//! Decides which partitions of a fetch are read ahead from the bucket, and how far.
+
+use lockgate_storage::limits::{MIN_FETCH_READ_AHEAD_BYTES, MIN_READ_AHEAD_BYTES};
+use lockgate_storage::store::{ColdRead, Offset};
+
+/// A partition of a fetch whose next records are in the bucket.
+pub(super) struct ColdPartition {
+    /// Its place in the fetch.
+    pub(super) at: usize,
+    pub(super) next_offset: Offset,
+    pub(super) has_records: bool,
+    pub(super) read: ColdRead,
+}
+
+impl ColdPartition {
+    /// Whether the response has no records of it, because none are loaded.
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.has_records && self.read.is_missing
+    }
+}
+
+/// Starts loads until the next response is covered. `start` gets the size of a load, and returns the bytes that it started.
+///
+/// Returns the place of the first partition that has neither records nor a load.
+pub(super) fn start_loads(
+    partitions: &[ColdPartition],
+    max_bytes: usize,
+    mut start: impl FnMut(&ColdPartition, usize) -> usize,
+) -> Option<usize> {
+    let limit = max_bytes.max(MIN_FETCH_READ_AHEAD_BYTES);
+    let share = limit.checked_div(partitions.len())?.max(MIN_READ_AHEAD_BYTES);
+    let mut ahead: usize = partitions.iter().map(|partition| partition.read.bytes_ahead).sum();
+    let waiting = partitions.iter().filter(|partition| partition.is_waiting());
+    for partition in waiting.chain(partitions.iter().filter(|partition| partition.has_records)) {
+        if ahead < limit {
+            ahead += start(partition, share);
+        } else if partition.is_waiting() && partition.read.bytes_ahead == 0 {
+            return Some(partition.at);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn partition(at: usize, has_records: bool, bytes_ahead: usize) -> ColdPartition {
+        ColdPartition { at, next_offset: 0, has_records, read: ColdRead { is_missing: true, bytes_ahead } }
+    }
+
+    /// Place and size of each load, and the result.
+    fn loads(partitions: &[ColdPartition], max_bytes: usize) -> (Vec<(usize, usize)>, Option<usize>) {
+        let mut loads = Vec::new();
+        let first_without_load = start_loads(partitions, max_bytes, |partition, bytes| {
+            if partition.read.bytes_ahead > 0 {
+                return 0;
+            }
+            loads.push((partition.at, bytes));
+            bytes
+        });
+        (loads, first_without_load)
+    }
+
+    #[test]
+    fn fetch_of_many_partitions_loads_only_what_one_response_can_return() {
+        let mut partitions: Vec<_> = (0..1_000).map(|at| partition(at, false, 0)).collect();
+        let (started, next) = loads(&partitions, 50 << 20);
+        assert_eq!((started.len(), started[0], next), (200, (0, MIN_READ_AHEAD_BYTES), Some(200)));
+        partitions[999].read.bytes_ahead = 49 << 20;
+        assert_eq!(loads(&partitions, 50 << 20).1, Some(4), "running loads count, also those of later partitions");
+    }
+
+    #[test]
+    fn partitions_without_records_are_loaded_first() {
+        let partitions = [partition(0, true, 0), partition(5, false, 0)];
+        assert_eq!(loads(&partitions, 16 << 20), (vec![(5, 8 << 20), (0, 8 << 20)], None));
+        assert_eq!(loads(&partitions, 0).0.len(), 2, "a small fetch makes progress");
+        assert_eq!(loads(&[], 1), (vec![], None));
+    }
+}
