@@ -18,6 +18,7 @@ use lockgate_storage::store::PartitionId;
 use lockgate_storage::store::bucket::clock::ClusterClock;
 use lockgate_storage::store::bucket::testing::{ConditionalWrites, TestStore};
 use lockgate_storage::store::bucket::{BucketSettings, BucketStore, Shard, ShardEnvironment};
+use object_store::{ObjectStore, ObjectStoreExt};
 use tokio::time::timeout;
 use uuid::Uuid;
 
@@ -63,8 +64,7 @@ impl ColdBroker {
         let services = Arc::get_mut(&mut self.broker.services).expect("the only reference");
         let url = "memory://cluster".to_owned();
         let bucket = Bucket { store: self.store.clone(), prefix: "cluster".into(), url, local: false };
-        let settings =
-            BucketSettings { flush_interval: Duration::from_millis(1), max_retries: 0, ..Default::default() };
+        let settings = BucketSettings { flush_interval: Duration::from_millis(1), ..Default::default() };
         let environment = ShardEnvironment::new(settings, ClusterClock::new(services.clock.clone()), 64 << 20);
         let shard = Shard::open(&bucket, 1, None, environment).await.unwrap_or_else(|error| panic!("{error}"));
         let store = BucketStore::new(Arc::new(|_| Some(1)));
@@ -150,11 +150,20 @@ async fn records_in_memory_do_not_wait_for_the_bucket() {
 #[tokio::test]
 async fn failed_load_is_an_error_of_its_partition_and_is_tried_again() {
     let cold = ColdBroker::new(2, 1).await;
-    cold.store.fail(true);
+    let mut files = Vec::new();
+    for file in
+        cold.store.list_with_delimiter(Some(&"cluster/shards/1/compacted".into())).await.expect("listed").objects
+    {
+        let bytes = cold.store.get(&file.location).await.expect("a file").bytes().await.expect("its bytes");
+        cold.store.delete(&file.location).await.expect("deleted");
+        files.push((file.location, bytes));
+    }
     let response = cold.fetch(request([(0, 0), (1, 1)], FOREVER_MS)).await;
     let codes: Vec<_> = partitions(&response).map(|partition| partition.error_code).collect();
     assert_eq!(codes, [ResponseError::KafkaStorageError.code(), 0]);
-    cold.store.fail(false);
+    for (path, bytes) in files {
+        cold.store.put(&path, bytes.into()).await.expect("restored");
+    }
     assert_eq!(served(&cold.fetch(request([(0, 0)], FOREVER_MS)).await), [(0, 1)]);
 }
 

@@ -3,9 +3,11 @@
 //! Invariant: opening a shard fences every earlier owner. The writer epoch of the opening is the leader epoch of all partitions
 //! in the shard.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lockgate_bucket::Bucket;
 use object_store::path::Path;
@@ -23,10 +25,13 @@ use super::cold::filter::filter_policies;
 use super::cold::warm::warm_headers;
 use super::committer::run_committer;
 use super::context::ShardContext;
+use super::database_store::DatabaseStore;
 use super::flusher::{run_flusher, run_memtable_flusher};
 use super::journal::recover;
 use super::keys::{self, SegmentPrefixExtractor};
 use super::load::load_partitions;
+use super::merges::ShardMerges;
+use super::merges::polls::MergePolls;
 use super::objects::DataObjects;
 use super::registry::{PartitionRegistry, ShardPartitions};
 use super::retention::ShardRetention;
@@ -56,7 +61,9 @@ fn shard_path(bucket: &Bucket, number: u32) -> Path {
 
 /// The writer epoch of a shard's last opening, successful or not; `None` if it was never opened. Does not open the shard.
 pub async fn stored_epoch(bucket: &Bucket, number: u32) -> Result<Option<u64>, StoreError> {
-    let admin = slatedb::admin::Admin::builder(shard_path(bucket, number), bucket.store.clone()).build();
+    let path = shard_path(bucket, number);
+    let store = Arc::new(DatabaseStore::new(bucket, &path));
+    let admin = slatedb::admin::Admin::builder(path, store).build();
     let manifest = admin.read_manifest(None).await;
     let manifest = manifest.map_err(|error| rejected(format_args!("the manifest of shard {number}: {error}")))?;
     Ok(manifest.map(|manifest| manifest.writer_epoch()))
@@ -122,8 +129,8 @@ impl Shard {
             ShardWriter::new(context.clone(), db.subscribe().borrow().durable_seq, group_sender, pending_sender);
         let tasks = TaskTracker::new();
         tasks.spawn(run_acknowledger(context.clone(), db.subscribe(), pending));
-        tasks.spawn(writer.run(commands, stop.clone()));
-        tasks.spawn(run_committer(context.clone(), groups, stop.clone()));
+        tasks.spawn(fail_on_panic(context.clone(), writer.run(commands, stop.clone())));
+        tasks.spawn(fail_on_panic(context.clone(), run_committer(context.clone(), groups, stop.clone())));
         tasks.spawn(run_flusher(context.clone(), stop.clone()));
         tasks.spawn(run_memtable_flusher(context.clone(), memtable_interval, stop.clone()));
         tasks.spawn(run_manifest_refresher(context.clone(), stop.clone()));
@@ -241,26 +248,38 @@ impl Drop for Shard {
     }
 }
 
+/// Without this, the callers of a task that has panicked would wait forever.
+async fn fail_on_panic(shard: Arc<ShardContext>, task: impl Future<Output = ()>) {
+    if AssertUnwindSafe(task).catch_unwind().await.is_err() {
+        shard.fail("a task of the shard panicked");
+    }
+}
+
 async fn open_database(
     bucket: Bucket,
     number: u32,
     expected_epoch: Option<u64>,
     environment: ShardEnvironment,
 ) -> Result<(Db, Arc<PartitionRegistry>), StoreError> {
-    let ShardEnvironment { settings, clock, cold_reads, .. } = environment;
+    let ShardEnvironment { settings, clock, cold_reads, merges, .. } = environment;
     let path = shard_path(&bucket, number);
     let registry = Arc::new(PartitionRegistry::default());
-    let retention = Arc::new(ShardRetention { registry: registry.clone(), clock: clock.clone() });
-    let compactor = CompactorBuilder::new(path.clone(), bucket.store.clone())
+    let polls = MergePolls::new(clock.clone(), &settings);
+    let store = Arc::new(DatabaseStore::new(&bucket, &path).with_merges(polls.clone(), merges.uploads.clone()));
+    let retention = ShardRetention { registry: registry.clone(), clock };
+    let merges =
+        Arc::new(ShardMerges { retention, broker: merges, polls: polls.clone(), l0_bytes: settings.l0_bytes as u64 });
+    let compactor = CompactorBuilder::new(path.clone(), store.clone())
         .with_options(settings.compactor())
-        .with_scheduler_supplier(retention.clone())
-        .with_compaction_filter_supplier(retention);
-    let mut builder = Db::builder(path, cold_reads.queued_store(bucket.store.clone()))
+        .with_scheduler_supplier(merges.clone())
+        .with_compaction_filter_supplier(merges);
+    let mut builder = Db::builder(path, cold_reads.queued_store(store))
+        .with_sst_block_size(settings.block_size())
         .with_settings(settings.slatedb(bucket.local))
         .with_segment_extractor(Arc::new(SegmentPrefixExtractor))
         .with_compactor_builder(compactor)
         .with_db_cache(cold_reads.cache.clone(), u64::from(number))
-        .with_system_clock(clock)
+        .with_system_clock(polls)
         .with_filter_policies(filter_policies())
         // New records are read from memory, see `tail`.
         .with_block_cache_policy(

@@ -36,9 +36,11 @@ use crate::store::conformance::{batch, bytes_of, options};
 use crate::store::{Offset, PartitionId, PartitionStore, ReadRange, Store, StoreError};
 
 /// A store on which merges never read, so that files stay as they are.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct FrozenStore {
     pub(super) inner: Arc<InMemory>,
+    /// Gets the ranged reads. Polls of the manifest are not counted, because their number depends on time.
+    counted: Arc<dyn ObjectStore>,
     /// Whether ranged reads wait, and how many do.
     pub(super) held: watch::Sender<bool>,
     pub(super) waiting: AtomicUsize,
@@ -56,11 +58,14 @@ impl ObjectStore for FrozenStore {
         if options.extensions.get::<ObjectStoreCallTag>().is_some_and(|tag| tag.kind == TableStoreKind::Compactor) {
             std::future::pending::<()>().await;
         }
-        if options.range.is_some() && *self.held.borrow() {
+        if options.range.is_none() {
+            return self.inner.get_opts(location, options).await;
+        }
+        if *self.held.borrow() {
             self.waiting.fetch_add(1, Ordering::SeqCst);
             _ = self.held.subscribe().wait_for(|held| !held).await;
         }
-        self.inner.get_opts(location, options).await
+        self.counted.get_opts(location, options).await
     }
 
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
@@ -100,8 +105,9 @@ pub(super) struct ColdShard {
 impl ColdShard {
     /// Creates the partitions that the store lacks. Their numbers are their indexes.
     pub(super) async fn open(inner: Arc<InMemory>, partitions: i32, cache_bytes: u64) -> Self {
-        let store = Arc::new(FrozenStore { inner, ..FrozenStore::default() });
-        let (bucket, requests) = count_requests(bucket_on(store.clone()));
+        let (Bucket { store: counted, .. }, requests) = count_requests(bucket_on(inner.clone()));
+        let store = Arc::new(FrozenStore { inner, counted, held: Default::default(), waiting: Default::default() });
+        let bucket = bucket_on(store.clone());
         let hour = Duration::from_secs(3_600);
         let settings = BucketSettings {
             recent_bytes: 0,
