@@ -60,6 +60,10 @@ impl Shard {
         }
         let partition = self.partition(id)?;
         partition.check_undamaged()?;
+        if options.may_be_compacted {
+            // An earlier owner or handle may have ended before the sweep learned of a replacement.
+            self.context.objects.sweep.add_replacement(partition.number, 0..i64::MAX);
+        }
         let (generation, has_writes) = {
             let mut log = partition.log.lock();
             (log.start_opening(options), log.has_writes())

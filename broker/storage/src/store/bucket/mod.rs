@@ -57,6 +57,7 @@ use parking_lot::RwLock;
 pub use self::journal::{JournalReader, ShardJournal, fuzz_journal_write};
 pub use self::memory::BrokerMemory;
 pub use self::objects::layout::fuzz_object_layout;
+pub use self::objects::sweep::DataObjectUsage;
 pub use self::settings::{BucketSettings, ShardEnvironment};
 pub use self::shard::{Shard, stored_epoch};
 pub use self::stats::WriteStats;

@@ -159,7 +159,11 @@ impl PartitionStore for BucketPartitionHandle {
         offsets: Range<Offset>,
         batches: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.replace_segments(offsets, batches).boxed()
+        Box::pin(async move {
+            let replaced = self.replace_segments(offsets.clone(), batches).await;
+            self.shard.objects.sweep.add_replacement(self.partition.number, offsets);
+            replaced
+        })
     }
 
     fn checkpoint(&self, end: Offset, state: Vec<StateEntry>) -> BoxFuture<'_, Result<(), StoreError>> {

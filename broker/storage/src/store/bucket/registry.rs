@@ -7,7 +7,7 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::keys::PartitionNumber;
 use super::partition::BucketPartition;
-use crate::store::PartitionId;
+use crate::store::{Offset, PartitionId};
 
 /// Shared by the shard and its compaction, see [`super::retention`].
 #[derive(Default)]
@@ -48,6 +48,14 @@ impl PartitionRegistry {
 }
 
 impl ShardPartitions {
+    /// Whether a batch can be dropped: its partition was deleted, or its log starts after the batch. Both are durable.
+    pub(super) fn is_deleted(&self, number: PartitionNumber, last_offset: Offset) -> bool {
+        match self.by_number.get(&number) {
+            Some(partition) => last_offset < partition.durable_log_start(),
+            None => self.loaded && number < self.next_number,
+        }
+    }
+
     /// Removes an id, unless it belongs to a newer partition by now.
     pub(super) fn remove_id(&mut self, id: PartitionId, number: PartitionNumber) {
         if self.by_id.get(&id).is_some_and(|partition| partition.number == number) {

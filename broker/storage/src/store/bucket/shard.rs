@@ -26,6 +26,7 @@ use super::journal::recover;
 use super::keys::{self, SegmentPrefixExtractor};
 use super::load::load_partitions;
 use super::objects::DataObjects;
+use super::objects::sweep::task::run_sweep;
 use super::registry::{PartitionRegistry, ShardPartitions};
 use super::retention::ShardRetention;
 use super::rows::FORMAT_5_ROW;
@@ -122,6 +123,7 @@ impl Shard {
         tasks.spawn(run_flusher(context.clone(), stop.clone()));
         tasks.spawn(run_memtable_flusher(context.clone(), memtable_interval, stop.clone()));
         tasks.spawn(run_manifest_refresher(context.clone(), stop.clone()));
+        tasks.spawn(run_sweep(context.clone(), stop.clone()));
         let stopped = stop.clone();
         tasks.spawn(async move {
             stopped.cancelled().await;

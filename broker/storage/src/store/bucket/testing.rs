@@ -53,6 +53,7 @@ pub struct TestStore {
     held: watch::Sender<bool>,
     failing: AtomicBool,
     refusing_deletes: AtomicBool,
+    refusing_data_objects: AtomicBool,
     /// How often the creation of each absent object is refused, and how often it was.
     refusals: AtomicUsize,
     refused: Mutex<BTreeMap<Path, usize>>,
@@ -68,6 +69,7 @@ impl TestStore {
             held: watch::Sender::new(false),
             failing: AtomicBool::new(false),
             refusing_deletes: AtomicBool::new(false),
+            refusing_data_objects: AtomicBool::new(false),
             refusals: AtomicUsize::new(0),
             refused: Mutex::default(),
             puts: AtomicUsize::new(0),
@@ -101,6 +103,11 @@ impl TestStore {
     /// Whether deletions fail from now on.
     pub fn refuse_deletes(&self, refuse: bool) {
         self.refusing_deletes.store(refuse, Ordering::SeqCst);
+    }
+
+    /// Whether uploads of data objects fail from now on.
+    pub fn refuse_data_objects(&self, refuse: bool) {
+        self.refusing_data_objects.store(refuse, Ordering::SeqCst);
     }
 
     fn refuse_creation(&self, location: &Path) -> Result<()> {
@@ -155,6 +162,9 @@ impl ObjectStore for TestStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         use object_store::PutMode::{Create, Overwrite, Update};
         self.wait_and_check().await?;
+        if self.refusing_data_objects.load(Ordering::SeqCst) && location.as_ref().contains("/records/") {
+            return Err(Error::Generic { store: "test", source: "injected failure".into() });
+        }
         self.puts.fetch_add(1, Ordering::SeqCst);
         let overwrite = PutOptions { mode: Overwrite, ..options.clone() };
         let conditional = !matches!(options.mode, Overwrite);

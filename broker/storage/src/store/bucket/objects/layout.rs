@@ -4,9 +4,9 @@
 //! | --- | --- |
 //! | `records/<class>-<time span>/<epoch>-<counter>` | batches, verbatim, sorted by partition number and offset |
 //! | value of a batch's key | [`BatchPointer`]: `FF`, version, epoch (4), counter (4), position (4), length (4) |
-//! | value of an object's key | [`ObjectRow`]: version, and for each run: partition number (4), last offset (8), bytes (4) |
+//! | value of an object's key | [`ObjectRow`]: version, and for each run: partition number (4), first and last offset (8 each), bytes (4) |
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use object_store::path::Path;
@@ -18,7 +18,7 @@ const VERSION: u8 = 1;
 /// A batch begins with its offset, which is not negative.
 const POINTER_MARK: u8 = 0xFF;
 const POINTER_LEN: usize = 18;
-const RUN_LEN: usize = 16;
+const RUN_LEN: usize = 24;
 
 /// Identifies a data object in its shard. Later objects have larger ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -106,8 +106,16 @@ impl BatchPointer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store::bucket) struct ObjectRun {
     pub partition: PartitionNumber,
+    /// The offsets in the keys of its first and last pointer. The first is larger if compaction has left none.
+    pub first_offset: Offset,
     pub last_offset: Offset,
     pub bytes: u32,
+}
+
+impl ObjectRun {
+    pub(super) fn offsets(&self) -> RangeInclusive<Offset> {
+        self.first_offset..=self.last_offset
+    }
 }
 
 /// What a data object contains, in the order of its bytes. Written together with the pointers.
@@ -122,6 +130,7 @@ impl ObjectRow {
         row.put_u8(VERSION);
         for run in &self.runs {
             row.put_u32(run.partition);
+            row.put_i64(run.first_offset);
             row.put_i64(run.last_offset);
             row.put_u32(run.bytes);
         }
@@ -130,8 +139,12 @@ impl ObjectRow {
 
     pub(in crate::store::bucket) fn decode(row: &[u8]) -> Option<Self> {
         let runs = row.strip_prefix(&[VERSION]).filter(|runs| !runs.is_empty() && runs.len() % RUN_LEN == 0)?;
-        let run =
-            |mut run: &[u8]| ObjectRun { partition: run.get_u32(), last_offset: run.get_i64(), bytes: run.get_u32() };
+        let run = |mut run: &[u8]| ObjectRun {
+            partition: run.get_u32(),
+            first_offset: run.get_i64(),
+            last_offset: run.get_i64(),
+            bytes: run.get_u32(),
+        };
         Some(Self { runs: runs.chunks_exact(RUN_LEN).map(run).collect() })
     }
 }
@@ -172,8 +185,8 @@ mod tests {
         assert_eq!(name.path(&Path::from("records")).as_ref(), "records/5-20813/0000000003-0000000258");
         let pointer = BatchPointer { object: name.id, position: 4, len: 5 };
         assert_eq!(hex(pointer.encode()), "ff0100000003000001020000000400000005");
-        let row = ObjectRow { runs: vec![ObjectRun { partition: 7, last_offset: 8, bytes: 9 }] };
-        assert_eq!(hex(row.encode()), "0100000007000000000000000800000009");
+        let row = ObjectRow { runs: vec![ObjectRun { partition: 7, first_offset: 6, last_offset: 8, bytes: 9 }] };
+        assert_eq!(hex(row.encode()), "01000000070000000000000006000000000000000800000009");
     }
 
     #[test]
@@ -197,8 +210,12 @@ mod tests {
             assert_eq!(BatchPointer::decode(&pointer.encode()), Some(pointer));
             assert_eq!(BatchPointer::decode(&pointer.encode()[..random.random_range(0..POINTER_LEN)]), None);
             let count = random.random_range(1..5);
-            let run =
-                |_| ObjectRun { partition: random.random(), last_offset: random.random(), bytes: random.random() };
+            let run = |_| ObjectRun {
+                partition: random.random(),
+                first_offset: random.random(),
+                last_offset: random.random(),
+                bytes: random.random(),
+            };
             let row = ObjectRow { runs: (0..count).map(run).collect() };
             assert_eq!(ObjectRow::decode(&row.encode()).as_ref(), Some(&row));
             for mut changed in [pointer.encode().to_vec(), row.encode().to_vec()] {

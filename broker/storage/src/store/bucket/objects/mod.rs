@@ -10,6 +10,7 @@
 
 pub(super) mod layout;
 pub(super) mod select;
+pub(super) mod sweep;
 pub(super) mod upload;
 
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use object_store::ObjectStore;
 use object_store::path::Path;
 
 use self::layout::{ObjectId, ObjectName};
+use self::sweep::task::SweepState;
 
 /// The data objects of an open shard.
 pub(super) struct DataObjects {
@@ -28,13 +30,20 @@ pub(super) struct DataObjects {
     /// The bucket has the shard's header of format 5, at which earlier releases stop.
     enabled: AtomicBool,
     last_durable: AtomicU64,
+    pub(super) sweep: SweepState,
 }
 
 impl DataObjects {
     /// `epoch`: of this opening, which has fenced the owners of all earlier objects.
     pub(super) fn new(store: Arc<dyn ObjectStore>, shard: &Path, epoch: u32, enabled: bool) -> Self {
         let last_durable = AtomicU64::new(ObjectId { epoch, counter: 0 }.to_bits());
-        Self { store, folder: shard.clone().join("records"), enabled: AtomicBool::new(enabled), last_durable }
+        Self {
+            store,
+            folder: shard.clone().join("records"),
+            enabled: AtomicBool::new(enabled),
+            last_durable,
+            sweep: SweepState::default(),
+        }
     }
 
     pub(super) fn path(&self, name: ObjectName) -> Path {

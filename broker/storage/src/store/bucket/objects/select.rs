@@ -69,8 +69,13 @@ fn new_object(ops: &mut Vec<WriteOp>, name: ObjectName, runs: &[&[Candidate]]) -
         }
     }
     let describe = |run: &&[Candidate]| {
-        let last = run.last()?;
-        Some(ObjectRun { partition: last.partition, last_offset: last.last_offset, bytes: total_len(run) as u32 })
+        let (first_offset, last) = (run.first()?.last_offset, run.last()?);
+        Some(ObjectRun {
+            partition: last.partition,
+            first_offset,
+            last_offset: last.last_offset,
+            bytes: total_len(run) as u32,
+        })
     };
     let row = ObjectRow { runs: runs.iter().filter_map(describe).collect() };
     ops.push(WriteOp::Put(keys::object(name), row.encode()));

@@ -17,6 +17,7 @@ pub(in crate::store::bucket) struct Upload(AbortOnDropHandle<Result<(), String>>
 
 impl Upload {
     pub(in crate::store::bucket) fn start(shard: Arc<ShardContext>, object: NewObject) -> Self {
+        shard.objects.sweep.add_upload(&object);
         Self(AbortOnDropHandle::new(tokio::spawn(async move { upload(&shard, object).await })))
     }
 

@@ -14,10 +14,12 @@
 //!    whenever it removes files from the manifest, also for merged files whose records all stay. The checkpoint keeps the part
 //!    of the write-ahead log that was not in data files yet, too. Its `checkpoint_lifetime` is set in `settings.rs`.
 //! 6. **SlateDB's garbage collector deletes the objects** ([`garbage_collector`]) that no manifest or checkpoint names.
+//! 7. **The sweep deletes data objects** ([`super::objects::sweep`]), of which steps 3 to 6 remove only the pointers. It needs
+//!    only step 1: an object is deleted `garbage_age` after a sweep has found all its batches deleted or replaced.
 //!
-//! Invariants: only the partitions' owner drops data, and only after it has read all headers. Steps 3 and 4 depend on durable
+//! Invariants: only the partitions' owner drops data, and only after it has read all headers. Steps 3, 4 and 7 depend on durable
 //! log starts and never on timestamps. They never decide what a compacted topic keeps, because SlateDB's compaction sees only
-//! a part of a log.
+//! a part of a log. Steps 3 and 7 stop while a partition is damaged, and a partition that was set aside keeps its records.
 
 mod compaction_filter;
 mod compaction_scheduler;
@@ -71,11 +73,7 @@ impl ShardRetention {
 
     /// Whether a batch can be dropped: its partition was deleted, or its log starts after the batch.
     fn is_deleted(&self, number: PartitionNumber, last_offset: Offset) -> bool {
-        let partitions = self.registry.read();
-        match partitions.by_number.get(&number) {
-            Some(partition) => last_offset < partition.durable_log_start(),
-            None => partitions.loaded && number < partitions.next_number,
-        }
+        self.registry.read().is_deleted(number, last_offset)
     }
 }
 

@@ -30,7 +30,8 @@ impl BucketPartitionHandle {
             let closed = log.segments.len().saturating_sub(1);
             let below = log.segments[..closed].iter().take_while(|segment| segment.row.end <= log_start);
             let removed: Vec<Offset> = below.map(|segment| segment.start).collect();
-            let mut ops = vec![self.partition.put_op(false, log_start)];
+            // A concurrent trim may have gone further, and its records may be dropped.
+            let mut ops = vec![self.partition.put_op(false, log.log_start)];
             ops.extend(removed.iter().map(|start| WriteOp::Delete(keys::segment(self.partition.number, *start))));
             (removed, self.shard.write_durably(ops, log.next_route())?)
         };

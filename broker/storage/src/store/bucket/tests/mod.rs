@@ -20,7 +20,7 @@ use super::clock::ClusterClock;
 use super::{BucketSettings, BucketStore, Shard, ShardEnvironment};
 
 /// With short intervals, because requests cost nothing here.
-fn settings() -> BucketSettings {
+pub(super) fn settings() -> BucketSettings {
     BucketSettings {
         flush_interval: Duration::from_millis(1),
         linger: Duration::from_millis(1),
@@ -32,7 +32,7 @@ fn settings() -> BucketSettings {
     }
 }
 
-fn environment(settings: BucketSettings) -> ShardEnvironment {
+pub(super) fn environment(settings: BucketSettings) -> ShardEnvironment {
     environment_at(settings, Arc::new(SystemClock))
 }
 
@@ -55,7 +55,7 @@ fn in_memory() -> Bucket {
 }
 
 /// A store with all partitions in one shard.
-fn store_of(shard: Arc<Shard>) -> Arc<BucketStore> {
+pub(super) fn store_of(shard: Arc<Shard>) -> Arc<BucketStore> {
     let number = shard.number();
     let store = BucketStore::new(Arc::new(move |_| Some(number)));
     store.insert(shard);
@@ -66,6 +66,6 @@ async fn open(bucket: &Bucket) -> Arc<Shard> {
     open_with(bucket, environment(settings())).await
 }
 
-async fn open_with(bucket: &Bucket, environment: ShardEnvironment) -> Arc<Shard> {
+pub(super) async fn open_with(bucket: &Bucket, environment: ShardEnvironment) -> Arc<Shard> {
     Shard::open(bucket, 0, None, environment).await.unwrap_or_else(|error| panic!("{error}"))
 }
