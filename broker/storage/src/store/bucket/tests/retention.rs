@@ -157,6 +157,17 @@ async fn trim_drains_time_spans_without_live_records() {
     store.close().await.expect("closed");
 }
 
+#[tokio::test]
+async fn concurrent_trims_store_the_higher_log_start() {
+    let rig = Rig::new().await;
+    let (id, handle) = rig.create(one_hour()).await;
+    append(&*handle, &batch(0, 20, 0, 1), FlushTiming::Soon).expect("appended");
+    // Both wait for the batch.
+    futures_util::future::try_join(handle.trim(20), handle.trim(10)).await.expect("trimmed");
+    let store = store_of(open_with(&rig.bucket, rig.environment.clone()).await);
+    assert_eq!(store.open(id, one_hour()).await.expect("opened").1.log_start, 20);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn files_are_merged_when_their_time_span_is_over() {
     let rig = Rig::new().await;

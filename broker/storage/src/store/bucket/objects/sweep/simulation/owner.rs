@@ -99,10 +99,11 @@ impl SimulatedShard<'_> {
 
     /// A request can fail before or after its effect.
     async fn request<T>(&self, effect: impl FnOnce() -> T) -> Result<T, StoreError> {
+        let succeeds = || !self.world.borrow_mut().fails(0.03);
         interruption().await;
-        let response = (!self.world.borrow_mut().fails(0.03)).then(effect);
+        let response = succeeds().then(effect);
         interruption().await;
-        response.filter(|_| !self.world.borrow_mut().fails(0.03)).ok_or_else(|| unknown("injected failure"))
+        response.filter(|_| succeeds()).ok_or_else(|| unknown("injected failure"))
     }
 }
 

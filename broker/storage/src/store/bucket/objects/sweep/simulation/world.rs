@@ -243,8 +243,12 @@ impl World {
         let is_live = |((partition, offset), batch): (&Record, &(SegmentPrefix, Bytes))| {
             batch.0 == prefix && *offset >= self.durable.log_starts[*partition as usize]
         };
-        let sent = &self.owners[owner].sent;
-        if self.is_fenced(owner) || self.durable.batches.iter().chain(&sent.batches).any(is_live) {
+        let Owner { sent, unflushed, .. } = &self.owners[owner];
+        // Only files are dropped, and these have no rows that are not durable.
+        if self.is_fenced(owner)
+            || !unflushed.is_empty()
+            || self.durable.batches.iter().chain(&sent.batches).any(is_live)
+        {
             return;
         }
         self.counts.drains += 1;
