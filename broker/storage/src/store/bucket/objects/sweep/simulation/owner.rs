@@ -4,7 +4,7 @@ use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::ops::RangeInclusive;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use super::super::index::OffsetRanges;
@@ -80,7 +80,12 @@ impl Owner {
 /// Lets the simulation take other steps.
 pub(super) async fn interruption() {
     let mut is_over = false;
-    poll_fn(|_| if std::mem::replace(&mut is_over, true) { Poll::Ready(()) } else { Poll::Pending }).await;
+    let poll = |context: &mut Context<'_>| {
+        // Concurrent deletions are only polled after a wake-up.
+        context.waker().wake_by_ref();
+        if std::mem::replace(&mut is_over, true) { Poll::Ready(()) } else { Poll::Pending }
+    };
+    poll_fn(poll).await;
 }
 
 pub(super) struct SimulatedShard<'a> {
