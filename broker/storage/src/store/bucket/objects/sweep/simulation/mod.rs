@@ -52,11 +52,20 @@ impl Simulation<'_> {
     fn step(&mut self) {
         let mut world = self.world.borrow_mut();
         let (action, newest) = (world.random.random_range(0..1_000), world.owners.len() - 1);
-        let owner = if world.random.random_bool(0.7) { newest } else { world.random.random_range(0..=newest) };
+        let owner = match world.random.random_range(0..10) {
+            0 => world.random.random_range(0..=newest),
+            1..4 => newest.saturating_sub(1),
+            _ => newest,
+        };
         let runs = world.owners[owner].runs(world.now);
+        // A former owner learns of its fencing with its next write, so it sweeps for long only with few of them.
+        let has_clients = owner == newest || world.random.random_bool(0.05);
         match action {
             0..100 => world.now += Duration::from_secs(1),
             100..104 => {
+                if world.random.random() {
+                    world.finish_writes(newest);
+                }
                 drop(world);
                 self.take_over();
             }
@@ -71,18 +80,21 @@ impl Simulation<'_> {
                 self.take_over();
             }
             _ if !runs => {}
+            111..270 if !has_clients => {}
             111..230 => world.append(owner),
             230..245 => world.trim(owner),
             245..260 => world.replace(owner),
             260 => world.delete_partition(owner),
-            261..270 => world.drain(owner),
-            270..340 => world.end_group(owner),
+            261..290 => world.drain(owner),
+            290..340 => world.end_group(owner),
             340..430 => world.upload(owner),
             430..520 => world.commit(owner),
             520..580 => world.flush(owner),
+            580..600 => world.finish_writes(owner),
             _ => {
+                let polls = world.random.random_range(1..4);
                 drop(world);
-                self.continue_sweep(owner);
+                (0..polls).for_each(|_| self.continue_sweep(owner));
             }
         }
     }
@@ -146,7 +158,7 @@ fn random_faults_lose_no_record_and_leave_no_dead_object() {
     ];
     println!("{count} seeds: {totals:?}");
     for (what, total) in totals {
-        assert!(total > count / 4, "too few {what}: {total}");
+        assert!(total > count / 10, "too few {what}: {total}");
     }
 }
 
@@ -155,7 +167,10 @@ fn checker_detects_every_mutation() {
     for (mutation, expected) in Mutation::ALL {
         let violation = |seed| run(seed, Some(mutation)).err().filter(|violation| violation.contains(expected));
         match (1..2_000).find_map(|seed| Some((seed, violation(seed)?))) {
-            Some((seed, violation)) => println!("{mutation:?}: seed {seed}: {violation}"),
+            Some((seed, violation)) => {
+                assert!(run(seed, None).is_ok(), "seed {seed} also fails without {mutation:?}");
+                println!("{mutation:?}: seed {seed}: {violation}");
+            }
             None => panic!("{mutation:?} is not detected"),
         }
     }

@@ -21,8 +21,8 @@ use crate::store::bucket::objects::layout::{BatchPointer, ObjectId, ObjectName};
 use crate::store::bucket::objects::select::move_into_objects;
 use crate::store::bucket::writer::WriteOp;
 
-pub(super) const GARBAGE_AGE: Duration = Duration::from_secs(3);
-const TIME_SPAN_SECS: u64 = 50;
+pub(super) const GARBAGE_AGE: Duration = Duration::from_secs(4);
+const TIME_SPAN_SECS: u64 = 25;
 /// Those with even numbers use the journal.
 const PARTITIONS: PartitionNumber = 4;
 /// Log start of a deleted partition.
@@ -239,7 +239,7 @@ impl World {
 
     /// SlateDB drops all rows of a prefix without live batches.
     pub(super) fn drain(&mut self, owner: usize) {
-        let Some(prefix) = self.durable.objects.keys().next().map(|name| name.prefix) else { return };
+        let Some(prefix) = self.durable.objects.keys().choose(&mut self.random).map(|name| name.prefix) else { return };
         let is_live = |((partition, offset), batch): (&Record, &(SegmentPrefix, Bytes))| {
             batch.0 == prefix && *offset >= self.durable.log_starts[*partition as usize]
         };
@@ -329,8 +329,10 @@ impl World {
         }
         self.end_group(owner);
         (0..self.owners[owner].uploads.len()).for_each(|_| self.upload(owner));
-        (0..self.owners[owner].uploading.len()).for_each(|_| self.commit(owner));
-        self.flush(owner);
+        if !self.owners[owner].has_ended {
+            (0..self.owners[owner].uploading.len()).for_each(|_| self.commit(owner));
+            self.flush(owner);
+        }
     }
 
     pub(super) fn delete_object(&mut self, owner: usize, name: ObjectName) {
