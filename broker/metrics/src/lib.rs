@@ -5,9 +5,11 @@
 
 mod cluster;
 mod format;
+mod limits;
 mod log_limiter;
 mod observed;
 mod process;
+mod records;
 mod requests;
 mod totals;
 
@@ -32,6 +34,7 @@ pub use log_limiter::LogLimiter;
 use observed::ObservedGauges;
 pub use observed::{ObservedGroup, ObservedState};
 pub use process::ProcessUsage;
+pub use records::ObservedRecords;
 pub use requests::ObservedRequests;
 pub use totals::TrafficTotals;
 

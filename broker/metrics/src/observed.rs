@@ -12,6 +12,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use super::cluster::{ClusterGauges, ObservedCluster};
 use super::process::ProcessUsage;
+use super::records::{ObservedRecords, RecordGauges};
 use super::requests::{ObservedRequests, RequestTotals};
 use super::{ListenerLabels, TopicLabels};
 
@@ -91,6 +92,9 @@ pub struct ObservedState {
     /// Subjects and versions in the schema registry.
     pub schemas: (usize, usize),
     pub cluster: ObservedCluster,
+    pub records: ObservedRecords,
+    /// Topics that would be faster or cheaper with other settings, with the name of the advice.
+    pub advice: Vec<(String, &'static str)>,
     /// Empty for a single broker.
     pub bucket_requests: Vec<ObservedRequests>,
     /// Start and end of the certificate authority's validity, seconds since 1970.
@@ -130,6 +134,7 @@ pub(super) struct ObservedGauges {
     subjects: Gauge,
     schema_versions: Gauge,
     cluster: ClusterGauges,
+    records: RecordGauges,
     bucket_requests: RequestTotals,
     authority_start: Gauge,
     authority_expiry: Gauge,
@@ -179,6 +184,7 @@ impl ObservedGauges {
         let help = "Version of the catalog that this broker has";
         registry.register("lockgate_catalog_version", help, self.catalog_version.clone());
         self.cluster.register(registry);
+        self.records.register(registry);
         self.bucket_requests.register(registry);
         let help = "Throttled requests and connections, by quota key";
         registry.register("lockgate_throttled_requests", help, self.throttled_requests.clone());
@@ -265,6 +271,7 @@ impl ObservedGauges {
         raise_to(&self.denied_operations, observed.denied_operations);
         self.catalog_version.set(gauge(observed.catalog_version));
         self.cluster.set(&observed.cluster);
+        self.records.set(&observed.records, &observed.advice);
         self.bucket_requests.set(&observed.bucket_requests);
         self.authority_start.set(observed.authority_validity.0);
         self.authority_expiry.set(observed.authority_validity.1);

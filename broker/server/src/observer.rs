@@ -14,6 +14,7 @@ use lockgate_coordinator::txn::TransactionStatus;
 use lockgate_metrics::{ObservedGroup, ObservedRequests, ObservedState};
 use lockgate_registry_service::Replica;
 use lockgate_service::Services;
+use lockgate_service::advice::advise;
 use lockgate_storage::store::bucket::requests::{RequestCount, RequestKind, RequestStats};
 use lockgate_storage::store::{PartitionId, Store};
 use lockgate_tls::ListenerTls;
@@ -187,6 +188,8 @@ impl ServerObserver {
             catalog_version: image.version,
             schemas: self.schemas.read(|state, _| state.counts()),
             cluster: self.cluster.as_ref().map(ClusterObserver::observe).unwrap_or_default(),
+            records: self.cluster.as_ref().map(ClusterObserver::records).unwrap_or_default(),
+            advice: advise(&self.services).iter().map(|(topic, advice)| (topic.to_string(), advice.name())).collect(),
             authority_validity: self.trust.authority_validity(),
             clock_ms: self.services.clock.now_ms(),
             bucket_requests: self.requests.iter().flat_map(|requests| bucket_requests(requests)).collect(),

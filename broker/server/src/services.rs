@@ -17,6 +17,7 @@ use lockgate_coordinator::group;
 use lockgate_coordinator::runtime::StateTopicLog;
 use lockgate_coordinator::txn;
 use lockgate_metrics::Metrics;
+use lockgate_service::acknowledgement::is_journal_default;
 use lockgate_service::console::ConsoleService;
 use lockgate_service::schemas::SchemaService;
 use lockgate_service::{
@@ -40,7 +41,8 @@ pub(super) fn build(
     let BrokerStorage { trust, catalog, logs, membership, joined, .. } = storage;
     let state_log = |kind: CoordinatorKind| {
         let (topic, partitions) = (kind.topic(), kind.default_partitions());
-        Arc::new(StateTopicLog::new(topic, catalog.clone(), logs.clone(), membership.lease_check(), partitions))
+        let log = StateTopicLog::new(topic, catalog.clone(), logs.clone(), membership.lease_check(), partitions);
+        Arc::new(log.with_journal(is_journal_default(config)))
     };
     let record_clock = joined.as_ref().map_or_else(|| clock.clone(), |joined| joined.record_clock.clone());
     let offsets = state_log(CoordinatorKind::Group);
@@ -80,6 +82,7 @@ pub(super) fn build(
             quotas,
             fetch_sessions: Default::default(),
             missing_topics: Default::default(),
+            produce_load: Default::default(),
         },
         admin: AdminServices {
             control: cluster_control(config, clock, storage),

@@ -4,6 +4,7 @@ pub mod acknowledgement;
 mod acl_filter;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
+pub mod advice;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_user_scram_credentials;
@@ -128,6 +129,7 @@ pub struct ClientServices {
     pub quotas: Arc<ClientQuotas>,
     pub fetch_sessions: FetchSessions,
     pub missing_topics: MissingTopicLog,
+    pub produce_load: Arc<advice::ProduceLoad>,
 }
 
 /// Changes by administrators.

@@ -6,3 +6,8 @@ use std::time::Duration;
 pub(crate) const MISSING_TOPIC_LOG_INTERVAL: Duration = Duration::from_secs(300);
 /// Topics that are logged in this time. Clients can invent names.
 pub(crate) const MISSING_TOPICS_LOGGED: usize = 100;
+
+/// Topics whose produce requests are measured for advice at a time, each with about 200 bytes.
+pub(crate) const MEASURED_TOPICS: usize = 10_000;
+/// Connections of a topic that are measured. Its producers are usually alike.
+pub(crate) const MEASURED_CONNECTIONS: usize = 4;

@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
+use super::advice::ProduceSample;
 use super::back_pressure::BackPressure;
 use super::schemas::{SchemaBatch, SchemaRefusals};
 use super::verification::{TransactionVerification, VerifiedPartitions};
@@ -40,6 +41,8 @@ pub struct PendingProduce {
     undurable: Vec<(usize, usize, LogAppendInfo)>,
     acks: Acks,
     deadline: Instant,
+    /// Counts the request when it is dropped. `None` for a single broker.
+    _sample: Option<ProduceSample>,
 }
 
 impl PendingProduce {
@@ -123,7 +126,7 @@ pub fn produce(services: &Arc<Services>, context: &RequestContext, request: Prod
             let response = ProduceResponse::default().with_responses(responses);
             let acks = options.acks.unwrap_or(Acks::Leader);
             let deadline = options.deadline;
-            ProduceProgress::Appended(PendingProduce { response, undurable: Vec::new(), acks, deadline })
+            ProduceProgress::Appended(PendingProduce { response, undurable: Vec::new(), acks, deadline, _sample: None })
         }
     }
 }
@@ -202,11 +205,12 @@ fn append(
         leader_hints: Vec::new(),
         record_errors_left: lockgate_storage::limits::RECORD_ERRORS,
         seen: HashSet::new(),
+        sample: ProduceSample::start(services, context),
     };
     let responses = appender.append_topics(request);
     let endpoints = appender.leader_endpoints();
     let response = ProduceResponse::default().with_responses(responses).with_node_endpoints(endpoints);
-    PendingProduce { response, undurable: appender.undurable, acks: appender.acks, deadline }
+    PendingProduce { response, undurable: appender.undurable, acks: appender.acks, deadline, _sample: appender.sample }
 }
 
 /// Appends the batches of one request.
@@ -224,6 +228,7 @@ struct BatchAppender<'a> {
     record_errors_left: usize,
     /// Partitions of the request so far.
     seen: HashSet<(Uuid, i32)>,
+    sample: Option<ProduceSample>,
 }
 
 impl BatchAppender<'_> {
@@ -340,6 +345,9 @@ impl BatchAppender<'_> {
             AppendError { log_start: if has_log_start(&error) { partition.bounds().log_start } else { -1 }, error }
         })?;
         self.services.metrics.count_produced(topic.name.as_str(), bytes);
+        if let Some(sample) = &mut self.sample {
+            sample.add_batch(topic, data.index, bytes);
+        }
         Ok(appended)
     }
 

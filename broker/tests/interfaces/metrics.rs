@@ -49,6 +49,7 @@ fn observed() -> ObservedState {
             shards: vec![ObservedShard { shard: 0, epoch: 1, lease_ms: 1, undurable_ms: 1 }],
             ..ObservedCluster::default()
         },
+        advice: vec![("orders".to_owned(), "small_batches")],
         bucket_requests: vec![ObservedRequests {
             kind: "put",
             requests: 1,

@@ -103,13 +103,14 @@ impl ClusterBootstrap {
             self.incarnation,
             config.cluster.accept_journal_loss,
         );
+        let environment = bucket_environment(config, self.cluster_clock.clone(), journal_reader.clone());
         let driver_config = DriverConfig {
             identity: self.identity(config, &advertised),
             timing: timing(),
             // The number comes with the catalog.
             data_shards: 0,
             bucket: self.bucket,
-            environment: bucket_environment(config, self.cluster_clock.clone(), journal_reader.clone()),
+            environment: environment.clone(),
             clock: self.clock.clone(),
             peers: Arc::new(PeerClient(mesh.clone())),
         };
@@ -147,6 +148,7 @@ impl ClusterBootstrap {
             bootstrap_names: advertised.bootstrap_names,
             bootstrap_addresses: advertised.bootstrap_addresses,
             admin,
+            environment,
             store,
             catalog,
             logs,

@@ -10,8 +10,8 @@ use lockgate_common::clock::Clock;
 use lockgate_service::acknowledgement::allows_journals;
 use lockgate_service::{ClusterControl, PeerBrokers, Services};
 use lockgate_storage::log::LogManager;
-use lockgate_storage::store::bucket::BucketStore;
 use lockgate_storage::store::bucket::requests::RequestStats;
+use lockgate_storage::store::bucket::{BucketStore, ShardEnvironment};
 use lockgate_trust::ClusterTrust;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -56,6 +56,8 @@ pub struct JoinedCluster {
     /// Statistics of requests to the bucket.
     pub requests: Arc<RequestStats>,
     pub(super) admin: Arc<ClusterAdmin>,
+    /// What all shards share, for metrics.
+    pub(super) environment: ShardEnvironment,
     pub store: Arc<BucketStore>,
     pub catalog: Arc<Catalog>,
     pub logs: Arc<LogManager>,
@@ -146,6 +148,7 @@ impl JoinedCluster {
         ClusterObserver {
             handle: self.handle.clone(),
             store: self.store.clone(),
+            environment: self.environment.clone(),
             tls: self.tls.clone(),
             journal_keeper: self.journal_keeper.clone(),
             journal_reader: self.journal_reader.clone(),

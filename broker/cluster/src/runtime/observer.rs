@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use lockgate_metrics::{ObservedCluster, ObservedShard};
-use lockgate_storage::store::bucket::BucketStore;
+use lockgate_metrics::{ObservedCluster, ObservedRecords, ObservedShard};
+use lockgate_storage::store::bucket::{BucketStore, ShardEnvironment};
 use lockgate_storage::store::{Offset, PartitionId};
 
 use super::journal_reader::PeerJournalReader;
@@ -18,6 +18,7 @@ use crate::runtime::driver::DriverHandle;
 pub struct ClusterObserver {
     pub(super) handle: DriverHandle,
     pub(super) store: Arc<BucketStore>,
+    pub(super) environment: ShardEnvironment,
     pub(super) tls: Arc<PeerTls>,
     pub(super) journal_keeper: Arc<JournalKeeper>,
     pub(super) journal_reader: Arc<PeerJournalReader>,
@@ -44,6 +45,17 @@ impl ClusterObserver {
             journal_bytes: self.journal_keeper.bytes() as u64,
             journals_lost: self.journal_reader.lost.load(Ordering::Relaxed),
             shards: shards.collect(),
+        }
+    }
+
+    pub fn records(&self) -> ObservedRecords {
+        let ShardEnvironment { stats, memory, .. } = &self.environment;
+        ObservedRecords {
+            inline_bytes: stats.inline_bytes(),
+            object_bytes: stats.object_bytes(),
+            throttled: stats.throttled(),
+            undurable_bytes: memory.undurable_bytes() as u64,
+            memtable_bytes: memory.memtable_bytes() as u64,
         }
     }
 

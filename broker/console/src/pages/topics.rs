@@ -1,9 +1,10 @@
 //! The list of topics, and a topic's partitions and configuration.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_client::admin::{ConfigEntry, ConfigResource, ConfigSource, OffsetSpec, TopicPartition};
+use lockgate_service::advice::Advice;
 use serde_json::{Value, json};
 
 use super::Page;
@@ -23,6 +24,30 @@ async fn loads(context: &PageContext, only: Option<String>) -> (HashMap<String, 
         };
     }
     (sums, notes)
+}
+
+/// The advice of all brokers in words. Brokers of earlier releases have none.
+async fn advice(context: &PageContext, topic: &str) -> Vec<String> {
+    let (answers, _) = context.ask_all::<Vec<Advice>>(&Query::Advice { topic: topic.to_owned() }).await;
+    let all: BTreeSet<_> = answers.into_iter().flat_map(|(_, advice)| advice).collect();
+    all.into_iter().map(|advice| advice_text(advice).to_owned()).collect()
+}
+
+fn advice_text(advice: Advice) -> &'static str {
+    match advice {
+        Advice::SmallBatches => {
+            "Producers are limited by small batches: they wait for the bucket with five small requests at a time. Raise \
+             their batch.size, for example to 1000000, or set the topic's config acknowledge to journal."
+        }
+        Advice::JournalCheaper => {
+            "This topic would be cheaper with the config acknowledge=journal: its writes to the bucket cost more than \
+             copies to other brokers would. Its newest records would then be lost if three brokers fail together."
+        }
+        Advice::BucketCheaper => {
+            "This topic would be cheaper with the config acknowledge=bucket: its copies to other zones cost more than \
+             writes to the bucket would. Its producers would then wait longer, and need large batches."
+        }
+    }
 }
 
 pub(super) async fn list(context: &PageContext) -> Page {
@@ -62,7 +87,8 @@ pub(super) fn rights(context: &PageContext, topic: &str) -> Value {
 pub(super) async fn details(context: &PageContext) -> Page {
     let topic = context.topic(Operation::Describe)?;
     let name = topic.name.as_str();
-    let (loads, notes) = loads(context, Some(name.to_owned())).await;
+    let ((loads, mut notes), advice) = tokio::join!(loads(context, Some(name.to_owned())), advice(context, name));
+    notes.extend(advice);
     let partitions: Vec<_> =
         (0..topic.partitions).map(|partition| TopicPartition { topic: name.to_owned(), partition }).collect();
     let (partitions, paging) = context.page_of(&partitions)?;

@@ -13,6 +13,7 @@ use lockgate_auth::Access;
 use lockgate_catalog::Topic;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_metrics::ObservedGroup;
+use lockgate_service::advice::advise;
 use lockgate_service::console::QUERY_API_KEY;
 use lockgate_service::{RelayedRequest, Services};
 use serde::de::DeserializeOwned;
@@ -37,6 +38,10 @@ pub(super) enum Query {
     /// A [`TopicLoad`] by name, for all topics or one.
     Topics {
         only: Option<String>,
+    },
+    /// The list of advice on a topic.
+    Advice {
+        topic: String,
     },
     /// The total lag of groups by name.
     Lags,
@@ -122,6 +127,10 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
             })
         }
         Query::Topics { only } => json!(console.rates.load(services, access, only.as_deref()).await),
+        Query::Advice { topic } => {
+            let advice = if may_see_load(access, &topic) { advise(services) } else { Vec::new() };
+            advice.into_iter().filter(|(name, _)| name.as_str() == topic).map(|(_, advice)| json!(advice)).collect()
+        }
         Query::Lags => {
             let lags = total_lags(source.groups(), sees_topic).into_iter().filter(|(group, _)| is_visible(group));
             lags.map(|(group, lag)| (group.to_string(), lag)).collect()

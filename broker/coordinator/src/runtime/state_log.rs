@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use lockgate_catalog::Catalog;
+use lockgate_catalog::topic_config::acknowledge::wants_journal;
 use lockgate_storage::log::records::NewRecord;
 use lockgate_storage::log::{
     DecodedBatch, EndMarker, LogAppendInfo, LogError, LogManager, Partition, VerificationGuard, decode_batches,
@@ -51,6 +52,14 @@ pub trait StateLog: Send + Sync + 'static {
     fn has_lease(&self, _partition: i32) -> bool {
         true
     }
+    /// Whether the bucket acknowledges this topic's records, while a journal acknowledges the appends of this log.
+    fn is_outlived_by(&self, _topic: &str) -> bool {
+        false
+    }
+    /// Waits until all earlier appends would survive the loss of a journal.
+    fn persist(&self, _partition: i32) -> AppendFuture {
+        Box::pin(async { Ok(()) })
+    }
     /// Leader epoch of a partition. It increases each time the partition is opened.
     fn leader_epoch(&self, partition: i32) -> Result<i32, LogError>;
     /// Passes all batches of a partition to `visit`, oldest first. Fails if the partition fails before or during the
@@ -78,6 +87,8 @@ pub struct StateTopicLog {
     /// Absent for a single broker.
     lease: Option<LeaseCheck>,
     partitions: i32,
+    /// A journal acknowledges the appends, and so the records of all topics that do not choose the bucket.
+    is_journaled: bool,
     /// Absent until the topic is open.
     id: OnceLock<Uuid>,
 }
@@ -91,7 +102,11 @@ impl StateTopicLog {
         lease: Option<LeaseCheck>,
         partitions: i32,
     ) -> Self {
-        Self { topic, catalog, logs, lease, partitions, id: OnceLock::new() }
+        Self { topic, catalog, logs, lease, partitions, is_journaled: false, id: OnceLock::new() }
+    }
+
+    pub fn with_journal(self, is_journaled: bool) -> Self {
+        Self { is_journaled, ..self }
     }
 
     fn partition(&self, index: i32) -> Result<Arc<Partition>, LogError> {
@@ -158,6 +173,22 @@ impl StateLog for StateTopicLog {
             (Some(shard), Some(has_lease)) => has_lease(shard),
             _ => true,
         }
+    }
+
+    fn is_outlived_by(&self, topic: &str) -> bool {
+        // A topic that this broker does not know yet may have chosen the bucket.
+        self.is_journaled
+            && self.catalog.image().topic(topic).is_none_or(|topic| wants_journal(&topic.configs) == Some(false))
+    }
+
+    fn persist(&self, partition: i32) -> AppendFuture {
+        let partition = self.is_journaled.then(|| self.partition(partition));
+        Box::pin(async move {
+            match partition {
+                Some(partition) => partition?.persist().await,
+                None => Ok(()),
+            }
+        })
     }
 
     fn leader_epoch(&self, partition: i32) -> Result<i32, LogError> {

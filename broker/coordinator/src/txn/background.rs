@@ -32,7 +32,7 @@ impl Coordinator for TransactionCoordinator {
     fn on_loaded(self: &Arc<Self>, entry: &Arc<TransactionEntry>) {
         // The current status does not count: a request that has decided on an end since the load completes it.
         if entry.was_prepared {
-            self.spawn_completion(entry);
+            self.spawn_completion(entry, true);
         }
     }
 

@@ -24,16 +24,27 @@ pub trait MarkerWriter: Send + Sync + 'static {
 }
 
 impl TransactionCoordinator {
-    pub(super) fn spawn_completion(self: &Arc<Self>, entry: &Arc<TransactionEntry>) {
+    /// `was_loaded`: the decision was read from the log, and not made by a request.
+    pub(super) fn spawn_completion(self: &Arc<Self>, entry: &Arc<TransactionEntry>, was_loaded: bool) {
         let (coordinator, entry) = (Arc::clone(self), Arc::clone(entry));
-        self.runtime.tasks.spawn(async move { coordinator.complete_transaction(&entry).await });
+        self.runtime.tasks.spawn(async move { coordinator.complete_transaction(&entry, was_loaded).await });
     }
 
     /// Writes the markers without the lock: no request changes a decided transaction. The next transaction does not
     /// wait until the completion is durable. Its records come later in the log, so they cannot outlive it.
-    async fn complete_transaction(self: &Arc<Self>, entry: &Arc<TransactionEntry>) {
-        let decided = entry.latest.lock().await.transaction.clone();
-        if !decided.status.is_prepared() {
+    async fn complete_transaction(self: &Arc<Self>, entry: &Arc<TransactionEntry>, was_loaded: bool) {
+        let (decided, durable) = {
+            let mut latest = entry.latest.lock().await;
+            if !latest.transaction.status.is_prepared() {
+                return;
+            }
+            if was_loaded {
+                // A load may find a decision that only the journal has.
+                latest.durable = self.persist_after(entry, latest.durable.clone());
+            }
+            (latest.transaction.clone(), latest.durable.clone())
+        };
+        if durable.await.is_err() {
             return;
         }
         self.write_markers(entry, &decided).await;

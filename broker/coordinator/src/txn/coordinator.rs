@@ -235,7 +235,7 @@ impl TransactionCoordinator {
         let durable = self.append_state(entry, &mut latest, next)?;
         drop(latest);
         durable.await?;
-        self.spawn_completion(entry);
+        self.spawn_completion(entry, false);
         Ok(())
     }
 
@@ -246,12 +246,38 @@ impl TransactionCoordinator {
         latest: &mut LatestTransaction,
         next: Transaction,
     ) -> Result<DurableFuture, ResponseError> {
-        latest.durable = self.append_record(entry, Some(encode_value(&next)))?;
+        let durable = self.append_record(entry, Some(encode_value(&next)))?;
+        let is_running = next.status == TransactionStatus::Ongoing || next.status.is_prepared();
+        latest.needs_bucket = is_running
+            && (latest.needs_bucket || next.partitions.keys().any(|topic| self.runtime.log.is_outlived_by(topic)));
+        // A lost InitProducerId would give its epoch to a second producer, whose records would look like duplicates.
+        let needs_bucket = latest.needs_bucket || next.status == TransactionStatus::Empty;
+        latest.durable = if needs_bucket { self.persist_after(entry, durable) } else { durable };
         if latest.transaction.status != TransactionStatus::Ongoing {
             latest.times_out_at = Instant::now() + next.time_left(next.started_ms);
         }
         latest.transaction = next;
         Ok(latest.durable.clone())
+    }
+
+    /// Resolves when `durable` has, and the entry's records would also survive the loss of a journal.
+    pub(super) fn persist_after(
+        self: &Arc<Self>,
+        entry: &Arc<TransactionEntry>,
+        durable: DurableFuture,
+    ) -> DurableFuture {
+        let persisted = self.runtime.log.persist(entry.partition);
+        let (coordinator, entry) = (Arc::clone(self), Arc::clone(entry));
+        let both = async move {
+            durable.await?;
+            // The record is in the log. Only a load continues a decision that was not completed.
+            persisted.await.map_err(|error| {
+                tracing::warn!(transactional_id = %entry.id, %error, "transaction state not stored in the bucket");
+                coordinator.reload_partition_of(&entry);
+                ResponseError::NotCoordinator
+            })
+        };
+        both.boxed().shared()
     }
 
     /// Appends the record of a transactional id, or its tombstone.

@@ -36,6 +36,8 @@ pub(super) struct LatestTransaction {
     /// Deadline of an open transaction. Monotonic, since the wall clock can be changed.
     pub(super) times_out_at: Instant,
     pub(super) durable: DurableFuture,
+    /// The transaction has included a topic that the bucket acknowledges, so its states are durable only in the bucket.
+    pub(super) needs_bucket: bool,
 }
 
 impl LatestTransaction {
@@ -53,6 +55,8 @@ impl TransactionHandle {
             was_prepared: transaction.status.is_prepared(),
             latest: Mutex::new(LatestTransaction {
                 times_out_at: Instant::now() + transaction.time_left(now_ms),
+                // Its topics may have had other configs before the load.
+                needs_bucket: transaction.status == TransactionStatus::Ongoing,
                 transaction,
                 durable,
             }),

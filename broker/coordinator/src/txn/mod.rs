@@ -5,6 +5,9 @@
 //! `__transaction_state`, and a request is answered when its state is durable. The coordinator stores the decision to
 //! commit or abort before it writes markers to the transaction's partitions ([`complete`]). After a crash the next load
 //! of the partition writes them again.
+//!
+//! If a journal acknowledges these states, a transaction with a topic that the bucket acknowledges waits for the bucket with
+//! each of them. A lost decision would leave markers in some partitions only; a lost partition would never get its marker.
 
 mod background;
 mod complete;

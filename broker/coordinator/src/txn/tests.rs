@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
@@ -25,6 +25,10 @@ struct MemoryLog {
     /// Number of further appends that succeed. Later ones fail, as if the machine had stopped.
     durable_appends: AtomicI64,
     epoch: AtomicI64,
+    /// Topic `t` is acknowledged by the bucket, and this log by a journal.
+    is_outlived: AtomicBool,
+    /// Held while the bucket accepts no writes.
+    bucket: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl StateLog for MemoryLog {
@@ -60,6 +64,18 @@ impl StateLog for MemoryLog {
 
     fn append_marker(&self, _: i32, _: EndMarker) -> Result<AppendFuture, LogError> {
         Err(LogError::NotLeader)
+    }
+
+    fn is_outlived_by(&self, _: &str) -> bool {
+        self.is_outlived.load(Ordering::SeqCst)
+    }
+
+    fn persist(&self, _: i32) -> AppendFuture {
+        let bucket = self.bucket.clone();
+        Box::pin(async move {
+            drop(bucket.lock().await);
+            Ok(())
+        })
     }
 
     fn leader_epoch(&self, _: i32) -> Result<i32, LogError> {
@@ -333,4 +349,57 @@ async fn invalid_requests_are_refused() {
     assert_eq!(fixture.add((producer.0 + 1, 0), 1, 1).await, Err(ResponseError::InvalidProducerIdMapping));
     let known = fixture.coordinator.init_producer_id(ID, 1, Some((producer.0, 5))).await;
     assert_eq!(known, Err(ResponseError::ProducerFenced));
+}
+
+/// Runs a request while the bucket accepts no writes, and returns whether it had to wait. No marker may precede it then.
+async fn waits_for_bucket<T>(
+    fixture: &CoordinatorFixture,
+    request: impl Future<Output = Result<T, ResponseError>>,
+) -> bool {
+    let (stalled, markers) = (fixture.memory.bucket.lock().await, fixture.commits());
+    let mut request = std::pin::pin!(request);
+    if let Ok(answer) = tokio::time::timeout(Duration::from_secs(5), &mut request).await {
+        assert!(answer.is_ok());
+        return false;
+    }
+    assert_eq!(fixture.commits(), markers);
+    drop(stalled);
+    assert!(request.await.is_ok());
+    true
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_transactions_with_a_bucket_topic_wait_for_the_bucket() {
+    let fixture = CoordinatorFixture::new().await;
+    assert!(waits_for_bucket(&fixture, fixture.init()).await, "an epoch is never given out twice");
+    let producer = fixture.init().await.unwrap();
+    // The topic's config when the partition is added, and at the end.
+    for (first, last) in [(true, true), (false, false), (true, false), (false, true), (false, false)] {
+        fixture.memory.is_outlived.store(first, Ordering::SeqCst);
+        assert_eq!(waits_for_bucket(&fixture, fixture.add(producer, 1, 1)).await, first);
+        fixture.memory.is_outlived.store(last, Ordering::SeqCst);
+        assert_eq!(waits_for_bucket(&fixture, fixture.end(producer, true, 1)).await, first || last);
+        fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
+    }
+    assert_eq!(fixture.commits(), [true; 5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn loaded_transactions_wait_for_the_bucket() {
+    let fixture = CoordinatorFixture::new().await;
+    let producer = fixture.init().await.unwrap();
+    fixture.add(producer, 1, 1).await.unwrap();
+    let fixture = fixture.restart().await;
+    *fixture.markers.blocked.lock() = true;
+    assert!(waits_for_bucket(&fixture, fixture.end(producer, true, 1)).await);
+
+    let stalled = fixture.memory.bucket.clone().lock_owned().await;
+    fixture.stop.cancel();
+    let CoordinatorFixture { memory, clock, ids, .. } = fixture;
+    let fixture = CoordinatorFixture::start(memory, Arc::default(), clock, ids).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert!(fixture.commits().is_empty(), "the bucket may lack the decision");
+    drop(stalled);
+    fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
+    assert_eq!(fixture.commits(), [true]);
 }

@@ -1,5 +1,6 @@
 //! Request handlers of a broker in a cluster of three, with mock peers.
 
+mod acknowledgement;
 mod coordinators;
 mod partitions;
 mod relay;

@@ -116,6 +116,10 @@ impl ProducerIdGenerator for Unavailable {
 impl TestBroker {
     /// The broker has a lease for shard 1.
     pub(super) async fn new() -> Self {
+        Self::with_config(Config::default()).await
+    }
+
+    pub(super) async fn with_config(config: Config) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let clock: Arc<dyn Clock> = Arc::new(ManualClock::at(1_000_000));
         let path = folder.path().to_owned();
@@ -152,7 +156,7 @@ impl TestBroker {
             trust: Arc::new(trust::open_in_folder(folder.path(), &[], clock.clone()).await.expect("an authority")),
         };
         let services = Services {
-            config: Arc::new(Config::default()),
+            config: Arc::new(config),
             clock: clock.clone(),
             metrics: Arc::new(Metrics::new(0)),
             stopping: Default::default(),
@@ -174,6 +178,7 @@ impl TestBroker {
                 quotas: Arc::new(ClientQuotas::new(clock)),
                 fetch_sessions: Default::default(),
                 missing_topics: Default::default(),
+                produce_load: Default::default(),
             },
             admin: AdminServices {
                 control: Arc::new(control),

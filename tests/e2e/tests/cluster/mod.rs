@@ -1,5 +1,6 @@
 //! Several brokers on one bucket.
 
+mod acknowledgement;
 mod bucket;
 mod failover;
 mod faults;

@@ -1,0 +1,136 @@
+//! Measures the produce requests of a broker in a cluster, in intervals.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockgate_catalog::Topic;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::limits::{MEASURED_CONNECTIONS, MEASURED_TOPICS};
+use crate::{RequestContext, Services};
+
+/// Long enough that a short burst gives no advice.
+pub(super) const INTERVAL: Duration = Duration::from_secs(60);
+
+/// The requests with batches of one topic in one interval.
+#[derive(Default)]
+pub(super) struct TopicLoad {
+    pub(super) shards: BTreeMap<u32, ShardLoad>,
+    /// Of the first connections in the interval.
+    pub(super) connections: Vec<ConnectionLoad>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct ShardLoad {
+    pub(super) requests: u64,
+    pub(super) bytes: u64,
+}
+
+#[derive(Default)]
+pub(super) struct ConnectionLoad {
+    pub(super) id: usize,
+    pub(super) batches: u64,
+    pub(super) bytes: u64,
+    /// Total time between the appends and the responses.
+    pub(super) waited: Duration,
+}
+
+pub(super) type TopicLoads = HashMap<Uuid, TopicLoad>;
+
+/// The load of the current and the last interval.
+#[derive(Default)]
+pub struct ProduceLoad(Mutex<Intervals>);
+
+#[derive(Default)]
+struct Intervals {
+    started: Option<Instant>,
+    current: TopicLoads,
+    last: Arc<TopicLoads>,
+}
+
+impl Intervals {
+    fn advance(&mut self, now: Instant) {
+        let started = *self.started.get_or_insert(now);
+        let age = now.saturating_duration_since(started);
+        if age >= 2 * INTERVAL {
+            *self = Self { started: Some(now), ..Self::default() };
+        } else if age >= INTERVAL {
+            self.last = Arc::new(std::mem::take(&mut self.current));
+            self.started = Some(started + INTERVAL);
+        }
+    }
+}
+
+impl ProduceLoad {
+    /// The last complete interval.
+    pub(super) fn last(&self) -> Arc<TopicLoads> {
+        let mut intervals = self.0.lock();
+        intervals.advance(Instant::now());
+        intervals.last.clone()
+    }
+}
+
+/// One produce request, from its append until it is dropped with its response.
+pub(crate) struct ProduceSample {
+    load: Arc<ProduceLoad>,
+    connection: usize,
+    started: Instant,
+    /// Topic, shard and size of each batch.
+    batches: Vec<(Uuid, u32, u64)>,
+}
+
+impl ProduceSample {
+    /// `None` for a single broker.
+    pub(crate) fn start(services: &Services, context: &RequestContext) -> Option<Self> {
+        // Each connection has a session of its own.
+        let connection = Arc::as_ptr(&context.session).addr();
+        let is_in_cluster = !services.cluster.membership.is_single_broker();
+        is_in_cluster.then(|| Self::new(services.clients.produce_load.clone(), connection))
+    }
+
+    pub(super) fn new(load: Arc<ProduceLoad>, connection: usize) -> Self {
+        Self { load, connection, started: Instant::now(), batches: Vec::new() }
+    }
+
+    pub(crate) fn add_batch(&mut self, topic: &Topic, index: i32, bytes: u64) {
+        self.batches.extend(topic.shard(index).map(|shard| (topic.id, shard, bytes)));
+    }
+}
+
+impl Drop for ProduceSample {
+    fn drop(&mut self) {
+        self.batches.sort_unstable();
+        let now = Instant::now();
+        let mut intervals = self.load.0.lock();
+        intervals.advance(now);
+        for batches in self.batches.chunk_by(|one, other| one.0 == other.0) {
+            let topic = batches[0].0;
+            if intervals.current.len() < MEASURED_TOPICS || intervals.current.contains_key(&topic) {
+                intervals.current.entry(topic).or_default().add(self.connection, batches, now - self.started);
+            }
+        }
+    }
+}
+
+impl TopicLoad {
+    /// `batches`: of one request, sorted by shard.
+    fn add(&mut self, id: usize, batches: &[(Uuid, u32, u64)], waited: Duration) {
+        let bytes = |batches: &[(Uuid, u32, u64)]| batches.iter().map(|(.., bytes)| bytes).sum::<u64>();
+        for batches in batches.chunk_by(|one, other| one.1 == other.1) {
+            let shard = self.shards.entry(batches[0].1).or_default();
+            shard.requests += 1;
+            shard.bytes += bytes(batches);
+        }
+        if self.connections.len() < MEASURED_CONNECTIONS && self.connections.iter().all(|known| known.id != id) {
+            self.connections.push(ConnectionLoad { id, ..ConnectionLoad::default() });
+        }
+        if let Some(connection) = self.connections.iter_mut().find(|known| known.id == id) {
+            connection.batches += batches.len() as u64;
+            connection.bytes += bytes(batches);
+            connection.waited += waited;
+        }
+    }
+}

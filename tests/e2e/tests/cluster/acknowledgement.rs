@@ -1,0 +1,90 @@
+//! Topics of one shard that choose what acknowledges their records.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource};
+use lockgate_harness::availability::leaders;
+use lockgate_harness::batch::Batch;
+use lockgate_harness::broker::{Broker, Options};
+use lockgate_harness::cluster::Cluster;
+use lockgate_harness::operator::Operator;
+use lockgate_harness::requests::{PRODUCE, produce, produce_request};
+use lockgate_harness::until;
+use lockgate_harness::wire::Connection;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Journal members keep a write for at least this time.
+const STORE_LATENCY: Duration = Duration::from_millis(150);
+/// Enough for a data object.
+const LARGE_BYTES: usize = 1_200_000;
+
+fn batch(bytes: usize) -> Bytes {
+    Batch::of([vec![b'x'; bytes]]).encode().freeze()
+}
+
+fn metric(broker: &Broker, series: &str) -> Result<usize> {
+    let text = broker.metrics()?;
+    Ok(text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')).context("no series")?.parse()?)
+}
+
+fn choose(operator: &Operator, topic: &str, value: &str) -> Result<()> {
+    let changes = vec![("acknowledge".to_owned(), ConfigChange::Set(value.to_owned()))];
+    let alteration = Alteration { resource: ConfigResource::Topic(topic.to_owned()), changes };
+    Ok(operator.wait(operator.admin().alter_configs(&[alteration], false))?.remove(0).1?)
+}
+
+/// Sends a large record, and a small one behind it. Returns what the journal member keeps when the small one is acknowledged.
+fn copied_bytes(owner: &Broker, member: &Broker) -> Result<usize> {
+    let mut connection = Connection::plain(owner.plaintext_address())?;
+    connection.send(&produce_request("large", 0, 0, batch(LARGE_BYTES)), PRODUCE)?;
+    produce(&mut connection, "small", 0, batch(10))?;
+    let copied = metric(member, "lockgate_journal_bytes");
+    // Waits for the bucket, so that records do not pile up.
+    produce(&mut connection, "default", 0, batch(10))?;
+    copied
+}
+
+#[test]
+fn only_records_of_journal_topics_travel_between_brokers() -> Result<()> {
+    let settings = ["shards = 1", "journal_wait_ms = 120000"].map(str::to_owned).into();
+    let options = Options { plaintext: true, cluster: settings, ..Options::default() };
+    let mut cluster = Cluster::start_with_latency(2, STORE_LATENCY, &options)?;
+    cluster.settled()?;
+    let operator = Operator::of(&cluster.brokers[0])?;
+    operator.topic("default", 1, &[])?;
+    operator.topic("large", 1, &[("acknowledge", "bucket"), ("max.message.bytes", "2000000")])?;
+    operator.topic("small", 1, &[("acknowledge", "journal")])?;
+    let leader = || leaders(cluster.brokers[0].plaintext_address(), "small").ok()?.get(&0).copied();
+    let port = until(TIMEOUT, "the shard has an owner", leader)?;
+    let owner = usize::from(cluster.brokers[1].plaintext_address().port() == port);
+    let (owner, member) = (&cluster.brokers[owner], &cluster.brokers[1 - owner]);
+
+    let copied =
+        until(TIMEOUT, "the journal is in use", || copied_bytes(owner, member).ok().filter(|bytes| *bytes > 0))?;
+    ensure!(copied < LARGE_BYTES / 10, "the member keeps {copied} bytes");
+    let in_objects = metric(owner, r#"lockgate_batches_written_bytes_total{place="object"}"#)?;
+    ensure!(in_objects >= LARGE_BYTES, "a new cluster writes data objects at once");
+
+    choose(&operator, "large", "journal")?;
+    until(TIMEOUT, "large records are copied", || {
+        copied_bytes(owner, member).ok().filter(|bytes| *bytes > LARGE_BYTES)
+    })?;
+
+    // Without a journal topic the shard has no members, so there is no journal to lose.
+    choose(&operator, "large", "bucket")?;
+    choose(&operator, "small", "bucket")?;
+    until(TIMEOUT, "nothing is copied", || copied_bytes(owner, member).ok().filter(|bytes| *bytes == 0))?;
+    let stored = cluster.batches("small", 0)?.len();
+    cluster.brokers.iter_mut().try_for_each(|broker| broker.kill())?;
+    cluster.brokers.iter_mut().try_for_each(|broker| broker.launch())?;
+    let small = until(TIMEOUT, "the shard is open again", || cluster.batches("small", 0).ok())?;
+    ensure!(small.len() == stored, "{} of {stored} small records are stored", small.len());
+    ensure!(
+        cluster.brokers.iter().all(|broker| !broker.log_text().contains("journal lost")),
+        "{}",
+        cluster.log_tails()
+    );
+    Ok(())
+}
