@@ -26,6 +26,7 @@ use super::journal::recover;
 use super::keys::{self, SegmentPrefixExtractor};
 use super::load::load_partitions;
 use super::objects::DataObjects;
+use super::objects::sweep::task::run_sweep;
 use super::registry::{PartitionRegistry, ShardPartitions};
 use super::retention::ShardRetention;
 use super::rows::FORMAT_5_ROW;
@@ -122,6 +123,7 @@ impl Shard {
         tasks.spawn(run_flusher(context.clone(), stop.clone()));
         tasks.spawn(run_memtable_flusher(context.clone(), memtable_interval, stop.clone()));
         tasks.spawn(run_manifest_refresher(context.clone(), stop.clone()));
+        tasks.spawn(run_sweep(context.clone(), stop.clone()));
         let stopped = stop.clone();
         tasks.spawn(async move {
             stopped.cancelled().await;
@@ -242,7 +244,7 @@ async fn open_database(
     expected_epoch: Option<u64>,
     environment: ShardEnvironment,
 ) -> Result<(Db, Arc<PartitionRegistry>), StoreError> {
-    let ShardEnvironment { settings, clock, cache, .. } = environment;
+    let ShardEnvironment { settings, clock, cold_reads, .. } = environment;
     let path = shard_path(&bucket, number);
     let registry = Arc::new(PartitionRegistry::default());
     let retention = Arc::new(ShardRetention { registry: registry.clone(), clock: clock.clone() });
@@ -254,7 +256,7 @@ async fn open_database(
         .with_settings(settings.slatedb(bucket.local))
         .with_segment_extractor(Arc::new(SegmentPrefixExtractor))
         .with_compactor_builder(compactor)
-        .with_db_cache(cache, u64::from(number))
+        .with_db_cache(cold_reads.cache.clone(), u64::from(number))
         .with_system_clock(clock)
         // All reads are scans, which do not use filters.
         .with_filter_policies(Vec::new())
