@@ -34,6 +34,10 @@ pub struct ObservedRecords {
     /// Bytes of batches that the bucket lacks.
     pub undurable_bytes: u64,
     pub memtable_bytes: u64,
+    /// The data objects of this broker's shards, their size, and the bytes of deleted records in them.
+    pub stored_objects: u64,
+    pub stored_object_bytes: u64,
+    pub dead_object_bytes: u64,
 }
 
 #[derive(Default)]
@@ -42,6 +46,9 @@ pub(super) struct RecordGauges {
     throttled: Counter<f64, AtomicU64>,
     undurable: Gauge,
     memtables: Gauge,
+    stored_objects: Gauge,
+    stored_object_bytes: Gauge,
+    dead_object_bytes: Gauge,
     advice: Family<AdviceLabels, Gauge>,
     advice_omitted: Gauge,
 }
@@ -56,6 +63,12 @@ impl RecordGauges {
         registry.register_with_unit("lockgate_undurable", help, Unit::Bytes, self.undurable.clone());
         let help = "Estimated memory of the memtables of all shards";
         registry.register_with_unit("lockgate_memtable", help, Unit::Bytes, self.memtables.clone());
+        let help = "Data objects of the shards that this broker serves";
+        registry.register("lockgate_data_objects", help, self.stored_objects.clone());
+        let help = "Size of these data objects";
+        registry.register_with_unit("lockgate_data_objects_size", help, Unit::Bytes, self.stored_object_bytes.clone());
+        let help = "Bytes of deleted records in data objects that cannot be deleted yet";
+        registry.register_with_unit("lockgate_data_objects_dead", help, Unit::Bytes, self.dead_object_bytes.clone());
         let help = "1 for a topic that would be faster or cheaper with other settings, by topic and advice";
         registry.register("lockgate_topic_advice", help, self.advice.clone());
         let help = "Series with advice omitted because the limit was reached";
@@ -69,6 +82,9 @@ impl RecordGauges {
         self.throttled.inner().store(observed.throttled.as_secs_f64().to_bits(), Ordering::Relaxed);
         self.undurable.set(gauge(observed.undurable_bytes));
         self.memtables.set(gauge(observed.memtable_bytes));
+        self.stored_objects.set(gauge(observed.stored_objects));
+        self.stored_object_bytes.set(gauge(observed.stored_object_bytes));
+        self.dead_object_bytes.set(gauge(observed.dead_object_bytes));
         self.advice.clear();
         for (topic, advice) in advice.iter().take(MAX_ADVICE_SERIES) {
             self.advice.get_or_create(&AdviceLabels { topic: topic.clone(), advice }).set(1);
@@ -90,6 +106,9 @@ mod tests {
             throttled: Duration::from_millis(1_500),
             undurable_bytes: 3,
             memtable_bytes: 4,
+            stored_objects: 5,
+            stored_object_bytes: 7,
+            dead_object_bytes: 6,
         };
         let advice = (0..MAX_ADVICE_SERIES + 5).map(|number| (format!("t{number}"), "small_batches")).collect();
         let metrics = Metrics::new(0);
@@ -100,6 +119,9 @@ mod tests {
             "lockgate_back_pressure_seconds_total 1.5",
             "lockgate_undurable_bytes 3",
             "lockgate_memtable_bytes 4",
+            "lockgate_data_objects 5",
+            "lockgate_data_objects_size_bytes 7",
+            "lockgate_data_objects_dead_bytes 6",
             r#"lockgate_topic_advice{topic="t0",advice="small_batches"} 1"#,
             "lockgate_topic_advice_omitted 5",
         ] {

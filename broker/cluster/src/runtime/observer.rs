@@ -50,12 +50,16 @@ impl ClusterObserver {
 
     pub fn records(&self) -> ObservedRecords {
         let ShardEnvironment { stats, memory, .. } = &self.environment;
+        let usages: Vec<_> = self.store.shards().iter().map(|shard| shard.data_object_usage()).collect();
         ObservedRecords {
             inline_bytes: stats.inline_bytes(),
             object_bytes: stats.object_bytes(),
             throttled: stats.throttled(),
             undurable_bytes: memory.undurable_bytes() as u64,
             memtable_bytes: memory.memtable_bytes() as u64,
+            stored_objects: usages.iter().map(|usage| usage.objects).sum(),
+            stored_object_bytes: usages.iter().map(|usage| usage.bytes).sum(),
+            dead_object_bytes: usages.iter().map(|usage| usage.dead_bytes).sum(),
         }
     }
 

@@ -396,10 +396,12 @@ async fn loaded_transactions_wait_for_the_bucket() {
     let stalled = fixture.memory.bucket.clone().lock_owned().await;
     fixture.stop.cancel();
     let CoordinatorFixture { memory, clock, ids, .. } = fixture;
-    let fixture = CoordinatorFixture::start(memory, Arc::default(), clock, ids).await;
+    let markers = Arc::<MemoryMarkers>::default();
+    let starting = tokio::spawn(CoordinatorFixture::start(memory, markers.clone(), clock, ids));
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert!(fixture.commits().is_empty(), "the bucket may lack the decision");
+    assert!(markers.written.lock().is_empty(), "the bucket may lack the decision");
     drop(stalled);
+    let fixture = starting.await.unwrap();
     fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
     assert_eq!(fixture.commits(), [true]);
 }
