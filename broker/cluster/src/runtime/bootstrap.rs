@@ -99,13 +99,14 @@ impl ClusterBootstrap {
         let journal_keeper = JournalKeeper::new(self.incarnation);
         let journal_reader =
             PeerJournalReader::new(mesh.clone(), journal_keeper.clone(), self.incarnation, &config.cluster);
+        let environment = bucket_environment(config, self.cluster_clock.clone(), journal_reader.clone());
         let driver_config = DriverConfig {
             identity: self.identity(config, &advertised),
             timing: timing(),
             // The number comes with the catalog.
             data_shards: 0,
             bucket: self.bucket,
-            environment: bucket_environment(config, self.cluster_clock.clone(), journal_reader.clone()),
+            environment: environment.clone(),
             clock: self.clock.clone(),
             peers: Arc::new(PeerClient(mesh.clone())),
         };
@@ -144,6 +145,7 @@ impl ClusterBootstrap {
             bootstrap_names: advertised.bootstrap_names,
             bootstrap_addresses: advertised.bootstrap_addresses,
             admin,
+            environment,
             store,
             catalog,
             logs,
