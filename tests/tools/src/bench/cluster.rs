@@ -1,6 +1,7 @@
 //! Three brokers of Apache Kafka with three replicas, and three brokers of Lockgate on a bucket that takes 50 ms for each
 //! request, with each kind of acknowledgement. All of them encrypt the connections between brokers.
 
+use std::path::Path;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -64,7 +65,7 @@ struct Waited {
 pub fn run(mib_wanted: usize) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let sides = [
-        ("Apache Kafka, 3 replicas", Side::kafka(folder.path())?),
+        ("Apache Kafka, 3 replicas", Side::Kafka(start_kafka(folder.path(), TOPIC, PARTITIONS)?)),
         ("Lockgate, journal", Side::lockgate("journal")?),
         ("Lockgate, bucket", Side::lockgate("bucket")?),
     ];
@@ -102,31 +103,32 @@ pub fn run(mib_wanted: usize) -> Result<()> {
     Ok(())
 }
 
-impl Side {
-    fn kafka(folder: &std::path::Path) -> Result<Self> {
-        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
-        let certificate = folder.join("kafka.pem");
-        std::fs::write(&certificate, made.signing_key.serialize_pem() + &made.cert.pem())?;
-        let ([controller_port], cluster_id) = (free_ports(), new_cluster_id());
-        let node = |id| {
-            let (cluster_id, certificate) = (cluster_id.clone(), certificate.clone());
-            let node = KafkaNode { id, cluster_id, controller_port, certificate };
-            Kafka::start(&KafkaOptions { heap: "1G", node: Some(node), ..KafkaOptions::default() })
-        };
-        let nodes = (1..=REPLICAS).map(node).collect::<Result<Vec<_>>>()?;
-        let operator = Operator::plain(nodes[0].plaintext_address())?;
-        let topic = [NewTopic {
-            name: TOPIC.to_owned(),
-            partitions: Some(PARTITIONS),
-            replication_factor: Some(REPLICAS as i16),
-            configs: Default::default(),
-        }];
-        until(TIMEOUT, "the topic is created", || {
-            operator.wait(operator.admin().create_topics(&topic, false)).ok()?.remove(TOPIC)?.ok()
-        })?;
-        Ok(Self::Kafka(nodes))
-    }
+/// Three nodes of Apache Kafka, with a topic that has three replicas.
+pub(super) fn start_kafka(folder: &Path, name: &str, partitions: i32) -> Result<Vec<Kafka>> {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+    let certificate = folder.join("kafka.pem");
+    std::fs::write(&certificate, made.signing_key.serialize_pem() + &made.cert.pem())?;
+    let ([controller_port], cluster_id) = (free_ports(), new_cluster_id());
+    let node = |id| {
+        let (cluster_id, certificate) = (cluster_id.clone(), certificate.clone());
+        let node = KafkaNode { id, cluster_id, controller_port, certificate };
+        Kafka::start(&KafkaOptions { heap: "1G", node: Some(node), ..KafkaOptions::default() })
+    };
+    let nodes = (1..=REPLICAS).map(node).collect::<Result<Vec<_>>>()?;
+    let operator = Operator::plain(nodes[0].plaintext_address())?;
+    let topic = [NewTopic {
+        name: name.to_owned(),
+        partitions: Some(partitions),
+        replication_factor: Some(REPLICAS as i16),
+        configs: Default::default(),
+    }];
+    until(TIMEOUT, "the topic is created", || {
+        operator.wait(operator.admin().create_topics(&topic, false)).ok()?.remove(name)?.ok()
+    })?;
+    Ok(nodes)
+}
 
+impl Side {
     fn lockgate(acknowledge: &str) -> Result<Self> {
         let cluster = vec![format!("acknowledge = {acknowledge:?}")];
         let options = Options { plaintext: true, cluster, ..Options::default() };

@@ -35,6 +35,11 @@ pub(crate) fn mib(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
+/// With two decimals, or `-` for the result of a division by zero.
+pub(crate) fn decimal(value: f64) -> String {
+    if value.is_finite() { format!("{value:.2}") } else { "-".to_owned() }
+}
+
 /// Growth of the resident memory between two moments (bytes).
 pub(super) fn growth(before: Usage, after: Usage) -> f64 {
     after.resident_bytes as f64 - before.resident_bytes as f64

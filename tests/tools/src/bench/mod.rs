@@ -2,19 +2,30 @@
 //! the machine allows. One module for each subject.
 
 pub mod bucket;
+mod catch_up;
 pub mod cluster;
+mod costs;
 pub mod failover;
 mod floor;
 pub mod groups;
+mod java_producer;
 mod latency;
+mod load;
 mod measure;
+mod metered;
 pub mod partitions;
+mod rows;
+pub mod scaled_down;
+mod store;
+mod sustained;
 mod throughput;
 pub mod transactions;
+mod upload_floor;
 
 use anyhow::{Context, Result, bail};
-pub(crate) use measure::{fill_page_cache, mib};
+pub(crate) use measure::{decimal, fill_page_cache, mib};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+pub use store::{Counts, ObjectKind, Traffic};
 
 /// MiB of records per workload of the first table.
 const MIB: usize = 1024;
@@ -23,7 +34,7 @@ const MEMBERS: usize = 1_000;
 /// Partitions of one broker: two and a half times what Kafka recommends at most.
 const PARTITIONS: usize = 10_000;
 
-/// Prints one table or all. `args`: see the usage; `floor …` serves as the floor of the first table.
+/// Prints one table or all. `args`: see the usage; `floor …` and `upload-floor URL` serve as the minimal programs.
 pub fn run(args: &[String]) -> Result<()> {
     raise_open_files()?;
     let number = |default: usize, rest: &[String]| match rest {
@@ -33,6 +44,9 @@ pub fn run(args: &[String]) -> Result<()> {
     };
     match args.split_first().map(|(first, rest)| (first.as_str(), rest)) {
         Some(("floor", rest)) => floor::serve(rest),
+        Some(("upload-floor", [url])) => upload_floor::serve(url),
+        Some(("sustained", rest)) => sustained::run(rest),
+        Some(("catch-up", rest)) => catch_up::run(rest),
         Some(("throughput", rest)) => throughput::run(number(MIB, rest)?),
         Some(("latency" | "lone", [])) => latency::run(),
         Some(("transactions", rest)) => in_filled_memory(|| transactions::run(number(transactions::COUNT, rest)?)),
@@ -61,7 +75,8 @@ fn in_filled_memory(part: impl FnOnce() -> Result<()>) -> Result<()> {
 }
 
 const USAGE: &str = "usage: bench [MIB] | throughput [MIB] | latency | transactions [TRANSACTIONS] | groups [MEMBERS] | \
-                     partitions [PARTITIONS] | bucket [MIB] | failover | cluster [MIB]";
+                     partitions [PARTITIONS] | bucket [MIB] | failover | cluster [MIB] | \
+                     (sustained | catch-up) [--rows NAME,...] [--mib MIB] [--minutes MINUTES]";
 
 /// A thousand connections and more are open at the same time, on either side.
 fn raise_open_files() -> Result<()> {

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use super::report::{Measure, Report, Row};
+use crate::bench::decimal;
 
 const WIDTH: usize = 760;
 const LEFT: usize = 330;
@@ -38,12 +39,12 @@ pub(super) fn draw(report: &Report) -> String {
             "<text x=\"{x}\" y=\"{text}\" text-anchor=\"end\" fill=\"#1c2733\">{name}: {what}</text>\n\
              <rect x=\"{LEFT}\" y=\"{y}\" width=\"{full}\" height=\"16\" rx=\"3\" fill=\"#d7dee6\"/>\n\
              <rect x=\"{LEFT}\" y=\"{y}\" width=\"{bar:.1}\" height=\"16\" rx=\"3\" fill=\"#0b7a75\"/>\n\
-             <text x=\"{value}\" y=\"{text}\" fill=\"#1c2733\">{ratio:.2}</text>\n",
+             <text x=\"{value}\" y=\"{text}\" fill=\"#1c2733\">{ratio}</text>\n",
             x = LEFT - 10,
             text = y + 13,
             name = row.workload,
             value = LEFT + full + 10,
-            ratio = row.ratio(),
+            ratio = decimal(row.ratio()),
         );
     }
     svg + "</svg>\n"

@@ -1,11 +1,11 @@
 //! The programs that create the load: librdkafka's `rdkafka_performance` and the perf tool of Kafka's Java producer.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output};
 
 use anyhow::{Context, Result, ensure};
 
-use super::fixture::{Access, BenchmarkFixture};
+use super::fixture::Access;
 use lockgate_harness::program::installed;
 
 /// The result of a client.
@@ -71,15 +71,15 @@ fn took(line: &str) -> Result<Run> {
 
 /// The rate of a Java producer.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Pace {
+pub(crate) enum Pace {
     Unthrottled,
     /// Records a second.
     Paced(usize),
 }
 
 /// Sends records with Kafka's own producer and its defaults. The first records are the warm-up.
-pub(super) fn java_produces(
-    fixture: &BenchmarkFixture,
+pub(crate) fn java_produces(
+    folder: &Path,
     access: &Access,
     topic: &str,
     record: usize,
@@ -91,7 +91,7 @@ pub(super) fn java_produces(
     command.args(["org.apache.kafka.tools.ProducerPerformance", "--bootstrap-server", &access.bootstrap]);
     command.args(["--topic", topic, "--record-size", &record.to_string(), "--num-records", &count.to_string()]);
     let (records_per_second, warm_up) = match pace {
-        Pace::Unthrottled => ("-1".to_owned(), count / 10),
+        Pace::Unthrottled => ("-1".to_owned(), unthrottled_warm_up(count)),
         // On a slow processor the client's own start delays records for seconds, which would determine the p99.
         Pace::Paced(records) => (records.to_string(), count / 3),
     };
@@ -105,12 +105,17 @@ pub(super) fn java_produces(
             access.login.user,
             access.login.password
         );
-        let path = fixture.folder().join("java.properties");
+        let path = folder.join("java.properties");
         std::fs::write(&path, login)?;
         command.arg("--command-config").arg(path);
     }
     let output = output(&mut command)?;
     steady(&output, pace).with_context(|| output.clone())
+}
+
+/// The records that the time of an unthrottled Java producer does not include.
+pub(crate) fn unthrottled_warm_up(count: usize) -> usize {
+    count / 10
 }
 
 fn java_tools() -> Result<PathBuf> {

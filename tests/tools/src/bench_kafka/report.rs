@@ -6,6 +6,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde::Serialize;
 
+use crate::bench::decimal;
+
 /// Everything that was measured in one run.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
@@ -99,8 +101,8 @@ impl Row {
 impl Display for Row {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Self { workload, measure, reference, lockgate, .. } = self;
-        let ratio = self.ratio();
-        write!(f, "| {workload} | {measure} | {reference} | {lockgate} | {ratio:.2} |")
+        let ratio = decimal(self.ratio());
+        write!(f, "| {workload} | {measure} | {reference} | {lockgate} | {ratio} |")
     }
 }
 

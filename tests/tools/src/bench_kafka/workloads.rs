@@ -256,7 +256,7 @@ impl Workload {
                 let group = BenchmarkFixture::named(&format!("{}-{name}", self.name));
                 librdkafka_consumes(&access, &BenchmarkFixture::named(produced), &group, count)
             }
-            Work::JavaProduce(pace) => java_produces(fixture, &access, &topic, self.record, count, pace),
+            Work::JavaProduce(pace) => java_produces(fixture.folder(), &access, &topic, self.record, count, pace),
         };
         let run = run.with_context(|| format!("{} on {side:?}", self.title))?;
         let cpu_seconds = fixture.usage(side)?.cpu_seconds - before;

@@ -1,0 +1,143 @@
+//! Brokers of a cluster on a [`MeteredStore`].
+
+use std::process::Command;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use lockgate_harness::broker::{Broker, Options, binary, free_ports};
+use lockgate_harness::operator::Operator;
+use lockgate_harness::until;
+use object_store::ObjectStoreExt;
+use object_store::memory::InMemory;
+use slatedb::admin::Admin;
+
+use super::load::{Consumed, Produced, Topic, Until, consume, in_parallel};
+use super::store::{Counts, DataObjects, Delays, MeteredStore, ObjectKind, PREFIX};
+
+/// What `lockgate init` writes.
+pub(super) const JOURNAL: &str = "acknowledge = \"journal\"\njournal_wait_ms = 120000";
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Differences from one broker with default settings.
+#[derive(Clone, Copy)]
+pub(super) struct Setup<'a> {
+    pub(super) brokers: usize,
+    /// Lines for the `[cluster]` table.
+    pub(super) settings: &'a [&'a str],
+    pub(super) delays: Delays,
+    pub(super) data_objects: DataObjects,
+    /// See [`Options::real_timing`].
+    pub(super) real_timing: bool,
+}
+
+impl Default for Setup<'_> {
+    fn default() -> Self {
+        Self { brokers: 1, settings: &[], delays: Delays::S3, data_objects: DataObjects::Keep, real_timing: true }
+    }
+}
+
+pub(super) struct MeteredCluster {
+    // Are dropped before their store.
+    pub(super) brokers: Vec<Broker>,
+    pub(super) store: MeteredStore,
+}
+
+impl MeteredCluster {
+    pub(super) fn start(setup: Setup) -> Result<Self> {
+        let store = MeteredStore::start(setup.delays, setup.data_objects)?;
+        let (url, settings) = (store.url(), setup.settings.join("\n"));
+        let brokers = in_parallel(0..setup.brokers, |index| {
+            let [port] = free_ports();
+            let table = format!(
+                "\n[cluster]\nurl = {url:?}\nbind = \"127.0.0.1:{port}\"\nadvertised = \"127.0.0.1:{port}\"\n\
+                 zone = \"zone-{index}\"\n{settings}\n"
+            );
+            Broker::start(&Options {
+                plaintext: true,
+                real_timing: setup.real_timing,
+                tables: vec![table],
+                environment: MeteredStore::environment(),
+                ..Options::default()
+            })
+        })?;
+        let cluster = Self { brokers, store };
+        cluster.wait_until_balanced()?;
+        Ok(cluster)
+    }
+
+    /// The clients of the benchmark do not follow a shard that moves.
+    fn wait_until_balanced(&self) -> Result<()> {
+        let output = Command::new(binary("lockgate")?)
+            .args(["--bootstrap-servers", &self.brokers[0].plaintext_address().to_string(), "cluster", "status"])
+            .args(["--wait-balanced", "--timeout", "120", "--brokers", &self.brokers.len().to_string()])
+            .output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    }
+
+    pub(super) fn create_topic(&self, name: &str, partitions: usize) -> Result<Topic> {
+        let address = self.brokers[0].plaintext_address();
+        Operator::plain(address)?.topic(name, partitions as i32, &[])?;
+        self.wait_until_balanced()?;
+        Topic::when_open(address, name, partitions)
+    }
+
+    /// Stops all brokers, and starts them with empty caches. Leaders may be others afterwards.
+    pub(super) fn restart(&mut self) -> Result<()> {
+        in_parallel(&mut self.brokers, Broker::stop)?;
+        in_parallel(&mut self.brokers, Broker::start_again)?;
+        self.wait_until_balanced()
+    }
+
+    pub(super) fn find_again(&self, topic: &Topic) -> Result<Topic> {
+        topic.find_again(self.brokers[0].plaintext_address())
+    }
+
+    /// Restarts the brokers, and reads the whole topic. Also returns the requests of that time.
+    pub(super) fn catch_up(&mut self, topic: &Topic, produced: &Produced) -> Result<(Consumed, Counts)> {
+        self.restart()?;
+        let topic = self.find_again(topic)?;
+        self.count(|| consume(&topic, Until::End(produced)))
+    }
+
+    /// Also returns the requests to the store during `work`. Errors get the brokers' logs.
+    pub(super) fn count<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, Counts)> {
+        let before = self.store.counts();
+        let logs = || self.brokers.iter().map(Broker::log_tail).collect::<Vec<_>>().join("\n---\n");
+        Ok((work().with_context(logs)?, self.store.counts().since(&before)))
+    }
+
+    /// Waits until SlateDB has written no file for this time.
+    pub(super) fn wait_for_merges(&self, quiet: Duration) -> Result<()> {
+        let puts = || self.store.counts()[ObjectKind::Compacted].puts;
+        until(TIMEOUT, "the merges end", || {
+            let before = puts();
+            thread::sleep(quiet);
+            (puts() == before).then_some(())
+        })
+    }
+
+    /// The most sorted runs of one segment prefix in the first shard for topics.
+    pub(super) fn sorted_runs(&self) -> Result<usize> {
+        let shard = format!("{PREFIX}/shards/1");
+        let (key, content) = self.store.last_object(&format!("{shard}/manifest/"))?;
+        let copy = Arc::new(InMemory::new());
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            copy.put(&key.into(), content.into()).await?;
+            let manifest = Admin::builder(shard, copy).build().read_manifest(None).await?.context("no manifest")?;
+            Ok(manifest.segments().iter().map(|segment| segment.compacted().len()).max().unwrap_or(0))
+        })
+    }
+
+    /// Of all brokers together.
+    pub(super) fn cpu_seconds(&self) -> Result<f64> {
+        self.brokers.iter().map(|broker| Ok(broker.usage()?.cpu_seconds)).sum()
+    }
+
+    /// The largest resident memory that one of the brokers has had.
+    pub(super) fn peak_bytes(&self) -> Result<u64> {
+        self.brokers.iter().try_fold(0, |most: u64, broker| Ok(most.max(broker.usage()?.peak_bytes)))
+    }
+}

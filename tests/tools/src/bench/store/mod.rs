@@ -1,0 +1,144 @@
+//! An S3-compatible store on loopback with the latency and bandwidth of a standard storage class. It counts requests and
+//! bytes, and needs so little processor time that it is not the limit of a benchmark. It accepts all credentials.
+
+mod counts;
+mod http;
+mod objects;
+mod s3;
+
+use std::io::BufReader;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use parking_lot::Mutex;
+
+pub use self::counts::{Counts, ObjectKind, Traffic};
+use self::http::Request;
+use self::objects::{BodyFolder, Objects};
+
+/// Bytes per second of each request.
+pub(super) const BANDWIDTH: u64 = 90 << 20;
+const RECEIVE_BYTES: usize = 256 << 10;
+/// The prefix of the cluster's objects.
+pub(super) const PREFIX: &str = "cluster";
+
+/// Time of a request without its body. Listings take as long as reads, deletions as long as writes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Delays {
+    pub(super) write: Duration,
+    pub(super) read: Duration,
+}
+
+impl Delays {
+    pub(super) const S3: Self = Self { write: Duration::from_millis(50), read: Duration::from_millis(30) };
+}
+
+/// What the store does with the content of data objects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DataObjects {
+    Keep,
+    /// For runs that are larger than the disk. Reading one is an error.
+    Discard,
+}
+
+/// Deletes its files when dropped.
+pub(super) struct MeteredStore {
+    address: SocketAddr,
+    state: Arc<State>,
+    _folder: tempfile::TempDir,
+}
+
+struct State {
+    objects: Mutex<Objects>,
+    counts: Mutex<Counts>,
+    bodies: BodyFolder,
+    delays: Delays,
+    data_objects: DataObjects,
+    is_stopped: AtomicBool,
+}
+
+impl MeteredStore {
+    pub(super) fn start(delays: Delays, data_objects: DataObjects) -> Result<Self> {
+        let folder = tempfile::Builder::new().prefix("lockgate-store-").tempdir()?;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        // The default backlog drops connections when hundreds of reads begin at once.
+        rustix::net::listen(&listener, 4096)?;
+        let state = Arc::new(State {
+            objects: Mutex::default(),
+            counts: Mutex::default(),
+            bodies: BodyFolder(folder.path().to_owned()),
+            delays,
+            data_objects,
+            is_stopped: AtomicBool::new(false),
+        });
+        let store = Self { address: listener.local_addr()?, state: state.clone(), _folder: folder };
+        thread::spawn(move || {
+            for stream in listener.incoming().flatten().take_while(|_| !state.is_stopped.load(Ordering::Acquire)) {
+                let state = state.clone();
+                thread::spawn(move || {
+                    if let Err(error) = serve(&state, &stream)
+                        && !http::is_disconnect(&error)
+                        && !state.is_stopped.load(Ordering::Acquire)
+                    {
+                        eprintln!("the store failed: {error:#}");
+                    }
+                });
+            }
+        });
+        Ok(store)
+    }
+
+    /// The URL of a cluster in this store.
+    pub(super) fn url(&self) -> String {
+        format!("s3://bench/{PREFIX}?region=us-east-1&endpoint=http://{}", self.address)
+    }
+
+    /// The environment of a program that uses the store. As over HTTPS, payloads get a checksum and no signature.
+    pub(super) fn environment() -> Vec<(&'static str, String)> {
+        let variables = [
+            ("AWS_ACCESS_KEY_ID", "test"),
+            ("AWS_SECRET_ACCESS_KEY", "test"),
+            ("AWS_UNSIGNED_PAYLOAD", "true"),
+            ("AWS_CHECKSUM_ALGORITHM", "crc64nvme"),
+        ];
+        variables.map(|(name, value)| (name, value.to_owned())).to_vec()
+    }
+
+    /// All requests since the start.
+    pub(super) fn counts(&self) -> Counts {
+        *self.state.counts.lock()
+    }
+
+    /// Key and content of the last object with this prefix. Is not counted.
+    pub(super) fn last_object(&self, prefix: &str) -> Result<(String, Vec<u8>)> {
+        let last = self.state.objects.lock().with_prefix(prefix, "").last().map(|(key, it)| (key.clone(), it.clone()));
+        let (key, object) = last.with_context(|| format!("the store has no object below {prefix}"))?;
+        let mut content = Vec::new();
+        object.write_range(0..object.len, &mut content)?;
+        Ok((key, content))
+    }
+}
+
+impl Drop for MeteredStore {
+    fn drop(&mut self) {
+        self.state.is_stopped.store(true, Ordering::Release);
+        // Wakes the thread that accepts.
+        let _ = TcpStream::connect(self.address);
+    }
+}
+
+fn serve(state: &State, stream: &TcpStream) -> Result<()> {
+    stream.set_nodelay(true)?;
+    let mut reader = BufReader::with_capacity(RECEIVE_BYTES, stream);
+    while let Some(request) = Request::read(&mut reader, state.delays)? {
+        s3::handle(state, &request, &mut reader)?.send(&request, stream)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;
