@@ -1,7 +1,7 @@
 //! The requests that a bucket bills, for small and large topics and both kinds of acknowledgement.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 
@@ -32,9 +32,9 @@ pub(super) fn run(size: &Size) -> Result<()> {
         thread::sleep(duration);
         print_load(name, cluster.store.counts().since(&before).total(), duration, 0, None);
         for (mib_per_second, batch_records) in LOADS {
-            let (load, began) = (Steady { batch_records, ..Steady::new(mib_per_second, duration) }, Instant::now());
+            let load = Steady { batch_records, ..Steady::new(mib_per_second, duration) };
             let ((produced, _), counts) = cluster.count(|| with_tail_consumer(&topic, load))?;
-            print_load(name, counts.total(), began.elapsed(), produced.bytes, Some(Latency::of(produced.latencies)));
+            print_load(name, counts.total(), produced.elapsed, produced.bytes, Some(Latency::of(produced.latencies)));
         }
     }
     Ok(())
