@@ -19,9 +19,9 @@ const ROUNDS: usize = 3;
 
 pub(super) fn run(size: &Size) -> Result<()> {
     let bytes = size.bytes(MIB);
-    let kafka = start_kafka(size.folder(), TOPIC, 1)?;
     let lockgate = MeteredCluster::start(Setup { brokers: 3, settings: &[JOURNAL], ..Setup::default() })?;
     lockgate.create_topic(TOPIC, 1)?;
+    let kafka = start_kafka(size.folder(), TOPIC, 1)?;
     let addresses = [kafka[0].plaintext_address(), lockgate.brokers[0].plaintext_address()];
     let mut rounds = [Vec::new(), Vec::new()];
     for _ in 0..=ROUNDS {

@@ -10,7 +10,7 @@ use super::store::{Counts, Delays};
 
 const PARTITIONS: usize = 8;
 const QUIET: Duration = Duration::from_secs(1);
-/// Sorted runs are merged after about a quarter of this.
+/// Sorted runs are merged after about a third of this.
 const MAX_SMALL_BYTES: u64 = 160 << 20;
 
 /// A topic was written, and after a restart every record was read once.
