@@ -213,9 +213,28 @@ SEEDS ?= 1-20
 JOBS ?= $(or $(SIDE_BY_SIDE),4)
 
 .PHONY: faults
-faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load with random faults; SEEDS=1-200, or one; JOURNAL=1 with `cluster.acknowledge = "journal"`; WRITE=1 stores the results in tests/faults/tally
+faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load with random faults; SEEDS=1-200, or one; JOURNAL=1 for `cluster.acknowledge = "journal"` in all seeds, not only the even ones; WRITE=1 stores the results in tests/faults/tally
 	$(BUILD)
 	target/debug/suite faults $(SEEDS) $(JOBS) $(if $(JOURNAL),--journal) $(if $(WRITE),--write)
+
+# The commit of the release before this one, and its program.
+LAST_RELEASE := b01b40cf
+LAST_RELEASE_FOLDER := $(TEST_CACHE)/releases/$(LAST_RELEASE)
+UPGRADE_FROM := $(or $(BASELINE),$(LAST_RELEASE_FOLDER)/lockgate)
+
+.PHONY: test-upgrade
+test-upgrade: $(UPGRADE_FROM) $(TEST_CACHE)/venv.done ## Test a rolling upgrade from the release before under load, with and without the journal; builds that release unless BASELINE=path/to/lockgate
+	$(BUILD)
+	target/debug/suite upgrade $(UPGRADE_FROM)
+	target/debug/suite upgrade $(UPGRADE_FROM) --journal
+
+# Only the program is kept: its build takes gigabytes.
+$(LAST_RELEASE_FOLDER)/lockgate:
+	@mkdir -p $(@D)
+	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && git archive --output $$source/source.tar $(LAST_RELEASE) && \
+		tar -xf $$source/source.tar -C $$source && \
+		$(CARGO) build $(WORKSPACE) --manifest-path $$source/Cargo.toml --target-dir $$source/target --bin lockgate && \
+		cp $$source/target/debug/lockgate $@
 
 # In `make test` only the lifecycle test uses all kinds of access to the cluster; here all tests do.
 .PHONY: provider-access

@@ -1,27 +1,50 @@
 """Load for a cluster under faults. Everything that is sent, acknowledged, read and committed goes to standard output
-as JSON lines. When standard input closes, the load ends, and both topics are read from their start to their end."""
+as JSON lines. When standard input closes, the load ends, and all topics are read from their start to their end.
 
+Lines on standard input: `configure` sets the topics' `acknowledge`, and `all_killed` is added to the history."""
+
+import itertools
 import json
 import os
+import queue
 import random
 import sys
 import threading
 import time
 
 import confluent_kafka as ck
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
-PLAIN, TRANSACTIONAL, GROUP = "plain", "transactional", "readers"
+BUCKET, JOURNAL, SWITCHING, TRIMMED = "bucket", "journal", "switching", "trimmed"
+TRANSACTIONAL_BUCKET, TRANSACTIONAL_JOURNAL = "transactional-bucket", "transactional-journal"
+PARTITIONS = {BUCKET: 4, JOURNAL: 2, SWITCHING: 2, TRIMMED: 1, TRANSACTIONAL_BUCKET: 3, TRANSACTIONAL_JOURNAL: 3}
+GROUP = "readers"
+# Sizes of the records of a burst. One batch of more than 1 MiB always goes into a data object; several batches do if they
+# are in the same flush.
+ONE_BATCH, SEVERAL_BATCHES = [1_100_000], [64_000] * 18
+BURST_INTERVAL, MAX_BURSTS = float(os.environ["LG_BURST_INTERVAL"]), int(os.environ["LG_MAX_BURSTS"])
+# Together they exceed the memory that a broker of the fault tests has for recent records.
+MIN_BURSTS = 4
 # The request timeout is short, so that clients soon leave a paused broker.
 TIMEOUT_MS = 4000
 RECOVERY_TIMEOUT = float(os.environ["LG_TIMEOUT"])
 
 history = threading.Lock()
-stopping = threading.Event()
+stopping, configuring = threading.Event(), threading.Event()
+# Offsets below which the topic TRIMMED is to be deleted.
+trims = queue.SimpleQueue()
+
+
+def now_ms():
+    return int(time.monotonic() * 1000)
 
 
 def note(event, **fields):
     with history:
-        sys.stdout.write(json.dumps({"event": event, **fields}) + "\n")
+        sys.stdout.write(json.dumps({"event": event, **fields, "at": now_ms()}) + "\n")
+        # The test waits for these.
+        if event in ("configured", "committed", "burst"):
+            sys.stdout.flush()
 
 
 def settings(**extra):
@@ -33,6 +56,7 @@ def settings(**extra):
         "sasl.username": os.environ["LG_USER"],
         "sasl.password": os.environ["LG_PASSWORD"],
         "log_level": 0,
+        "message.max.bytes": 2_000_000,
         "reconnect.backoff.ms": 50,
         "reconnect.backoff.max.ms": 500,
         "socket.timeout.ms": TIMEOUT_MS,
@@ -42,53 +66,94 @@ def settings(**extra):
     return base | {key.replace("_", "."): value for key, value in extra.items()}
 
 
+def places(*topics):
+    return [(topic, partition) for topic in topics for partition in range(PARTITIONS[topic])]
+
+
+def padded(value, size):
+    """A large record repeats its value."""
+    return f"{value} " * (size // (len(value) + 1)) if size else value
+
+
+def record_of(message):
+    """The fields of a record in the history. Reports it if its padding is wrong."""
+    data, place = message.value(), dict(topic=message.topic(), partition=message.partition(), offset=message.offset())
+    end = data.find(b" ")
+    if end >= 0 and data != data[: end + 1] * (len(data) // (end + 1)):
+        note("damaged", **place)
+    return dict(value=(data[:end] if end >= 0 else data).decode(errors="replace"), **place)
+
+
 class Sender:
     """Sends records, and logs their delivery reports."""
 
-    def __init__(self, topic, partitions, **extra):
-        self.topic, self.partitions = topic, partitions
-        producer = {"enable_idempotence": True, "linger_ms": 5, "request_timeout_ms": TIMEOUT_MS}
+    def __init__(self, **extra):
+        producer = {"enable_idempotence": True, "linger_ms": 5, "request_timeout_ms": TIMEOUT_MS, "batch_size": 400_000}
         self.producer = ck.Producer(settings(**producer, **extra))
+        self.undelivered_burst = 0
 
-    def send(self, value):
-        partition = random.randrange(self.partitions)
-        note("sent", topic=self.topic, partition=partition, value=value)
-        self.producer.produce(self.topic, value, partition=partition, on_delivery=self.delivered)
-        self.producer.poll(0)
+    def send(self, place, value, size=0):
+        topic, partition = place
+        note("sent", topic=topic, partition=partition, value=value)
+        self.producer.produce(topic, padded(value, size), partition=partition, on_delivery=self.delivered)
+
+    def send_burst(self, place, values, sizes):
+        self.undelivered_burst = len(sizes)
+        for size, value in zip(sizes, values):
+            self.send(place, value, size)
 
     def delivered(self, error, message):
-        place = dict(topic=self.topic, partition=message.partition(), value=message.value().decode())
-        if error is None:
-            note("acknowledged", offset=message.offset(), **place)
-        else:
-            note("failed", reason=error.str(), **place)
+        record = record_of(message)
+        if error is not None:
+            return note("failed", reason=error.str(), **record)
+        note("acknowledged", **record)
+        if self.undelivered_burst and len(message) > len(record["value"]):
+            self.undelivered_burst -= 1
+            if not self.undelivered_burst:
+                note("burst", topic=record["topic"])
+                if record["topic"] == TRIMMED and record["offset"] is not None:
+                    trims.put(record["offset"] + 1)
 
 
-def write(name):
-    """An idempotent producer: every record is delivered in the end, whatever happens meanwhile."""
-    sender = Sender(PLAIN, 8, message_timeout_ms=120000)
-    number = 0
-    while not stopping.is_set():
-        sender.send(f"{name}-{number}")
-        number += 1
-        time.sleep(0.02)
-    left = sender.producer.flush(RECOVERY_TIMEOUT)
-    if left:
-        note("stuck", what=f"{left} records of {name} are neither delivered nor refused")
+def write(name, targets, burst_targets):
+    """An idempotent producer: every record is delivered in the end, unless the brokers lose earlier ones."""
+    bursts = zip(itertools.cycle(burst_targets), itertools.cycle([ONE_BATCH, SEVERAL_BATCHES]))
+    sent_bursts, next_burst = 0, 0
+    for generation in itertools.count():
+        producer = f"{name}r{generation}" if generation else name
+        sender, values = Sender(message_timeout_ms=0), (f"{producer}-{number}" for number in itertools.count())
+        try:
+            while not stopping.is_set() or sent_bursts < MIN_BURSTS:
+                is_due = stopping.is_set() or time.monotonic() >= next_burst
+                if is_due and not sender.undelivered_burst and sent_bursts < MAX_BURSTS:
+                    place, sizes = next(bursts)
+                    sender.send_burst(place, values, sizes)
+                    sent_bursts, next_burst = sent_bursts + 1, time.monotonic() + BURST_INTERVAL
+                sender.send(random.choice(targets), next(values))
+                sender.producer.poll(0)
+                time.sleep(0.02)
+            left = sender.producer.flush(RECOVERY_TIMEOUT)
+            if left:
+                note("stuck", what=f"{left} records of {producer} are neither delivered nor refused")
+            return
+        except (ck.KafkaException, SystemError) as error:
+            note("writer_failed", producer=producer, reason=repr(error.__cause__ or error))
 
 
-def transact(name):
+def transact(name, always_both):
     """Transactions, one after the other, with the same transactional id for ever."""
     number = 0
     while not stopping.is_set():
         # librdkafka requires a message timeout below the transaction timeout.
-        extra = {"transaction_timeout_ms": 20000, "message_timeout_ms": 15000}
-        sender = Sender(TRANSACTIONAL, 6, transactional_id=name, **extra)
+        sender = Sender(transactional_id=name, transaction_timeout_ms=20000, message_timeout_ms=15000)
         try:
             until_done(sender.producer.init_transactions)
             while not stopping.is_set():
                 number += 1
-                one_transaction(sender, f"{name}.{number}")
+                targets = random.choices(places(TRANSACTIONAL_BUCKET, TRANSACTIONAL_JOURNAL), k=random.randint(2, 6))
+                if always_both:
+                    targets[:2] = random.choice(places(TRANSACTIONAL_BUCKET)), random.choice(places(TRANSACTIONAL_JOURNAL))
+                one_transaction(sender, f"{name}.{number}", targets, is_large=number == 3)
                 time.sleep(0.05)
         except ck.KafkaException as error:
             # The next producer with this id ends the open transaction.
@@ -111,11 +176,11 @@ def until_done(call):
                 raise
 
 
-def one_transaction(sender, transaction):
+def one_transaction(sender, transaction, targets, is_large):
     producer, aborts = sender.producer, random.random() < 0.2
     producer.begin_transaction()
-    for index in range(random.randint(2, 6)):
-        sender.send(f"{transaction}-{index}")
+    for index, place in enumerate(targets):
+        sender.send(place, f"{transaction}-{index}", ONE_BATCH[0] if is_large and index == 0 else 0)
     try:
         if not aborts:
             until_done(producer.commit_transaction)
@@ -127,23 +192,85 @@ def one_transaction(sender, transaction):
     note("aborted", transaction=transaction)
 
 
+def succeeds(futures):
+    try:
+        for future in futures.values():
+            future.result()
+    except ck.KafkaException as error:
+        print(error, file=sys.stderr)
+        return False
+    return True
+
+
+class Administrator:
+    """Sets the topics' `acknowledge`, keeps changing that of SWITCHING, and deletes records of TRIMMED."""
+
+    def __init__(self):
+        self.client = AdminClient(settings())
+        # Topics for which a request for the journal has failed. A broker may still apply it at any time.
+        self.uncertain = set()
+        self.trimmed = 0
+
+    def set_acknowledge(self, topic, by):
+        if by == "journal":
+            note("acknowledges", topic=topic, by=by)
+        entry = ConfigEntry("acknowledge", by, incremental_operation=AlterConfigOpType.SET)
+        resource = ConfigResource("topic", topic, incremental_configs=[entry])
+        is_set = succeeds(self.client.incremental_alter_configs([resource], request_timeout=TIMEOUT_MS / 1000))
+        if by == "journal" and not is_set:
+            self.uncertain.add(topic)
+        if by == "bucket" and is_set and topic not in self.uncertain:
+            note("acknowledges", topic=topic, by=by)
+        return is_set
+
+    def configure(self):
+        kinds = {BUCKET: "bucket", TRANSACTIONAL_BUCKET: "bucket", JOURNAL: "journal", TRANSACTIONAL_JOURNAL: "journal"}
+        for topic, by in kinds.items():
+            while not self.set_acknowledge(topic, by):
+                time.sleep(0.2)
+        note("configured")
+
+    def trim(self, offset):
+        note("deleting", topic=TRIMMED, partition=0, offset=offset)
+        request = [ck.TopicPartition(TRIMMED, 0, offset)]
+        if succeeds(self.client.delete_records(request, request_timeout=TIMEOUT_MS / 1000)):
+            note("deleted", topic=TRIMMED, partition=0, offset=offset)
+            self.trimmed = offset
+
+
+def administer(_):
+    administrator, changes = Administrator(), itertools.cycle(["journal", "bucket"])
+    next_change, wanted_start = None, 0
+    while not stopping.wait(0.1):
+        if next_change is None and configuring.is_set():
+            administrator.configure()
+            next_change = 0
+        if next_change is not None and time.monotonic() >= next_change:
+            administrator.set_acknowledge(SWITCHING, next(changes))
+            next_change = time.monotonic() + random.uniform(0.5, 3)
+        while not trims.empty():
+            # The first burst is deleted as a whole. Of later ones, the last record may stay, and with it their data object.
+            wanted_start = trims.get() - (random.randint(0, 1) if wanted_start else 0)
+        if wanted_start > administrator.trimmed:
+            administrator.trim(wanted_start)
+
+
 def consume(member):
     """A member of a group that commits what it has read."""
     consumer = ck.Consumer(
         settings(
             group_id=GROUP, enable_auto_commit=False, auto_offset_reset="earliest", isolation_level="read_committed",
-            session_timeout_ms=6000, heartbeat_interval_ms=1000,
+            session_timeout_ms=6000, heartbeat_interval_ms=1000, check_crcs=True,
         )
     )  # fmt: skip
     noted = lambda event: lambda _, given: [note(event, member=member, topic=p.topic, partition=p.partition) for p in given]
-    consumer.subscribe([PLAIN, TRANSACTIONAL], on_assign=noted("assigned"), on_revoke=noted("revoked"), on_lost=noted("revoked"))
+    consumer.subscribe(list(PARTITIONS), on_assign=noted("assigned"), on_revoke=noted("revoked"), on_lost=noted("revoked"))
     last = time.monotonic()
     while not stopping.is_set():
         # One at a time: what came before a rebalance must not be noted after it.
         message = consumer.poll(0.2)
         if message is not None and message.error() is None:
-            place = dict(topic=message.topic(), partition=message.partition(), offset=message.offset())
-            note("read", member=member, value=message.value().decode(), **place)
+            note("read", member=member, **record_of(message))
         if time.monotonic() - last > 0.5:
             last = time.monotonic()
             commit(consumer, member)
@@ -151,6 +278,7 @@ def consume(member):
 
 
 def commit(consumer, member):
+    sent_at = now_ms()
     try:
         committed = consumer.commit(asynchronous=False)
     except ck.KafkaException:
@@ -158,61 +286,70 @@ def commit(consumer, member):
         return
     for place in committed or []:
         if place.error is None:
-            note("offset_committed", member=member, topic=place.topic, partition=place.partition, offset=place.offset)
+            committed = dict(topic=place.topic, partition=place.partition, offset=place.offset)
+            note("offset_committed", member=member, sent_at=sent_at, **committed)
 
 
-def read_all(topic, isolation):
-    """Reads up to the current log end, even if the last records are markers or aborted."""
-    consumer = ck.Consumer(
-        settings(group_id="none", enable_auto_commit=False, isolation_level=isolation, enable_partition_eof=True)
-    )
+def read_all(isolation, log_ends):
+    """Reads up to the log ends that the first reader found, even if the last records are markers or aborted."""
+    extra = dict(enable_auto_commit=False, enable_partition_eof=True, check_crcs=True, fetch_wait_max_ms=100)
+    consumer = ck.Consumer(settings(group_id="none", isolation_level=isolation, auto_offset_reset="earliest", **extra))
     end = time.monotonic() + RECOVERY_TIMEOUT
-    ends = {}
-    while len(ends) == 0 or time.monotonic() < end:
-        try:
-            partitions = consumer.list_topics(topic, 5).topics[topic].partitions
-            ends = {index: consumer.get_watermark_offsets(ck.TopicPartition(topic, index), 5)[1] for index in partitions}
-            break
-        except ck.KafkaException:
-            time.sleep(0.2)
-    consumer.assign([ck.TopicPartition(topic, index, 0) for index in ends])
-    left = {index for index in ends}
+    left = set(places(*PARTITIONS))
+    consumer.assign([ck.TopicPartition(*place, ck.OFFSET_BEGINNING) for place in left])
     while left and time.monotonic() < end:
         for message in consumer.consume(500, 0.2):
+            place = message.topic(), message.partition()
             if message.error() is None:
-                place = dict(partition=message.partition(), offset=message.offset(), value=message.value().decode())
-                note("found", topic=topic, isolation=isolation, **place)
-            elif message.error().code() == ck.KafkaError._PARTITION_EOF and message.offset() >= ends[message.partition()]:
-                left.discard(message.partition())
-    if left or not ends:
+                note("found", isolation=isolation, **record_of(message))
+            elif message.error().code() == ck.KafkaError._PARTITION_EOF:
+                if message.offset() >= log_ends.setdefault(place, message.offset()):
+                    left.discard(place)
+            else:
+                print(message.error(), file=sys.stderr)
+    if left:
         note("unread")
-        note("stuck", what=f"{topic} cannot be read to its end ({isolation}): {sorted(left)} of {ends}")
+        note("stuck", what=f"cannot be read to the end ({isolation}): {sorted(left)}")
     consumer.close()
 
 
-def noted_when_broken(job, name):
+def noted_when_broken(job, name, *arguments):
     try:
-        job(name)
+        job(name, *arguments)
     except Exception as error:
         note("stuck", what=f"{name} ({job.__name__}) broke: {error!r}")
 
 
 def main():
-    work = [(write, "w1"), (write, "w2"), (transact, "t1"), (transact, "t2"), (consume, "m1"), (consume, "m2")]
-    threads = [threading.Thread(target=noted_when_broken, args=pair, daemon=True) for pair in work]
+    for topic in [*PARTITIONS, "__consumer_offsets"]:
+        note("acknowledges", topic=topic, by=os.environ["LG_ACKNOWLEDGE"])
+    work = [
+        (write, "w1", places(BUCKET), [(BUCKET, 0)]),
+        (write, "w2", places(JOURNAL, SWITCHING), [(TRIMMED, 0), (JOURNAL, 0), (SWITCHING, 0)]),
+        (transact, "t1", True),
+        (transact, "t2", False),
+        (consume, "m1"),
+        (consume, "m2"),
+        (administer, "a1"),
+    ]
+    threads = [threading.Thread(target=noted_when_broken, args=job, daemon=True) for job in work]
     for thread in threads:
         thread.start()
-    sys.stdin.read()
+    for line in sys.stdin:
+        if line.strip() == "configure":
+            configuring.set()
+        else:
+            note(line.strip())
     note("healed")
     stopping.set()
     end = time.monotonic() + RECOVERY_TIMEOUT
-    for thread, (job, name) in zip(threads, work):
+    for thread, (job, name, *_) in zip(threads, work):
         thread.join(max(0.0, end - time.monotonic()) + 1)
         if thread.is_alive():
             note("stuck", what=f"{name} ({job.__name__}) does not end")
-    for topic in [PLAIN, TRANSACTIONAL]:
-        for isolation in ["read_uncommitted", "read_committed"]:
-            read_all(topic, isolation)
+    log_ends = {}
+    for isolation in ["read_uncommitted", "read_committed"]:
+        read_all(isolation, log_ends)
     note("end")
     sys.stdout.flush()
     os._exit(0)

@@ -30,6 +30,8 @@ pub const TIME_SCALE: &str = "0.5";
 pub struct Options {
     /// Data folder; one inside the broker's temporary folder when absent.
     pub data: Option<PathBuf>,
+    /// Port of the listener with TLS and SASL; a free one when absent.
+    pub port: Option<u16>,
     /// An additional listener like the first, whose advertised port is this one (a proxy's).
     pub cut_advertised: Option<u16>,
     /// A plaintext listener on which everyone is a super user.
@@ -108,7 +110,7 @@ impl Broker {
             data,
             environment,
             process: options.process.clone(),
-            port,
+            port: options.port.unwrap_or(port),
             cut_port,
             plain_port,
             http_port,
@@ -295,6 +297,11 @@ impl Broker {
         std::fs::write(self.config_path(), text.replace(&format!("{:?}", self.data), &format!("{data:?}")))?;
         self.data = data.to_owned();
         Ok(())
+    }
+
+    /// Runs another program from the next start on, as [`Options::program`] does.
+    pub fn use_program(&mut self, program: &str) {
+        program.clone_into(&mut self.program);
     }
 
     pub fn ca_path(&self) -> PathBuf {

@@ -22,7 +22,8 @@ pub const BUCKET: &str = "lockgate";
 
 /// Killed when dropped.
 pub struct Bucket {
-    child: Child,
+    /// `None` if the test runs the store itself.
+    child: Option<Child>,
     address: SocketAddr,
     runtime: tokio::runtime::Runtime,
 }
@@ -45,10 +46,15 @@ impl Bucket {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let bucket = Self { child, address: SocketAddr::from((host, port)), runtime };
+        let mut bucket = Self::of(SocketAddr::from((host, port)))?;
+        bucket.child = Some(child);
         until(TIMEOUT, "the store creates a bucket", || bucket.ask(Method::PUT, "").ok())?;
         Ok(bucket)
+    }
+
+    /// The bucket of another store that runs already.
+    pub fn of(address: SocketAddr) -> Result<Self> {
+        Ok(Self { child: None, address, runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()? })
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -92,7 +98,9 @@ impl Bucket {
 
 impl Drop for Bucket {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        if let Some(child) = &mut self.child {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
     }
 }

@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use bytes::Bytes;
 use kafka_protocol::ResponseError;
 
 use crate::batch::{StoredBatch, parse};
@@ -77,8 +78,17 @@ impl Cluster {
         Self::on_store()?.filled(count, options)
     }
 
+    /// The same on a store that runs at this address.
+    pub fn of_store_at(store: SocketAddr, count: usize, options: impl Fn(usize) -> Options) -> Result<Self> {
+        Self::on_bucket(Bucket::of(store)?)?.filled(count, options)
+    }
+
     fn on_store() -> Result<Self> {
-        let (store, network) = (Some(Bucket::start()?), Some(PeerNetwork::new()?));
+        Self::on_bucket(Bucket::start()?)
+    }
+
+    fn on_bucket(bucket: Bucket) -> Result<Self> {
+        let (store, network) = (Some(bucket), Some(PeerNetwork::new()?));
         Ok(Self { network, store, folder: Some(folder()?), ..Self::empty() })
     }
 
@@ -157,6 +167,12 @@ impl Cluster {
         }
     }
 
+    /// The contents of the first thousand objects in a folder below the cluster's URL, without those that are deleted meanwhile.
+    pub fn objects_in(&self, folder: &str) -> Result<Vec<Bytes>> {
+        let store = self.store.as_ref().context("the bucket is a folder")?;
+        Ok(store.list(&format!("{PREFIX}/{folder}/"))?.iter().filter_map(|key| store.get(key).ok()).collect())
+    }
+
     /// Copies the files that clients and operators read from a store into the folder where they look for them.
     fn copy_trust(&self) -> Result<()> {
         let Some(store) = &self.store else { return Ok(()) };
@@ -173,7 +189,12 @@ impl Cluster {
     /// Waits until every broker has its share and nothing has to move. Some clients do not retry when a partition has
     /// no leader for a moment.
     pub fn settled(&self) -> Result<()> {
-        let (through, count) = (&self.brokers[0], self.brokers.len().to_string());
+        self.settled_with(0, self.brokers.len())
+    }
+
+    /// The same while only `count` brokers run. `through`: the number of one of them.
+    pub fn settled_with(&self, through: usize, count: usize) -> Result<()> {
+        let (through, count) = (&self.brokers[through], count.to_string());
         let admin = admin_login(through)?;
         let output = Command::new(binary("lockgate")?)
             .args(["--bootstrap-servers", &through.bootstrap(), "cluster", "status"])

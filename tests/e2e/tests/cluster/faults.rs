@@ -16,10 +16,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 #[test]
 fn acknowledgements_are_correct_and_cluster_recovers_under_all_faults() -> Result<()> {
     let failures = Mutex::new(Vec::new());
-    let plan = |seed: u64| {
-        let plan = FaultPlan { recovery_timeout: RECOVERY_TIMEOUT, ..FaultPlan::of(seed) };
-        if seed.is_multiple_of(2) { plan.with_journal() } else { plan }
-    };
+    let plan = |seed| FaultPlan { recovery_timeout: RECOVERY_TIMEOUT, ..FaultPlan::of(seed) };
     run(SEEDS, JOBS, plan, |seed, outcome| {
         let failure = match outcome {
             Ok(outcome) if outcome.violations.is_empty() => return println!("{outcome}"),

@@ -1,19 +1,19 @@
 //! The cluster of one run, and how it applies a plan.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use super::checker::{Kind, Violation};
 use super::clocks::WallClock;
-use super::load::Load;
-use super::plan::{BROKERS, Fault, FaultPlan, FaultStep};
-use lockgate_harness::broker::Options;
+use super::load::{Load, LoadSettings, create_topics};
+use super::plan::{BROKERS, Blackout, Fault, FaultPlan, FaultStep};
+use crate::bench::store::{DataObjects, MeteredStore, ObjectKind, Traffic};
+use lockgate_harness::broker::{Options, free_ports};
 use lockgate_harness::cluster::Cluster;
-use lockgate_harness::operator::Operator;
 use lockgate_harness::peer_network::PeerLink;
 use lockgate_harness::store_proxy::Faults;
 use lockgate_harness::until;
@@ -22,60 +22,73 @@ use lockgate_harness::until;
 const FAULT_FREE_TIME: Duration = Duration::from_secs(2);
 /// Delay before a broker that ended by itself is started again, like a service manager does.
 const RESTART: Duration = Duration::from_secs(1);
-/// Files are written and deleted often, so that a paused broker finds its files deleted.
-const CLUSTER: [&str; 3] = ["garbage_age_ms = 4000", "replay_bytes = 16384", "flush_interval_ms = 300"];
+/// Files are written and deleted often, so that a paused broker finds its files deleted. The buffer cannot keep all large
+/// records of a partition, so some are read from the bucket.
+const CLUSTER: [&str; 4] =
+    ["garbage_age_ms = 4000", "replay_bytes = 16384", "flush_interval_ms = 300", "buffer_bytes = 16777216"];
+/// `cluster.journal_wait_ms` of the first brokers. It is longer than all faults, so members that are only paused or cut off
+/// never count as lost.
+const JOURNAL_WAIT: Duration = Duration::from_secs(120);
+/// The same for the brokers that replace them after a blackout.
+const JOURNAL_WAIT_AFTER_BLACKOUT: Duration = Duration::from_secs(3);
+/// Large records of each of the two idempotent producers. They last until the end of the faults.
+const BURST_INTERVAL: Duration = Duration::from_millis(2_500);
+const MAX_BURSTS: usize = 8;
 
 pub(super) struct FaultFixture {
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
+    store: MeteredStore,
     clocks: Vec<WallClock>,
     base: [i64; BROKERS],
     /// Links that stay cut.
     newcomer: Vec<PeerLink>,
-    /// When to start a broker again that ended by itself.
-    restarts: [Option<Instant>; BROKERS],
+    /// The ports for clients after a blackout, if they differ.
+    later_ports: Vec<u16>,
+    /// The brokers that are kept running, and when to start one again that ended by itself.
+    restarts: BTreeMap<usize, Option<Instant>>,
 }
 
-fn options(plan: &FaultPlan) -> Options {
+fn options(plan: &FaultPlan, journal_wait: Duration, clock: Option<&WallClock>) -> Result<Options> {
     let mut cluster: Vec<_> = CLUSTER.map(str::to_owned).into();
     cluster.extend(plan.journal.then(|| "acknowledge = \"journal\"".to_owned()));
+    cluster.push(format!("journal_wait_ms = {}", journal_wait.as_millis()));
+    let mut environment = MeteredStore::environment();
+    environment.extend(clock.map(WallClock::environment).transpose()?.unwrap_or_default());
     // The durations of the faults are chosen around the real failover time.
-    Options { cluster, real_timing: true, ..Options::default() }
+    Ok(Options { cluster, environment, real_timing: true, ..Options::default() })
 }
 
 impl FaultFixture {
     pub(super) fn start(plan: &FaultPlan, folder: &Path) -> Result<Self> {
-        let clocks = plan.clocks.iter().enumerate().map(|(broker, ahead)| {
-            let clock = WallClock::new(folder.join(format!("clock-{broker}")), *ahead)?;
-            Ok((clock.environment()?, clock))
-        });
-        let (environments, clocks): (Vec<_>, Vec<_>) = clocks.collect::<Result<Vec<_>>>()?.into_iter().unzip();
-        let cluster = Cluster::of_store(BROKERS, |broker| Options {
-            environment: environments[broker].clone(),
-            ..options(plan)
-        })?;
-        Ok(Self { cluster, clocks, base: plan.clocks, newcomer: plan.newcomer.clone(), restarts: [None; BROKERS] })
+        let clock = |(broker, ahead): (usize, &i64)| WallClock::new(folder.join(format!("clock-{broker}")), *ahead);
+        let clocks = plan.clocks.iter().enumerate().map(clock).collect::<Result<Vec<_>>>()?;
+        let options = clocks.iter().map(|clock| options(plan, JOURNAL_WAIT, Some(clock))).collect::<Result<Vec<_>>>()?;
+        let store = MeteredStore::start(DataObjects::Keep)?;
+        let cluster = Cluster::of_store_at(store.address(), BROKERS, |broker| options[broker].clone())?;
+        let later_ports = (plan.blackout == Some(Blackout::OtherPorts)).then(free_ports::<BROKERS>);
+        Ok(Self {
+            cluster,
+            store,
+            clocks,
+            base: plan.clocks,
+            newcomer: plan.newcomer.clone(),
+            later_ports: later_ports.map(Vec::from).unwrap_or_default(),
+            restarts: (0..BROKERS).map(|broker| (broker, None)).collect(),
+        })
     }
 
     /// Runs the plan. Returns the path of the load's history.
     pub(super) fn play(&mut self, plan: &FaultPlan, folder: &Path) -> Result<PathBuf> {
-        let operator = Operator::of(&self.cluster.brokers[0])?;
-        for (topic, partitions) in [("plain", 8), ("transactional", 6)] {
-            // On a busy machine a new cluster may still be electing its controller. A second attempt finds the topics
-            // of the first.
-            let exists = |error: &anyhow::Error| error.to_string().contains("exists");
-            let mut last = None;
-            let made =
-                until(plan.recovery_timeout, "a topic is created", || match operator.topic(topic, partitions, &[]) {
-                    Ok(_) => Some(()),
-                    Err(error) if exists(&error) => Some(()),
-                    Err(error) => {
-                        last = Some(error);
-                        None
-                    }
-                });
-            made.with_context(|| format!("{topic}: {last:?}"))?;
-        }
-        let load = Load::start(&self.cluster, folder, plan.recovery_timeout)?;
+        let settings = LoadSettings {
+            journal_is_default: plan.journal,
+            later_ports: &self.later_ports,
+            burst_interval: BURST_INTERVAL,
+            max_bursts: MAX_BURSTS,
+            timeout: plan.recovery_timeout,
+        };
+        create_topics(&self.cluster, plan.recovery_timeout)?;
+        let mut load = Load::start(&self.cluster, folder, &settings)?;
+        load.configure_topics()?;
         load.wait_until_running()?;
         if !plan.newcomer.is_empty() {
             self.add_newcomer(plan)?;
@@ -91,6 +104,9 @@ impl FaultFixture {
                 if is != *was {
                     *was = is;
                     self.process(step, is)?;
+                    if is && plan.last_kill() == Some(step) {
+                        load.note_all_killed()?;
+                    }
                 }
             }
             if before != under_way {
@@ -99,25 +115,44 @@ impl FaultFixture {
             self.restart_exited()?;
             thread::sleep(Duration::from_millis(50));
         }
-        if plan.blackout {
-            self.cluster
-                .brokers
-                .iter_mut()
-                .try_for_each(|broker| if broker.is_running() { broker.kill() } else { Ok(()) })?;
-            self.restarts = [Some(Instant::now()); BROKERS];
+        if let Some(blackout) = plan.blackout {
+            for broker in &mut self.cluster.brokers {
+                if broker.ended()?.is_none() && broker.is_running() {
+                    broker.kill()?;
+                }
+            }
+            load.note_all_killed()?;
+            match blackout {
+                Blackout::SamePorts => self.restarts.values_mut().for_each(|restart| *restart = Some(Instant::now())),
+                Blackout::OtherPorts => self.replace_brokers(plan)?,
+            }
         }
         let calm = Instant::now();
-        while calm.elapsed() < FAULT_FREE_TIME || self.restarts.iter().any(Option::is_some) {
+        // A deletion that takes too much has to precede the last reads.
+        let awaits_deletion =
+            |fixture: &Self| fixture.data_objects().deleted_objects == 0 && calm.elapsed() < plan.recovery_timeout;
+        while calm.elapsed() < FAULT_FREE_TIME || self.restarts.values().any(Option::is_some) || awaits_deletion(self) {
             self.restart_exited()?;
             thread::sleep(Duration::from_millis(50));
         }
         load.finish()
     }
 
+    /// Starts new brokers on other ports, with the clocks of the old ones.
+    fn replace_brokers(&mut self, plan: &FaultPlan) -> Result<()> {
+        self.restarts.clear();
+        for (clock, port) in self.clocks.iter().zip(&self.later_ports) {
+            self.restarts.insert(self.cluster.brokers.len(), None);
+            let options = options(plan, JOURNAL_WAIT_AFTER_BLACKOUT, Some(clock))?;
+            self.cluster.launch_another(&Options { port: Some(*port), ..options })?;
+        }
+        Ok(())
+    }
+
     /// Starts a broker that is cut off, and waits until it knows that.
     fn add_newcomer(&mut self, plan: &FaultPlan) -> Result<()> {
         self.apply_faults([].into_iter())?;
-        self.cluster.launch_another(&options(plan))?;
+        self.cluster.launch_another(&options(plan, JOURNAL_WAIT, None)?)?;
         let newcomer = &self.cluster.brokers[BROKERS];
         until(plan.recovery_timeout, "the newcomer reports that it is cut off", || {
             newcomer.health("/readyz").ok().filter(|(status, text)| *status == 503 && text.contains("cannot reach"))
@@ -133,7 +168,7 @@ impl FaultFixture {
         };
         let process = &mut self.cluster.brokers[broker];
         match (&step.fault, begins) {
-            _ if process.ended()?.is_some() => self.restarts[broker] = Some(Instant::now()),
+            _ if process.ended()?.is_some() => _ = self.restarts.insert(broker, Some(Instant::now())),
             (Fault::Killed { .. }, true) if process.is_running() => process.kill()?,
             (Fault::Killed { .. }, false) if !process.is_running() => process.launch()?,
             (Fault::Paused { .. }, true) if process.is_running() => process.pause()?,
@@ -168,7 +203,8 @@ impl FaultFixture {
     }
 
     fn restart_exited(&mut self) -> Result<()> {
-        for (broker, restart) in self.cluster.brokers.iter_mut().zip(&mut self.restarts) {
+        for (number, restart) in &mut self.restarts {
+            let broker = &mut self.cluster.brokers[*number];
             if broker.ended()?.is_some() {
                 *restart = Some(Instant::now() + RESTART);
             }
@@ -182,17 +218,22 @@ impl FaultFixture {
         Ok(())
     }
 
-    /// Copies the brokers' logs, which are checked as well.
-    pub(super) fn keep_logs(&self, folder: &Path) -> Result<Vec<Violation>> {
-        let mut found = Vec::new();
-        for (number, broker) in self.cluster.brokers.iter().enumerate() {
-            let log = broker.log_text();
-            std::fs::write(folder.join(format!("broker-{number}.log")), &log)?;
-            let panics = log.lines().filter(|line| line.contains("panicked at"));
-            found.extend(
-                panics.map(|line| Violation { kind: Kind::Panicked, what: format!("broker {number}: {line}") }),
-            );
-        }
-        Ok(found)
+    /// The requests for data objects so far.
+    pub(super) fn data_objects(&self) -> Traffic {
+        self.store.counts()[ObjectKind::Records]
     }
+}
+
+/// Copies the brokers' logs, which are checked as well.
+pub(super) fn keep_logs(cluster: &Cluster, folder: &Path) -> Result<Vec<Violation>> {
+    let mut found = Vec::new();
+    for (number, broker) in cluster.brokers.iter().enumerate() {
+        let log = broker.log_text();
+        std::fs::write(folder.join(format!("broker-{number}.log")), &log)?;
+        let panics = log.lines().filter(|line| line.contains("panicked at"));
+        found.extend(
+            panics.map(|line| Violation { kind: Kind::Panicked, what: format!("broker {number}: {line}") }),
+        );
+    }
+    Ok(found)
 }

@@ -26,7 +26,24 @@ pub enum Isolation {
     ReadUncommitted,
 }
 
-/// One line. Values are `<producer>-<number>`, and in a transaction `<producer>.<transaction>-<number>`.
+/// What acknowledges the records of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Acknowledgement {
+    Bucket,
+    Journal,
+}
+
+/// One line, with the time at which it was written (ms on the load's monotonic clock).
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Entry {
+    pub at: i64,
+    #[serde(flatten)]
+    pub event: Event,
+}
+
+/// Values are `<producer>-<number>`, and in a transaction `<producer>.<transaction>-<number>`. Those of large records are
+/// recorded without their padding.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
@@ -60,6 +77,11 @@ pub enum Event {
         producer: String,
         reason: String,
     },
+    /// An idempotent producer had a fatal error. One with another name takes its place.
+    WriterFailed {
+        producer: String,
+        reason: String,
+    },
     Assigned {
         member: String,
         #[serde(flatten)]
@@ -83,7 +105,41 @@ pub enum Event {
         #[serde(flatten)]
         place: Place,
         offset: i64,
+        /// When the request was sent.
+        sent_at: i64,
     },
+    /// The padding of a large record is not what was sent.
+    Damaged {
+        #[serde(flatten)]
+        place: Place,
+        offset: i64,
+    },
+    /// Before a request that deletes the records below the offset.
+    Deleting {
+        #[serde(flatten)]
+        place: Place,
+        offset: i64,
+    },
+    /// After its successful response.
+    Deleted {
+        #[serde(flatten)]
+        place: Place,
+        offset: i64,
+    },
+    /// `Journal` from the moment at which a topic may have that config, `Bucket` when it certainly has that one. Topics begin
+    /// with `Bucket`.
+    Acknowledges {
+        topic: String,
+        by: Acknowledgement,
+    },
+    /// All topics have their `acknowledge`.
+    Configured,
+    /// The large records of a burst have been delivered.
+    Burst {
+        topic: String,
+    },
+    /// Every broker has been killed, so no journal member is left.
+    AllKilled,
     /// The reader that read everything at the end.
     Found {
         #[serde(flatten)]
@@ -102,10 +158,10 @@ pub enum Event {
     End,
 }
 
-pub fn read(path: &Path) -> Result<Vec<Event>> {
+pub fn read(path: &Path) -> Result<Vec<Entry>> {
     parse(&std::fs::read_to_string(path)?)
 }
 
-pub fn parse(lines: &str) -> Result<Vec<Event>> {
+pub fn parse(lines: &str) -> Result<Vec<Entry>> {
     lines.lines().map(|line| serde_json::from_str(line).with_context(|| line.to_owned())).collect()
 }

@@ -1,6 +1,7 @@
 //! The clients that load the cluster, as one process that writes its history to a file.
 
 use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -8,9 +9,52 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use lockgate_harness::cluster::Cluster;
-use lockgate_harness::operator::admin_login;
+use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::{installed, workspace};
 use lockgate_harness::until;
+
+/// Names and partitions. The load gives each the `acknowledge` that its name says, and changes that of `switching`.
+const TOPICS: [(&str, i32); 6] = [
+    ("bucket", 4),
+    ("journal", 2),
+    ("switching", 2),
+    ("trimmed", 1),
+    ("transactional-bucket", 3),
+    ("transactional-journal", 3),
+];
+
+pub(super) fn create_topics(cluster: &Cluster, timeout: Duration) -> Result<()> {
+    let operator = Operator::of(&cluster.brokers[0])?;
+    for (topic, partitions) in TOPICS {
+        let mut configs = vec![("max.message.bytes", "2000000")];
+        // Another retention class, so that its data objects contain no records that stay.
+        configs.extend((topic == "trimmed").then_some(("retention.ms", "-1")));
+        // On a busy machine a new cluster may still be electing its controller. A second attempt finds the topics of the first.
+        let mut last = None;
+        let made = until(timeout, "a topic is created", || match operator.topic(topic, partitions, &configs) {
+            Ok(_) => Some(()),
+            Err(error) if error.to_string().contains("exists") => Some(()),
+            Err(error) => {
+                last = Some(error);
+                None
+            }
+        });
+        made.with_context(|| format!("{topic}: {last:?}"))?;
+    }
+    Ok(())
+}
+
+pub(super) struct LoadSettings<'a> {
+    /// The brokers have `cluster.acknowledge = "journal"`.
+    pub(super) journal_is_default: bool,
+    /// Further bootstrap servers, at which brokers will listen later.
+    pub(super) later_ports: &'a [u16],
+    /// A burst is more than 1 MiB of large records for one partition.
+    pub(super) burst_interval: Duration,
+    pub(super) max_bursts: usize,
+    /// For each operation after the end of all faults.
+    pub(super) timeout: Duration,
+}
 
 /// Killed when dropped.
 pub(super) struct Load {
@@ -20,14 +64,19 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// `timeout`: for each operation after the end of all faults.
-    pub(super) fn start(cluster: &Cluster, folder: &Path, timeout: Duration) -> Result<Self> {
+    pub(super) fn start(cluster: &Cluster, folder: &Path, settings: &LoadSettings) -> Result<Self> {
+        let timeout = settings.timeout;
+        let later = settings.later_ports.iter().map(|port| format!("localhost:{port}"));
+        let bootstrap: Vec<_> = std::iter::once(cluster.bootstrap()).chain(later).collect();
         let broker = cluster.brokers.first().context("a cluster without brokers")?;
         let login = admin_login(broker)?;
         let history = folder.join("history");
         let client = Command::new(installed("venv/bin/python")?)
             .arg(workspace().join("tests/clients/python/faults_client.py"))
-            .env("LG_BOOTSTRAP", cluster.bootstrap())
+            .env("LG_BOOTSTRAP", bootstrap.join(","))
+            .env("LG_ACKNOWLEDGE", if settings.journal_is_default { "journal" } else { "bucket" })
+            .env("LG_BURST_INTERVAL", settings.burst_interval.as_secs_f64().to_string())
+            .env("LG_MAX_BURSTS", settings.max_bursts.to_string())
             .env("LG_CA", broker.ca_path())
             .env("LG_USER", login.user)
             .env("LG_PASSWORD", login.password)
@@ -39,11 +88,33 @@ impl Load {
         Ok(Self { client, history, timeout })
     }
 
+    /// Has the load set `acknowledge` of its topics, which needs format 5, and waits until it has.
+    pub(super) fn configure_topics(&mut self) -> Result<()> {
+        self.send("configure")?;
+        self.wait_for("the topics are configured", r#""event": "configured""#)
+    }
+
     /// Waits for the first committed transaction, so that on a busy machine the faults are not over before the load begins.
     pub(super) fn wait_until_running(&self) -> Result<()> {
-        until(self.timeout, "a transaction is committed", || {
-            std::fs::read_to_string(&self.history).ok()?.contains(r#""event": "committed""#).then_some(())
-        })
+        self.wait_for("a transaction is committed", r#""event": "committed""#)
+    }
+
+    /// Tells the load, for its history, that no journal member is left.
+    pub(super) fn note_all_killed(&mut self) -> Result<()> {
+        self.send("all_killed")
+    }
+
+    fn send(&mut self, command: &str) -> Result<()> {
+        Ok(writeln!(self.client.stdin.as_mut().context("the load has ended")?, "{command}")?)
+    }
+
+    fn wait_for(&self, what: &str, text: &str) -> Result<()> {
+        until(self.timeout, what, || std::fs::read_to_string(&self.history).ok()?.contains(text).then_some(()))
+    }
+
+    /// The bursts that were acknowledged so far in the topic `bucket`. They all go to one partition.
+    pub(super) fn bursts(&self) -> Result<usize> {
+        Ok(std::fs::read_to_string(&self.history)?.matches(r#""event": "burst", "topic": "bucket""#).count())
     }
 
     /// Lets all clients complete, and returns the path of the history. If a client does not end, the history has no end

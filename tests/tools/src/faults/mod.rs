@@ -8,6 +8,7 @@ pub mod history;
 mod load;
 pub mod plan;
 pub mod tally;
+pub mod upgrade;
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -18,10 +19,11 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 
-use self::checker::{Violation, check};
-use self::fixture::FaultFixture;
-use self::history::Event;
+use self::checker::{Kind, Violation, check};
+use self::fixture::{FaultFixture, keep_logs};
+use self::history::{Entry, Event};
 use self::plan::FaultPlan;
+use crate::bench::store::Traffic;
 use lockgate_harness::program::workspace;
 
 /// The result of one run.
@@ -31,6 +33,8 @@ pub struct Outcome {
     pub seconds: f64,
     pub acknowledged: usize,
     pub transactions: usize,
+    /// The requests for data objects.
+    pub objects: Traffic,
     pub violations: Vec<Violation>,
     /// Contains the history, the brokers' logs and the plan. Removed after a run without violations.
     pub folder: PathBuf,
@@ -60,30 +64,48 @@ pub fn run(
 /// Runs one plan.
 pub fn play(name: &str, plan: FaultPlan) -> Result<Outcome> {
     let began = Instant::now();
-    let folder = workspace().join("target/faults").join(name);
-    let _ = std::fs::remove_dir_all(&folder);
-    std::fs::create_dir_all(&folder)?;
+    let folder = empty_folder(name)?;
     std::fs::write(folder.join("plan"), format!("{plan}\n"))?;
     let mut fixture = FaultFixture::start(&plan, &folder).with_context(|| format!("{plan}"))?;
     let played = fixture.play(&plan, &folder);
-    let mut violations = fixture.keep_logs(&folder)?;
+    let mut violations = keep_logs(&fixture.cluster, &folder)?;
+    let objects = fixture.data_objects();
     drop(fixture);
     let history =
         played.and_then(|path| history::read(&path)).with_context(|| format!("{plan}: {}", folder.display()))?;
     violations.extend(check(&history));
+    violations.extend(not_exercised(objects));
     if violations.is_empty() {
         std::fs::remove_dir_all(&folder)?;
     }
-    let count = |wanted: fn(&Event) -> bool| history.iter().filter(|event| wanted(event)).count();
     Ok(Outcome {
         name: name.to_owned(),
         plan,
         seconds: began.elapsed().as_secs_f64(),
-        acknowledged: count(|event| matches!(event, Event::Acknowledged { .. })),
-        transactions: count(|event| matches!(event, Event::Committed { .. })),
+        acknowledged: count(&history, |event| matches!(event, Event::Acknowledged { .. })),
+        transactions: count(&history, |event| matches!(event, Event::Committed { .. })),
+        objects,
         violations,
         folder,
     })
+}
+
+/// The folder for the history and the logs of a run.
+fn empty_folder(name: &str) -> Result<PathBuf> {
+    let folder = workspace().join("target/faults").join(name);
+    let _ = std::fs::remove_dir_all(&folder);
+    std::fs::create_dir_all(&folder)?;
+    Ok(folder)
+}
+
+fn count(history: &[Entry], is_counted: fn(&Event) -> bool) -> usize {
+    history.iter().filter(|entry| is_counted(&entry.event)).count()
+}
+
+fn not_exercised(objects: Traffic) -> Option<Violation> {
+    let counts = [(objects.puts, "written"), (objects.read_bytes, "read"), (objects.deleted_objects, "deleted")];
+    let (_, action) = counts.into_iter().find(|(count, _)| *count == 0)?;
+    Some(Violation { kind: Kind::NotExercised, what: format!("not exercised: no data object was {action}") })
 }
 
 impl fmt::Display for Outcome {
@@ -91,8 +113,14 @@ impl fmt::Display for Outcome {
         let verdict = if self.violations.is_empty() { "clean" } else { "WRONG" };
         write!(
             f,
-            "{:>4} {verdict} {:.0} s, {} records, {} transactions: {}",
-            self.name, self.seconds, self.acknowledged, self.transactions, self.plan
+            "{:>4} {verdict} {:.0} s, {} records, {} transactions, {} data objects ({} deleted): {}",
+            self.name,
+            self.seconds,
+            self.acknowledged,
+            self.transactions,
+            self.objects.puts,
+            self.objects.deleted_objects,
+            self.plan
         )?;
         for violation in &self.violations {
             write!(f, "\n     {:?}: {}", violation.kind, violation.what)?;
@@ -106,6 +134,20 @@ impl fmt::Display for Outcome {
                 self.name,
                 if self.plan.journal { " JOURNAL=1" } else { "" }
             ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn run_has_to_write_read_and_delete_data_objects() {
+        let all = Traffic { puts: 1, read_bytes: 1, deleted_objects: 1, ..Traffic::default() };
+        assert_eq!(not_exercised(all), None);
+        for lacking in [Traffic::default(), Traffic { read_bytes: 0, ..all }, Traffic { deleted_objects: 0, ..all }] {
+            assert_eq!(not_exercised(lacking).map(|violation| violation.kind), Some(Kind::NotExercised));
         }
     }
 }

@@ -43,16 +43,24 @@ pub struct FaultStep {
     pub fault: Fault,
 }
 
+/// Where the brokers start after all of them were killed at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Blackout {
+    SamePorts,
+    /// As on new machines: nothing answers at the addresses of the journal's members.
+    OtherPorts,
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct FaultPlan {
     /// How far each broker's clock is ahead at the start (s).
     pub clocks: [i64; BROKERS],
     pub steps: Vec<FaultStep>,
     /// Whether all brokers are killed at once at the end, so that only the bucket has the state.
-    pub blackout: bool,
+    pub blackout: Option<Blackout>,
     /// The links of an additional broker that are cut from its start to the end of the run. Empty without one.
     pub newcomer: Vec<PeerLink>,
-    /// The brokers acknowledge by their journals.
+    /// `cluster.acknowledge` is `journal`, for internal topics and those without the config.
     pub journal: bool,
     /// Time limit for each operation of the clients after the end of all faults.
     pub recovery_timeout: Duration,
@@ -79,17 +87,19 @@ impl FaultPlan {
         let blackout = rng.random_bool(0.25);
         // After a blackout the newcomer could be the first to start, and the others would stay out.
         let newcomer = if !blackout && rng.random_bool(0.25) { newcomer_links(&mut rng) } else { Vec::new() };
-        Self { clocks, steps, blackout, newcomer, journal: false, recovery_timeout: RECOVERY_TIMEOUT }
+        let blackout = blackout.then(|| if rng.random_bool(0.75) { Blackout::OtherPorts } else { Blackout::SamePorts });
+        let journal = seed.is_multiple_of(2);
+        Self { clocks, steps, blackout, newcomer, journal, recovery_timeout: RECOVERY_TIMEOUT }
     }
 
-    /// The same for brokers with journals. One broker keeps its memory, as the journal's promise requires.
-    pub fn with_journal(mut self) -> Self {
-        let mut killed = 0;
-        self.steps.retain(|step| {
-            killed += usize::from(matches!(step.fault, Fault::Killed { .. }));
-            killed < BROKERS || !matches!(step.fault, Fault::Killed { .. })
-        });
-        Self { blackout: false, journal: true, ..self }
+    /// The same in a cluster whose default is the journal.
+    pub fn with_journal(self) -> Self {
+        Self { journal: true, ..self }
+    }
+
+    /// The step that kills the last broker which has kept its memory, if the steps kill all brokers.
+    pub(super) fn last_kill(&self) -> Option<&FaultStep> {
+        self.steps.iter().filter(|step| matches!(step.fault, Fault::Killed { .. })).nth(BROKERS - 1)
     }
 }
 
@@ -150,7 +160,11 @@ impl fmt::Display for FaultPlan {
         if self.journal {
             write!(f, "; journal")?;
         }
-        if self.blackout { write!(f, "; all killed") } else { Ok(()) }
+        match self.blackout {
+            Some(Blackout::SamePorts) => write!(f, "; all killed"),
+            Some(Blackout::OtherPorts) => write!(f, "; all killed, other ports"),
+            None => Ok(()),
+        }
     }
 }
 
@@ -190,6 +204,11 @@ mod tests {
         let killed =
             |plan: &FaultPlan| plan.steps.iter().filter(|step| matches!(step.fault, Fault::Killed { .. })).count();
         assert!((1..=400).any(|seed| killed(&FaultPlan::of(seed)) == BROKERS));
-        assert!((1..=400).all(|seed| killed(&FaultPlan::of(seed).with_journal()) < BROKERS));
+        assert!((1..=400).map(FaultPlan::of).all(|plan| plan.last_kill().is_some() == (killed(&plan) == BROKERS)));
+        for journal in [false, true] {
+            for blackout in [None, Some(Blackout::SamePorts), Some(Blackout::OtherPorts)] {
+                assert!((1..=200).map(FaultPlan::of).any(|plan| (plan.journal, plan.blackout) == (journal, blackout)));
+            }
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! `make faults`: seeded runs of a cluster with injected faults, one result line per run.
 //!
 //! Usage: `suite faults SEEDS [JOBS] [--journal] [--write]`, where SEEDS is a number or a range as in `1-200`. With
-//! `--journal` the brokers acknowledge by their journals. With `--write` the lines go into the tally of the repository.
+//! `--journal` all seeds have `cluster.acknowledge = "journal"`, and not only the even ones. With `--write` the lines go into
+//! the tally of the repository.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -4,6 +4,7 @@ mod conformance;
 mod differential;
 mod faults;
 mod kafka_tools;
+mod upgrade;
 
 fn main() -> anyhow::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -12,6 +13,7 @@ fn main() -> anyhow::Result<()> {
         Some("differential") => differential::run(&args[1..]),
         Some("faults") => faults::run(&args[1..]),
         Some("tools") => kafka_tools::run(&args[1..]),
-        _ => anyhow::bail!("usage: suite conformance|differential|faults|tools [ARGUMENT]…"),
+        Some("upgrade") => upgrade::run(&args[1..]),
+        _ => anyhow::bail!("usage: suite conformance|differential|faults|tools|upgrade [ARGUMENT]…"),
     }
 }

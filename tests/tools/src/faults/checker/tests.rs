@@ -1,0 +1,255 @@
+use super::super::history::parse;
+use super::*;
+
+/// A line with only a number sets the time of the lines after it (ms).
+fn kinds(lines: &[String]) -> Vec<Kind> {
+    let (mut now, mut text) = (0, String::new());
+    for line in lines {
+        match line.strip_prefix('{') {
+            Some(fields) => text += &format!("{{\"at\":{now},{fields}\n"),
+            None => now = line.parse().expect("a time"),
+        }
+    }
+    let history = parse(&text).expect("a history");
+    check(&history).iter().map(|violation| violation.kind).collect()
+}
+
+fn line(event: &str, topic: &str, partition: i32, rest: &str) -> String {
+    format!("{{\"event\":\"{event}\",\"topic\":\"{topic}\",\"partition\":{partition},{rest}}}")
+}
+
+fn sent(value: &str) -> String {
+    let topic = if value.contains('.') { "t" } else { "p" };
+    line("sent", topic, 0, &format!("\"value\":\"{value}\""))
+}
+
+fn acknowledged(offset: i64, value: &str) -> String {
+    line("acknowledged", "p", 0, &format!("\"offset\":{offset},\"value\":\"{value}\""))
+}
+
+fn read(offset: i64, value: &str) -> String {
+    line("read", "p", 0, &format!("\"member\":\"m\",\"offset\":{offset},\"value\":\"{value}\""))
+}
+
+fn of_member(event: &str, rest: &str) -> String {
+    line(event, "p", 0, &format!("\"member\":\"m\"{rest}"))
+}
+
+fn commit(offset: i64, sent_at: i64) -> String {
+    of_member("offset_committed", &format!(",\"offset\":{offset},\"sent_at\":{sent_at}"))
+}
+
+fn time(ms: i64) -> String {
+    ms.to_string()
+}
+
+fn acknowledges(topic: &str, by: &str) -> String {
+    format!(r#"{{"event":"acknowledges","topic":"{topic}","by":"{by}"}}"#)
+}
+
+fn all_killed() -> String {
+    r#"{"event":"all_killed"}"#.to_owned()
+}
+
+/// The record `w-<offset>` is sent and acknowledged at this time.
+fn written(ms: i64, offset: i64) -> Vec<String> {
+    let value = format!("w-{offset}");
+    vec![time(ms), sent(&value), acknowledged(offset, &value)]
+}
+
+/// Read at the end, with both isolation levels.
+fn found(topic: &str, records: &[(i64, &str)]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for isolation in ["read_committed", "read_uncommitted"] {
+        lines.extend(found_as(topic, isolation, records));
+    }
+    lines
+}
+
+fn found_as(topic: &str, isolation: &str, records: &[(i64, &str)]) -> Vec<String> {
+    let found = |(offset, value): &(i64, &str)| {
+        line("found", topic, 0, &format!("\"isolation\":\"{isolation}\",\"offset\":{offset},\"value\":\"{value}\""))
+    };
+    records.iter().map(found).collect()
+}
+
+fn judged(parts: &[&[String]]) -> Vec<Kind> {
+    kinds(&[&parts.concat()[..], &["{\"event\":\"end\"}".to_owned()]].concat())
+}
+
+#[test]
+fn checker_accepts_correct_history() {
+    let load = [
+        sent("w-0"),
+        sent("w-1"),
+        acknowledged(0, "w-0"),
+        acknowledged(1, "w-1"),
+        of_member("assigned", ""),
+        read(0, "w-0"),
+        commit(1, 0),
+        of_member("assigned", ""),
+        read(1, "w-1"),
+        sent("x.1-0"),
+        "{\"event\":\"committed\",\"transaction\":\"x.1\"}".to_owned(),
+    ];
+    let end = found("p", &[(0, "w-0"), (1, "w-1")]);
+    assert_eq!(judged(&[&load, &end, &found("t", &[(0, "x.1-0")])]), []);
+}
+
+#[test]
+fn checker_finds_lost_duplicated_and_reordered_records() {
+    let load = [sent("w-0"), sent("w-1"), acknowledged(0, "w-0"), acknowledged(1, "w-1")];
+    assert_eq!(judged(&[&load, &found("p", &[(0, "w-0")])]), [Kind::Lost]);
+    assert_eq!(judged(&[&load, &found("p", &[(0, "w-0"), (1, "w-1"), (2, "w-0")])]), [Kind::Duplicated]);
+    assert_eq!(judged(&[&load[..2], &found("p", &[(0, "w-1"), (1, "w-0")])]), [Kind::Reordered]);
+    let again = [sent("w-0"), line("acknowledged", "p", 0, "\"offset\":null,\"value\":\"w-0\"")];
+    assert_eq!(judged(&[&again, &found("p", &[(3, "w-0")])]), []);
+    assert_eq!(judged(&[&again, &found("p", &[])]), [Kind::Lost]);
+}
+
+#[test]
+fn checker_finds_duplicate_offset() {
+    let load = [sent("w-0"), acknowledged(0, "w-0")];
+    assert_eq!(judged(&[&load, &found("p", &[(0, "v-7")])]), [Kind::OffsetReused]);
+    let load = [of_member("assigned", ""), read(0, "w-0")];
+    assert_eq!(judged(&[&load, &found("p", &[(0, "v-7")])]), [Kind::OffsetReused], "a reader saw it");
+}
+
+#[test]
+fn checker_finds_readers_that_repeat_or_skip_records() {
+    let end = found("p", &[(0, "w-0"), (1, "w-1")]);
+    let assigned = of_member("assigned", "");
+    let committed = commit(2, 0);
+    let back = [assigned.clone(), read(1, "w-1"), read(0, "w-0")];
+    assert_eq!(judged(&[&back, &end]), [Kind::ReadBackwards]);
+    let again =
+        [assigned.clone(), read(0, "w-0"), read(1, "w-1"), committed.clone(), assigned.clone(), read(0, "w-0")];
+    assert_eq!(judged(&[&again, &end]), [Kind::CommitLost]);
+    assert_eq!(judged(&[&[assigned, read(1, "w-1"), committed], &end]), [Kind::Skipped]);
+}
+
+#[test]
+fn checker_finds_partial_transactions() {
+    let load = [sent("x.1-0"), sent("x.1-1")];
+    let ended = |how: &str| [format!("{{\"event\":\"{how}\",\"transaction\":\"x.1\"}}")];
+    let (both, one) = ([(0, "x.1-0"), (1, "x.1-1")], [(0, "x.1-0")]);
+    let all = found_as("t", "read_uncommitted", &both);
+    let (seen, half) = (found_as("t", "read_committed", &both), found_as("t", "read_committed", &one));
+    assert_eq!(judged(&[&load, &all, &half]), [Kind::Torn]);
+    assert_eq!(judged(&[&load, &ended("committed"), &all, &half]), [Kind::Torn]);
+    assert_eq!(judged(&[&load, &ended("aborted"), &all, &seen]), [Kind::Torn]);
+    assert_eq!(judged(&[&load, &ended("committed"), &all]), [Kind::Torn], "nothing is seen of it");
+    for whole in [judged(&[&load, &all, &seen]), judged(&[&load, &all]), judged(&[&load, &ended("aborted"), &all])]
+    {
+        assert_eq!(whole, []);
+    }
+}
+
+#[test]
+fn checker_finds_operations_that_never_end() {
+    assert_eq!(kinds(&[sent("w-0")]), [Kind::Stuck]);
+    let stuck = "{\"event\":\"stuck\",\"what\":\"t1\"}".to_owned();
+    assert_eq!(judged(&[&[stuck]]), [Kind::Stuck]);
+    let unread = "{\"event\":\"unread\"}".to_owned();
+    assert_eq!(judged(&[&[acknowledged(0, "w-0"), unread]]), [], "what was not read is not lost");
+}
+
+#[test]
+fn checker_finds_damaged_records() {
+    assert_eq!(judged(&[&[line("damaged", "p", 0, r#""offset":3"#)]]), [Kind::Damaged]);
+}
+
+#[test]
+fn only_deleted_records_may_be_missing_and_they_must_be() {
+    let load = [written(0, 0), written(0, 1), vec![of_member("assigned", ""), read(0, "w-0")]].concat();
+    let [deleting, deleted] = ["deleting", "deleted"].map(|event| [line(event, "p", 0, r#""offset":1"#)]);
+    let (both, last) = (found("p", &[(0, "w-0"), (1, "w-1")]), found("p", &[(1, "w-1")]));
+    assert_eq!(judged(&[&load, &deleting, &deleted, &last]), []);
+    assert_eq!(judged(&[&load, &deleting, &both]), [], "the request may have failed");
+    assert_eq!(judged(&[&load, &deleting, &deleted, &both]), [Kind::NotDeleted]);
+    assert_eq!(judged(&[&load, &deleting, &deleted]), [Kind::Lost]);
+}
+
+#[test]
+fn only_journal_topics_lose_records_and_only_when_all_brokers_are_killed() {
+    let (journal, killed) = ([acknowledges("p", "journal")], [time(2_000), all_killed()]);
+    let (load, first) = ([written(100, 0), written(1_000, 1)].concat(), found("p", &[(0, "w-0")]));
+    assert_eq!(judged(&[&journal, &load, &killed, &first]), []);
+    assert_eq!(judged(&[&journal, &load, &killed, &found("p", &[(0, "w-0"), (1, "v-0")])]), []);
+    assert_eq!(judged(&[&journal, &load, &first]), [Kind::Lost]);
+    assert_eq!(judged(&[&[acknowledges("other", "journal")], &load, &killed, &first]), [Kind::Lost]);
+    assert_eq!(judged(&[&journal, &written(100, 0), &killed, &written(3_000, 1), &first]), [Kind::Lost], "afterwards");
+}
+
+#[test]
+fn journal_loses_only_the_end_of_a_partition_and_at_most_5_s() {
+    let (journal, killed) = ([acknowledges("p", "journal")], [time(20_000), all_killed()]);
+    let load = |last_ms| [written(1_000, 0), written(last_ms, 1)].concat();
+    assert_eq!(judged(&[&journal, &load(6_000), &killed]), []);
+    assert_eq!(judged(&[&journal, &load(6_001), &killed]), [Kind::Lost]);
+    assert_eq!(judged(&[&journal, &load(2_000), &killed, &found("p", &[(1, "w-1")])]), [Kind::Lost], "a gap");
+}
+
+#[test]
+fn record_keeps_the_promise_of_the_config_that_its_topic_had() {
+    let change = |ms, by| [time(ms), acknowledges("p", by)];
+    let (killed, record) = ([time(900), all_killed()], written(500, 0));
+    assert_eq!(judged(&[&change(0, "journal"), &record, &change(600, "bucket"), &killed]), []);
+    assert_eq!(judged(&[&change(0, "journal"), &change(400, "bucket"), &record, &killed]), [Kind::Lost]);
+    assert_eq!(judged(&[&record, &change(600, "journal"), &killed]), [Kind::Lost]);
+    let in_flight = [&record[..2], &change(600, "journal"), &record[2..]].concat();
+    assert_eq!(judged(&[&in_flight, &killed]), []);
+}
+
+#[test]
+fn writer_may_fail_only_after_it_lost_a_record() {
+    let load = [vec![acknowledges("p", "journal")], written(100, 0), vec![all_killed()]].concat();
+    let failed = |producer| [format!(r#"{{"event":"writer_failed","producer":"{producer}","reason":"sequence"}}"#)];
+    assert_eq!(judged(&[&load, &failed("w")]), []);
+    assert_eq!(judged(&[&load, &failed("v")]), [Kind::WriterFailed]);
+    assert_eq!(judged(&[&load, &failed("w"), &found("p", &[(0, "w-0")])]), [Kind::WriterFailed]);
+}
+
+#[test]
+fn reader_goes_back_once_and_only_in_a_truncated_partition() {
+    let journal = [acknowledges("p", "journal"), of_member("assigned", "")];
+    let load = [written(100, 0), written(200, 1), vec![read(0, "w-0"), read(1, "w-1"), all_killed()]].concat();
+    let (again, first) = ([read(0, "w-0")], found("p", &[(0, "w-0")]));
+    assert_eq!(judged(&[&journal, &load, &again, &first]), []);
+    assert_eq!(judged(&[&journal, &load, &again, &again, &first]), [Kind::ReadBackwards]);
+    assert_eq!(judged(&[&journal, &load, &again, &found("p", &[(0, "w-0"), (1, "w-1")])]), [Kind::ReadBackwards]);
+    assert_eq!(judged(&[&journal[1..], &load, &first]), [Kind::Lost, Kind::OffsetReused]);
+    let skipping = [written(100, 0), written(200, 1), vec![read(1, "w-1"), commit(2, 200), all_killed()]].concat();
+    assert_eq!(judged(&[&journal, &skipping, &first]), [Kind::Skipped]);
+}
+
+#[test]
+fn commit_may_be_lost_only_in_the_last_5_s_of_a_journal() {
+    let (journal, end) = ([acknowledges("__consumer_offsets", "journal")], found("p", &[(0, "w-0")]));
+    let load = |last_ms| {
+        let before = [of_member("assigned", ""), read(0, "w-0"), commit(1, 0), time(last_ms), commit(1, last_ms)];
+        [&before[..], &[all_killed(), of_member("assigned", ""), read(0, "w-0")]].concat()
+    };
+    assert_eq!(judged(&[&journal, &load(5_000), &end]), []);
+    assert_eq!(judged(&[&journal, &load(5_001), &end]), [Kind::CommitLost]);
+    assert_eq!(judged(&[&load(5_000), &end]), [Kind::CommitLost]);
+}
+
+#[test]
+fn transaction_keeps_its_promise_in_bucket_topics_when_a_journal_is_lost() {
+    let record = |event, topic, offset: i64, value: &str| {
+        line(event, topic, 0, &format!(r#""offset":{offset},"value":"{value}""#))
+    };
+    let write = |topic, offset, value| ["sent", "acknowledged"].map(|event| record(event, topic, offset, value));
+    let committed = [r#"{"event":"committed","transaction":"x.1"}"#.to_owned()];
+    let load = [&[acknowledges("j", "journal")][..], &write("b", 0, "x.1-0"), &write("j", 0, "x.1-1"), &committed];
+    let (load, killed) = (load.concat(), [all_killed()]);
+    let (kept, aborted) = (found("b", &[(0, "x.1-0")]), found_as("b", "read_uncommitted", &[(0, "x.1-0")]));
+    assert_eq!(judged(&[&load, &killed, &kept]), []);
+    assert_eq!(judged(&[&load, &killed, &aborted]), [Kind::Torn]);
+    // The marker is older than the next transaction.
+    let later = |last_ms| [&write("j", 2, "x.2-0")[..], &[time(last_ms)], &write("j", 4, "x.3-0")].concat();
+    let unmarked = found_as("j", "read_uncommitted", &[(0, "x.1-1"), (2, "x.2-0")]);
+    assert_eq!(judged(&[&load, &later(5_000), &killed, &kept, &unmarked]), []);
+    assert_eq!(judged(&[&load, &later(5_001), &killed, &kept, &unmarked]), [Kind::Torn]);
+}
