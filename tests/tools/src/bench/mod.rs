@@ -16,7 +16,7 @@ mod metered;
 pub mod partitions;
 mod rows;
 pub mod scaled_down;
-mod store;
+pub(crate) mod store;
 mod sustained;
 mod throughput;
 pub mod transactions;

@@ -11,7 +11,7 @@ use super::checker::{Kind, Violation};
 use super::clocks::WallClock;
 use super::load::{Load, LoadSettings, create_topics};
 use super::plan::{BROKERS, Blackout, Fault, FaultPlan, FaultStep};
-use crate::bench::store::{DataObjects, MeteredStore, ObjectKind, Traffic};
+use crate::bench::store::{DataObjects, Delays, MeteredStore, ObjectKind, Traffic};
 use lockgate_harness::broker::{Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::peer_network::PeerLink;
@@ -31,6 +31,8 @@ const CLUSTER: [&str; 4] =
 const JOURNAL_WAIT: Duration = Duration::from_secs(120);
 /// The same for the brokers that replace them after a blackout.
 const JOURNAL_WAIT_AFTER_BLACKOUT: Duration = Duration::from_secs(3);
+/// Long enough that faults happen between the upload of a data object and the write of its rows.
+pub(super) const STORE_DELAYS: Delays = Delays { write: Duration::from_millis(20), read: Duration::from_millis(5) };
 /// Large records of each of the two idempotent producers. They last until the end of the faults.
 const BURST_INTERVAL: Duration = Duration::from_millis(2_500);
 const MAX_BURSTS: usize = 8;
@@ -62,8 +64,9 @@ impl FaultFixture {
     pub(super) fn start(plan: &FaultPlan, folder: &Path) -> Result<Self> {
         let clock = |(broker, ahead): (usize, &i64)| WallClock::new(folder.join(format!("clock-{broker}")), *ahead);
         let clocks = plan.clocks.iter().enumerate().map(clock).collect::<Result<Vec<_>>>()?;
-        let options = clocks.iter().map(|clock| options(plan, JOURNAL_WAIT, Some(clock))).collect::<Result<Vec<_>>>()?;
-        let store = MeteredStore::start(DataObjects::Keep)?;
+        let options =
+            clocks.iter().map(|clock| options(plan, JOURNAL_WAIT, Some(clock))).collect::<Result<Vec<_>>>()?;
+        let store = MeteredStore::start(STORE_DELAYS, DataObjects::Keep)?;
         let cluster = Cluster::of_store_at(store.address(), BROKERS, |broker| options[broker].clone())?;
         let later_ports = (plan.blackout == Some(Blackout::OtherPorts)).then(free_ports::<BROKERS>);
         Ok(Self {
@@ -231,9 +234,7 @@ pub(super) fn keep_logs(cluster: &Cluster, folder: &Path) -> Result<Vec<Violatio
         let log = broker.log_text();
         std::fs::write(folder.join(format!("broker-{number}.log")), &log)?;
         let panics = log.lines().filter(|line| line.contains("panicked at"));
-        found.extend(
-            panics.map(|line| Violation { kind: Kind::Panicked, what: format!("broker {number}: {line}") }),
-        );
+        found.extend(panics.map(|line| Violation { kind: Kind::Panicked, what: format!("broker {number}: {line}") }));
     }
     Ok(found)
 }

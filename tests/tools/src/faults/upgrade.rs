@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::checker::check;
-use super::fixture::keep_logs;
+use super::fixture::{STORE_DELAYS, keep_logs};
 use super::history::{self, Event};
 use super::load::{Load, LoadSettings, create_topics};
 use super::plan::BROKERS;
@@ -64,7 +64,7 @@ impl Upgrade {
         // A release build ignores the time scale, and all brokers need the same timing.
         let options =
             Options { program: Some(old.clone()), cluster, environment, real_timing: true, ..Options::default() };
-        let store = MeteredStore::start(DataObjects::Keep)?;
+        let store = MeteredStore::start(STORE_DELAYS, DataObjects::Keep)?;
         let cluster = Cluster::of_store_at(store.address(), BROKERS, |_| options.clone())?;
         Ok(Self { cluster, store, old, began: Instant::now() })
     }

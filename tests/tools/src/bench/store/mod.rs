@@ -28,9 +28,9 @@ pub(super) const PREFIX: &str = "cluster";
 
 /// Time of a request without its body. Listings take as long as reads, deletions as long as writes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Delays {
-    pub(super) write: Duration,
-    pub(super) read: Duration,
+pub(crate) struct Delays {
+    pub(crate) write: Duration,
+    pub(crate) read: Duration,
 }
 
 impl Delays {
@@ -39,14 +39,14 @@ impl Delays {
 
 /// What the store does with the content of data objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DataObjects {
+pub(crate) enum DataObjects {
     Keep,
     /// For runs that are larger than the disk. Reading one is an error.
     Discard,
 }
 
 /// Deletes its files when dropped.
-pub(super) struct MeteredStore {
+pub(crate) struct MeteredStore {
     address: SocketAddr,
     state: Arc<State>,
     _folder: tempfile::TempDir,
@@ -62,7 +62,7 @@ struct State {
 }
 
 impl MeteredStore {
-    pub(super) fn start(delays: Delays, data_objects: DataObjects) -> Result<Self> {
+    pub(crate) fn start(delays: Delays, data_objects: DataObjects) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("lockgate-store-").tempdir()?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         // The default backlog drops connections when hundreds of reads begin at once.
@@ -92,13 +92,17 @@ impl MeteredStore {
         Ok(store)
     }
 
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     /// The URL of a cluster in this store.
     pub(super) fn url(&self) -> String {
         format!("s3://bench/{PREFIX}?region=us-east-1&endpoint=http://{}", self.address)
     }
 
     /// The environment of a program that uses the store. As over HTTPS, payloads get a checksum and no signature.
-    pub(super) fn environment() -> Vec<(&'static str, String)> {
+    pub(crate) fn environment() -> Vec<(&'static str, String)> {
         let variables = [
             ("AWS_ACCESS_KEY_ID", "test"),
             ("AWS_SECRET_ACCESS_KEY", "test"),
@@ -109,7 +113,7 @@ impl MeteredStore {
     }
 
     /// All requests since the start.
-    pub(super) fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> Counts {
         *self.state.counts.lock()
     }
 

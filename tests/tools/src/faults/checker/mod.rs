@@ -103,7 +103,9 @@ impl Checker {
                     };
                     log.entry(place.clone()).or_default().insert(*offset, value.clone());
                 }
-                Event::Deleting { place, offset } => raise(self.deleted_below.entry(place.clone()).or_default(), *offset),
+                Event::Deleting { place, offset } => {
+                    raise(self.deleted_below.entry(place.clone()).or_default(), *offset)
+                }
                 Event::Damaged { place, offset } => {
                     self.report(Kind::Damaged, format!("the record at {offset} of {place} is not what was sent"));
                 }

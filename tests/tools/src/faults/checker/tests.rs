@@ -122,8 +122,7 @@ fn checker_finds_readers_that_repeat_or_skip_records() {
     let committed = commit(2, 0);
     let back = [assigned.clone(), read(1, "w-1"), read(0, "w-0")];
     assert_eq!(judged(&[&back, &end]), [Kind::ReadBackwards]);
-    let again =
-        [assigned.clone(), read(0, "w-0"), read(1, "w-1"), committed.clone(), assigned.clone(), read(0, "w-0")];
+    let again = [assigned.clone(), read(0, "w-0"), read(1, "w-1"), committed.clone(), assigned.clone(), read(0, "w-0")];
     assert_eq!(judged(&[&again, &end]), [Kind::CommitLost]);
     assert_eq!(judged(&[&[assigned, read(1, "w-1"), committed], &end]), [Kind::Skipped]);
 }
@@ -139,8 +138,7 @@ fn checker_finds_partial_transactions() {
     assert_eq!(judged(&[&load, &ended("committed"), &all, &half]), [Kind::Torn]);
     assert_eq!(judged(&[&load, &ended("aborted"), &all, &seen]), [Kind::Torn]);
     assert_eq!(judged(&[&load, &ended("committed"), &all]), [Kind::Torn], "nothing is seen of it");
-    for whole in [judged(&[&load, &all, &seen]), judged(&[&load, &all]), judged(&[&load, &ended("aborted"), &all])]
-    {
+    for whole in [judged(&[&load, &all, &seen]), judged(&[&load, &all]), judged(&[&load, &ended("aborted"), &all])] {
         assert_eq!(whole, []);
     }
 }
