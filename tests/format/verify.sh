@@ -81,11 +81,18 @@ open_transaction() { # ends when its producer comes back
     done
     fail "the transactional id is in state $state"
 }
+old_and_new_rows() {
+    "$here/mixed.sh" write "$folder" kept 2>"$work/output" || fail "$(tail -n 3 "$work/output")"
+    stop TERM
+    start
+    "$here/mixed.sh" compare "$folder" kept 2>"$work/output" || fail "$(tail -n 3 "$work/output")"
+}
 
 [ $# -gt 0 ] || set -- "$here"/*/*.tar.zst
 for archive; do
-    if [[ $(dirname "$(realpath "$archive")") == *-merged ]]; then
-        PORTS="$port $http $peers $registry" "$here/merged.sh" verify "$(dirname "$archive")"
+    release=$(dirname "$(realpath "$archive")")
+    if [[ $release == *-merged || $release == *-objects ]]; then
+        PORTS="$port $http $peers $registry" "$here/${release##*-}.sh" verify "$release"
         echo "$archive: complete"
         continue
     fi
@@ -98,11 +105,12 @@ for archive; do
     start
     compare
     stop KILL
-    start
+    LOCKGATE_TEST_ROLLBACK_MS=0 start
     compare
     logins_and_acls
     new_records_and_groups
     open_transaction
+    [ "$kind" = data ] || old_and_new_rows
     stop TERM
     rm -rf "$folder"
     echo "$archive: complete"

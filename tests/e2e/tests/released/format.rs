@@ -42,7 +42,7 @@ fn verify(archive: &Path) -> Result<()> {
 #[test]
 fn stored_data_of_every_release_can_be_opened() -> Result<()> {
     let archives = archives()?;
-    ensure!(archives.len() >= 7, "archives are missing: {archives:?}");
+    ensure!(archives.len() >= 8, "archives are missing: {archives:?}");
     // All at once, because a broker mostly waits for the leases of the previous one.
     thread::scope(|scope| {
         let opened: Vec<_> = archives.iter().map(|archive| scope.spawn(|| verify(archive))).collect();
