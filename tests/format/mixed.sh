@@ -25,7 +25,8 @@ write)
     before=$(objects)
     # The shard may learn of the switch a moment later.
     for round in $(seq 10); do
-        printf 'before %s\n%01100000d\nafter %s\n' "$round" "$round" "$round" | tee -a "$expected" | lg produce "$topic" --partition 0
+        printf 'before %s\n%01100000d\nafter %s\n' "$round" "$round" "$round" | tee -a "$expected" |
+            lg produce "$topic" --partition 0 2>"$work/mixed.log" || fail "$(cat "$work/mixed.log")"
         [ "$(objects)" = "$before" ] || exit 0
         sleep 0.5
     done

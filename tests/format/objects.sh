@@ -11,7 +11,7 @@ content() {
     for topic in large journaled; do
         lg consume $topic -b -e -f '%p %o %k %v\n' | sort -k1,1n -k2,2n | tee records | wc -l
         sha256sum <records
-        lg --json topic describe $topic | jq -r '.[].configs[] | select(.name == "acknowledge") | .value'
+        lg --json topic describe $topic | jq -r '.[].configs[] | select(.name == "acknowledge") | "\(.value) \(.source)"'
     done
 }
 

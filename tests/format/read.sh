@@ -17,7 +17,9 @@ facts() {
     lg topic list >"$work/topics"
     jq -r '.[] | "topic \(.name) \(.topic_id) partitions=\(.partitions | length)"' "$work/topics"
     mapfile -t topics < <(jq -r '.[].name' "$work/topics")
-    lg topic describe "${topics[@]}" | jq -r '.[] | .name as $topic | .configs[] | "config \($topic) \(.name)=\(.value)"'
+    # In a cluster, every topic inherits `acknowledge` from the config file.
+    lg topic describe "${topics[@]}" |
+        jq -r '.[] | .name as $topic | .configs[] | select(.name != "acknowledge" or .source == "topic") | "config \($topic) \(.name)=\(.value)"'
 
     # The topic tx has an open transaction, and is read below.
     mapfile -t topics < <(jq -r '.[].name | select(. != "tx")' "$work/topics")
