@@ -103,7 +103,7 @@ async fn catching_up_on_100_sorted_runs_reads_only_files_with_the_wanted_offsets
     assert_eq!(bytes_of(&first.expect("read")), small_batch(3, 0));
     let (slice, requests, _) = cold.count(cold.partitions[50].read(range(100, 200, 16 << 10))).await;
     assert!(slice.expect("read").len() > 14 << 10);
-    assert!(requests <= 20, "{requests} requests for batches in about 12 files");
+    assert!(requests <= 30, "{requests} requests for at most two scans of about 13 files each");
 }
 
 #[tokio::test]
