@@ -182,7 +182,10 @@ def one_transaction(sender, transaction, targets, is_large):
     for index, place in enumerate(targets):
         sender.send(place, f"{transaction}-{index}", ONE_BATCH[0] if is_large and index == 0 else 0)
     try:
-        if not aborts:
+        # An abort would otherwise discard the records before they reach a broker.
+        if aborts:
+            producer.flush(1)
+        else:
             until_done(producer.commit_transaction)
             return note("committed", transaction=transaction)
     except ck.KafkaException as error:
@@ -211,23 +214,25 @@ class Administrator:
         self.uncertain = set()
         self.trimmed = 0
 
-    def set_acknowledge(self, topic, by):
-        if by == "journal":
-            note("acknowledges", topic=topic, by=by)
-        entry = ConfigEntry("acknowledge", by, incremental_operation=AlterConfigOpType.SET)
-        resource = ConfigResource("topic", topic, incremental_configs=[entry])
-        is_set = succeeds(self.client.incremental_alter_configs([resource], request_timeout=TIMEOUT_MS / 1000))
-        if by == "journal" and not is_set:
-            self.uncertain.add(topic)
-        if by == "bucket" and is_set and topic not in self.uncertain:
-            note("acknowledges", topic=topic, by=by)
+    def set_acknowledge(self, kinds):
+        resources = []
+        for topic, by in kinds.items():
+            if by == "journal":
+                note("acknowledges", topic=topic, by=by)
+            entry = ConfigEntry("acknowledge", by, incremental_operation=AlterConfigOpType.SET)
+            resources.append(ConfigResource("topic", topic, incremental_configs=[entry]))
+        is_set = succeeds(self.client.incremental_alter_configs(resources, request_timeout=TIMEOUT_MS / 1000))
+        for topic, by in kinds.items():
+            if by == "journal" and not is_set:
+                self.uncertain.add(topic)
+            if by == "bucket" and is_set and topic not in self.uncertain:
+                note("acknowledges", topic=topic, by=by)
         return is_set
 
     def configure(self):
         kinds = {BUCKET: "bucket", TRANSACTIONAL_BUCKET: "bucket", JOURNAL: "journal", TRANSACTIONAL_JOURNAL: "journal"}
-        for topic, by in kinds.items():
-            while not self.set_acknowledge(topic, by):
-                time.sleep(0.2)
+        while not self.set_acknowledge(kinds):
+            time.sleep(0.2)
         note("configured")
 
     def trim(self, offset):
@@ -246,7 +251,7 @@ def administer(_):
             administrator.configure()
             next_change = 0
         if next_change is not None and time.monotonic() >= next_change:
-            administrator.set_acknowledge(SWITCHING, next(changes))
+            administrator.set_acknowledge({SWITCHING: next(changes)})
             next_change = time.monotonic() + random.uniform(0.5, 3)
         while not trims.empty():
             # The first burst is deleted as a whole. Of later ones, the last record may stay, and with it their data object.

@@ -129,6 +129,7 @@ impl FaultFixture {
                 Blackout::SamePorts => self.restarts.values_mut().for_each(|restart| *restart = Some(Instant::now())),
                 Blackout::OtherPorts => self.replace_brokers(plan)?,
             }
+            self.wait_for_return(&load, plan.recovery_timeout)?;
         }
         let calm = Instant::now();
         // A deletion that takes too much has to precede the last reads.
@@ -139,6 +140,17 @@ impl FaultFixture {
             thread::sleep(Duration::from_millis(50));
         }
         load.finish()
+    }
+
+    /// Keeps the load running until a transaction is committed, so that the clients meet what the blackout has left. If none is
+    /// in time, the load's end reports what is stuck.
+    fn wait_for_return(&mut self, load: &Load, timeout: Duration) -> Result<()> {
+        let (began, before) = (Instant::now(), load.commits()?);
+        while load.commits()? == before && began.elapsed() < timeout {
+            self.restart_exited()?;
+            thread::sleep(Duration::from_millis(500));
+        }
+        Ok(())
     }
 
     /// Starts new brokers on other ports, with the clocks of the old ones.

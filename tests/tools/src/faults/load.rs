@@ -22,6 +22,7 @@ const TOPICS: [(&str, i32); 6] = [
     ("transactional-bucket", 3),
     ("transactional-journal", 3),
 ];
+const COMMITTED: &str = r#""event": "committed""#;
 
 pub(super) fn create_topics(cluster: &Cluster, timeout: Duration) -> Result<()> {
     let operator = Operator::of(&cluster.brokers[0])?;
@@ -96,7 +97,7 @@ impl Load {
 
     /// Waits for the first committed transaction, so that on a busy machine the faults are not over before the load begins.
     pub(super) fn wait_until_running(&self) -> Result<()> {
-        self.wait_for("a transaction is committed", r#""event": "committed""#)
+        self.wait_for("a transaction is committed", COMMITTED)
     }
 
     /// Tells the load, for its history, that no journal member is left.
@@ -109,12 +110,21 @@ impl Load {
     }
 
     fn wait_for(&self, what: &str, text: &str) -> Result<()> {
-        until(self.timeout, what, || std::fs::read_to_string(&self.history).ok()?.contains(text).then_some(()))
+        until(self.timeout, what, || (self.count(text).ok()? > 0).then_some(()))
     }
 
     /// The bursts that were acknowledged so far in the topic `bucket`. They all go to one partition.
     pub(super) fn bursts(&self) -> Result<usize> {
-        Ok(std::fs::read_to_string(&self.history)?.matches(r#""event": "burst", "topic": "bucket""#).count())
+        self.count(r#""event": "burst", "topic": "bucket""#)
+    }
+
+    /// The transactions that were committed so far.
+    pub(super) fn commits(&self) -> Result<usize> {
+        self.count(COMMITTED)
+    }
+
+    fn count(&self, text: &str) -> Result<usize> {
+        Ok(std::fs::read_to_string(&self.history)?.matches(text).count())
     }
 
     /// Lets all clients complete, and returns the path of the history. If a client does not end, the history has no end
