@@ -22,8 +22,8 @@ lines() { # round, count, size
 write() { # round
     for topic in large journaled; do
         lines "$1" 20 10 | lg produce $topic -K :
-        # Objects with several batches of several partitions, then one with a single batch.
-        lines "$1" 500 8000 | lg produce $topic -K :
+        # Objects with batches of several partitions, then one with a single batch.
+        lines "$1" 800 8000 | lg produce $topic -K : --batch-size 700000 --linger 500
         printf '%s:%01100000d\n' "$1" "$1" | lg produce $topic -K : --partition 0
         lines "$1" 20 10 | lg produce $topic -K :
     done
@@ -31,16 +31,16 @@ write() { # round
 
 case $1 in
 make)
-    start "${settings[@]}"
-    lg topic create large -p 4 -c retention.ms=-1 -c max.message.bytes=2000000 -c acknowledge=bucket
+    start "${settings[@]}" 'replay_bytes = 1024' # The rows of the first round go into data files.
+    lg topic create large -p 8 -c retention.ms=-1 -c max.message.bytes=2000000 -c acknowledge=bucket
     lg topic create journaled -c retention.ms=-1 -c max.message.bytes=2000000 -c acknowledge=journal
     write 1
-    stop TERM # The rows so far go into data files.
+    stop TERM
     start "${settings[@]}"
     write 2
     content >"$folder/cluster.txt"
     stop KILL
-    echo "$(find bucket/shards -path '*/records/*' -type f | wc -l) data objects"
+    [ -n "$(find bucket/shards -path '*/records/*' -size +1200k)" ] || { echo "no data object has several batches; try again" >&2; exit 1; }
     pack
     ;;
 verify)
