@@ -98,7 +98,7 @@ class Sender:
         self.producer.produce(topic, padded(value, size), partition=partition, on_delivery=self.delivered)
 
     def send_burst(self, place, values, sizes):
-        self.undelivered_burst = len(sizes)
+        self.undelivered_burst += len(sizes)
         for size, value in zip(sizes, values):
             self.send(place, value, size)
 
@@ -124,8 +124,8 @@ def write(name, targets, burst_targets):
         sender, values = Sender(message_timeout_ms=0), (f"{producer}-{number}" for number in itertools.count())
         try:
             while not stopping.is_set() or sent_bursts < MIN_BURSTS:
-                is_due = stopping.is_set() or time.monotonic() >= next_burst
-                if is_due and not sender.undelivered_burst and sent_bursts < MAX_BURSTS:
+                is_due = not sender.undelivered_burst and time.monotonic() >= next_burst and sent_bursts < MAX_BURSTS
+                if is_due or stopping.is_set() and sent_bursts < MIN_BURSTS:
                     place, sizes = next(bursts)
                     sender.send_burst(place, values, sizes)
                     sent_bursts, next_burst = sent_bursts + 1, time.monotonic() + BURST_INTERVAL
@@ -134,7 +134,8 @@ def write(name, targets, burst_targets):
                 time.sleep(0.02)
             left = sender.producer.flush(RECOVERY_TIMEOUT)
             if left:
-                note("stuck", what=f"{left} records of {producer} are neither delivered nor refused")
+                # After a journal loss, a partition makes the producer retry for a minute before it reports the gap.
+                note("writer_failed", producer=producer, reason=f"{left} records are neither delivered nor refused")
             return
         except (ck.KafkaException, SystemError) as error:
             note("writer_failed", producer=producer, reason=repr(error.__cause__ or error))
@@ -349,7 +350,7 @@ def main():
     stopping.set()
     end = time.monotonic() + RECOVERY_TIMEOUT
     for thread, (job, name, *_) in zip(threads, work):
-        thread.join(max(0.0, end - time.monotonic()) + 1)
+        thread.join(max(0.0, end - time.monotonic()) + 3)
         if thread.is_alive():
             note("stuck", what=f"{name} ({job.__name__}) does not end")
     log_ends = {}

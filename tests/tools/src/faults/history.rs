@@ -77,7 +77,7 @@ pub enum Event {
         producer: String,
         reason: String,
     },
-    /// An idempotent producer had a fatal error. One with another name takes its place.
+    /// An idempotent producer could not deliver its records. After a fatal error, one with another name takes its place.
     WriterFailed {
         producer: String,
         reason: String,

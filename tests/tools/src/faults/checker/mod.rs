@@ -30,7 +30,7 @@ pub enum Kind {
     Skipped,
     /// A record can be read after its deletion was acknowledged.
     NotDeleted,
-    /// An idempotent producer had a fatal error, although none of its records was lost with a journal.
+    /// An idempotent producer could not deliver its records, although it lost none with a journal.
     WriterFailed,
     /// Something did not continue after the end of all faults.
     Stuck,
