@@ -183,9 +183,10 @@ def one_transaction(sender, transaction, targets, is_large):
     for index, place in enumerate(targets):
         sender.send(place, f"{transaction}-{index}", ONE_BATCH[0] if is_large and index == 0 else 0)
     try:
-        # An abort would otherwise discard the records before they reach a broker.
+        # An abort discards queued records, and librdkafka uses their sequence numbers again even if a broker has stored them.
+        # The next record would then count as a duplicate.
         if aborts:
-            producer.flush(1)
+            producer.flush(RECOVERY_TIMEOUT)
         else:
             until_done(producer.commit_transaction)
             return note("committed", transaction=transaction)
