@@ -98,7 +98,7 @@ class Sender:
         self.producer.produce(topic, padded(value, size), partition=partition, on_delivery=self.delivered)
 
     def send_burst(self, place, values, sizes):
-        self.undelivered_burst = len(sizes)
+        self.undelivered_burst += len(sizes)
         for size, value in zip(sizes, values):
             self.send(place, value, size)
 
@@ -124,8 +124,8 @@ def write(name, targets, burst_targets):
         sender, values = Sender(message_timeout_ms=0), (f"{producer}-{number}" for number in itertools.count())
         try:
             while not stopping.is_set() or sent_bursts < MIN_BURSTS:
-                is_due = stopping.is_set() or time.monotonic() >= next_burst
-                if is_due and not sender.undelivered_burst and sent_bursts < MAX_BURSTS:
+                is_due = not sender.undelivered_burst and time.monotonic() >= next_burst and sent_bursts < MAX_BURSTS
+                if is_due or stopping.is_set() and sent_bursts < MIN_BURSTS:
                     place, sizes = next(bursts)
                     sender.send_burst(place, values, sizes)
                     sent_bursts, next_burst = sent_bursts + 1, time.monotonic() + BURST_INTERVAL
@@ -134,7 +134,8 @@ def write(name, targets, burst_targets):
                 time.sleep(0.02)
             left = sender.producer.flush(RECOVERY_TIMEOUT)
             if left:
-                note("stuck", what=f"{left} records of {producer} are neither delivered nor refused")
+                # After a journal loss, a partition makes the producer retry for a minute before it reports the gap.
+                note("writer_failed", producer=producer, reason=f"{left} records are neither delivered nor refused")
             return
         except (ck.KafkaException, SystemError) as error:
             note("writer_failed", producer=producer, reason=repr(error.__cause__ or error))
@@ -182,7 +183,11 @@ def one_transaction(sender, transaction, targets, is_large):
     for index, place in enumerate(targets):
         sender.send(place, f"{transaction}-{index}", ONE_BATCH[0] if is_large and index == 0 else 0)
     try:
-        if not aborts:
+        # An abort discards queued records, and librdkafka uses their sequence numbers again even if a broker has stored them.
+        # The next record would then count as a duplicate.
+        if aborts:
+            producer.flush(RECOVERY_TIMEOUT)
+        else:
             until_done(producer.commit_transaction)
             return note("committed", transaction=transaction)
     except ck.KafkaException as error:
@@ -211,23 +216,25 @@ class Administrator:
         self.uncertain = set()
         self.trimmed = 0
 
-    def set_acknowledge(self, topic, by):
-        if by == "journal":
-            note("acknowledges", topic=topic, by=by)
-        entry = ConfigEntry("acknowledge", by, incremental_operation=AlterConfigOpType.SET)
-        resource = ConfigResource("topic", topic, incremental_configs=[entry])
-        is_set = succeeds(self.client.incremental_alter_configs([resource], request_timeout=TIMEOUT_MS / 1000))
-        if by == "journal" and not is_set:
-            self.uncertain.add(topic)
-        if by == "bucket" and is_set and topic not in self.uncertain:
-            note("acknowledges", topic=topic, by=by)
+    def set_acknowledge(self, kinds):
+        resources = []
+        for topic, by in kinds.items():
+            if by == "journal":
+                note("acknowledges", topic=topic, by=by)
+            entry = ConfigEntry("acknowledge", by, incremental_operation=AlterConfigOpType.SET)
+            resources.append(ConfigResource("topic", topic, incremental_configs=[entry]))
+        is_set = succeeds(self.client.incremental_alter_configs(resources, request_timeout=TIMEOUT_MS / 1000))
+        for topic, by in kinds.items():
+            if by == "journal" and not is_set:
+                self.uncertain.add(topic)
+            if by == "bucket" and is_set and topic not in self.uncertain:
+                note("acknowledges", topic=topic, by=by)
         return is_set
 
     def configure(self):
         kinds = {BUCKET: "bucket", TRANSACTIONAL_BUCKET: "bucket", JOURNAL: "journal", TRANSACTIONAL_JOURNAL: "journal"}
-        for topic, by in kinds.items():
-            while not self.set_acknowledge(topic, by):
-                time.sleep(0.2)
+        while not self.set_acknowledge(kinds):
+            time.sleep(0.2)
         note("configured")
 
     def trim(self, offset):
@@ -246,7 +253,7 @@ def administer(_):
             administrator.configure()
             next_change = 0
         if next_change is not None and time.monotonic() >= next_change:
-            administrator.set_acknowledge(SWITCHING, next(changes))
+            administrator.set_acknowledge({SWITCHING: next(changes)})
             next_change = time.monotonic() + random.uniform(0.5, 3)
         while not trims.empty():
             # The first burst is deleted as a whole. Of later ones, the last record may stay, and with it their data object.
@@ -344,7 +351,7 @@ def main():
     stopping.set()
     end = time.monotonic() + RECOVERY_TIMEOUT
     for thread, (job, name, *_) in zip(threads, work):
-        thread.join(max(0.0, end - time.monotonic()) + 1)
+        thread.join(max(0.0, end - time.monotonic()) + 3)
         if thread.is_alive():
             note("stuck", what=f"{name} ({job.__name__}) does not end")
     log_ends = {}
