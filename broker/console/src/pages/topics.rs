@@ -36,7 +36,7 @@ async fn advice(context: &PageContext, topic: &str) -> Vec<String> {
 fn advice_text(advice: Advice) -> &'static str {
     match advice {
         Advice::SmallBatches => {
-            "Producers are limited by small batches: they wait for the bucket with five small requests at a time. Raise \
+            "Producers are limited by small batches: they wait for the bucket with few small requests at a time. Raise \
              their batch.size, for example to 1000000, or set the topic's config acknowledge to journal."
         }
         Advice::JournalCheaper => {

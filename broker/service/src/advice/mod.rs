@@ -18,8 +18,8 @@ use self::load::{ConnectionLoad, INTERVAL, TopicLoads};
 use super::Services;
 use super::acknowledgement::is_journaled;
 
-/// Idempotent producers have at most five requests in flight. On average, these are nearly always in use.
-const FULL_PIPELINE: Range<f64> = 4.0..5.5;
+/// Average requests in flight of an idempotent producer that always waits: one with librdkafka, five with Java.
+const FULL_PIPELINES: [Range<f64>; 2] = [0.8..1.1, 4.0..5.5];
 /// Batches that are full with about Java's default `batch.size` (bytes). Smaller ones would grow with the load.
 const SMALL_FULL_BATCH: Range<u64> = 8 << 10..64 << 10;
 /// AWS's list prices for a month ($): one write to the bucket per second, and 1 MiB/s to another zone.
@@ -88,7 +88,8 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
 
 fn is_limited(connection: &ConnectionLoad) -> bool {
     let in_flight = connection.waited.div_duration_f64(INTERVAL);
-    FULL_PIPELINE.contains(&in_flight) && SMALL_FULL_BATCH.contains(&(connection.bytes / connection.batches))
+    FULL_PIPELINES.iter().any(|full| full.contains(&in_flight))
+        && SMALL_FULL_BATCH.contains(&(connection.bytes / connection.batches))
 }
 
 /// The monthly cost of the flushes for this many requests in an interval, beyond the one per second of a journal.

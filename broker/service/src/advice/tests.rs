@@ -42,9 +42,10 @@ async fn advice(url: &str, acknowledge: &str, in_flight: usize, bytes: u64) -> V
 }
 
 #[tokio::test(start_paused = true)]
-async fn producer_is_limited_if_it_waits_for_the_bucket_with_five_small_full_batches() {
+async fn producer_is_limited_if_it_waits_for_the_bucket_with_few_small_full_batches() {
     for (acknowledge, in_flight, bytes, is_limited) in [
         ("bucket", 5, 16 << 10, true),
+        ("bucket", 1, 16 << 10, true),
         ("journal", 5, 16 << 10, false),
         ("bucket", 2, 16 << 10, false),
         ("bucket", 50, 16 << 10, false),
@@ -59,7 +60,7 @@ async fn producer_is_limited_if_it_waits_for_the_bucket_with_five_small_full_bat
 #[tokio::test(start_paused = true)]
 async fn journal_is_cheaper_for_small_topics_and_the_bucket_for_large_ones() {
     // Ten requests per second: both cost the same at 1.16 MiB/s.
-    let (small, even, large) = (10 << 10, 120 << 10, 1 << 20);
+    let (small, even, large) = (4 << 10, 120 << 10, 1 << 20);
     for (url, acknowledge, bytes, expected) in [
         ("s3://b", "bucket", small, Some(JournalCheaper)),
         ("s3://b", "journal", small, None),
