@@ -1,28 +1,26 @@
 //! Hosts that exist in memory only, with a cluster of their brokers, faults, and runs that are killed at any step.
 
+mod host;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::pending;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use async_trait::async_trait;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::cluster::{BrokerStatus, ClusterStatus, ShardStatus};
 use crate::definition::{FleetDefinition, HostDefinition};
 use crate::error::FleetError;
-use crate::files::{CommonFiles, HostFile, HostFiles};
-use crate::host::{
-    ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, ProbeResult, ProbeTarget, Readiness, SentBytes,
-};
+use crate::files::{CommonFiles, HostFiles};
+use crate::host::ProbeResult;
 use crate::inspection::{FileState, Inspection, Mark, ServiceState};
 use crate::package::PackageFormat;
 use crate::payload::{Payload, sha256};
 use crate::plan::FleetPlan;
 use crate::planning::{PROGRAM, Scope};
 use crate::run::{Member, Run};
+use host::SimulatedHost;
 
 /// Calls after which a started broker is ready, and after which the shards are balanced again.
 const POLLS_UNTIL_READY: u32 = 2;
@@ -99,11 +97,6 @@ pub(crate) struct State {
 pub(crate) struct World {
     pub state: Arc<Mutex<State>>,
     killed: Arc<Notify>,
-}
-
-struct SimulatedHost {
-    name: String,
-    world: World,
 }
 
 pub(crate) fn payload(version: &str) -> Payload {
@@ -286,274 +279,5 @@ impl State {
             config: machine.files.get(crate::files::CONFIG).map(|file| file.content.clone()),
             ..Inspection::default()
         }
-    }
-}
-
-impl SimulatedHost {
-    /// Does something on the host, unless the run is killed at this point.
-    async fn act<T>(&self, effect: impl FnOnce(&mut State, &str) -> HostResult<T> + Send) -> HostResult<T> {
-        tokio::task::yield_now().await;
-        let is_killed = {
-            let mut state = self.world.state.lock();
-            state.calls += 1;
-            if let Some(Fault::Unreachable(message)) = state.machines[&self.name].fault {
-                return Err(HostError::Unreachable { message: message.to_owned(), may_pass: false });
-            }
-            match state.killed_at.filter(|(call, _)| *call == state.calls) {
-                None => {
-                    let result = effect(&mut state, &self.name);
-                    state.check();
-                    return result;
-                }
-                Some((_, has_effect)) => {
-                    if has_effect {
-                        let _ = effect(&mut state, &self.name);
-                        state.check();
-                    }
-                    true
-                }
-            }
-        };
-        if is_killed {
-            self.world.killed.notify_one();
-        }
-        pending().await
-    }
-}
-
-struct SimulatedLock(World, String);
-
-impl Drop for SimulatedLock {
-    fn drop(&mut self) {
-        self.0.state.lock().locked.remove(&self.1);
-    }
-}
-
-#[async_trait]
-impl Host for SimulatedHost {
-    async fn connect(&self) -> HostResult {
-        self.act(|_, _| Ok(())).await
-    }
-
-    async fn inspect(&self) -> HostResult<Inspection> {
-        self.act(|state, name| Ok(state.inspection(name))).await
-    }
-
-    async fn lock(&self, _: &str) -> HostResult<HostLock> {
-        self.act(|_, _| Ok(())).await?;
-        // A lock ends with its connection, so a killed run leaves none.
-        let is_new = self.world.state.lock().locked.insert(self.name.clone());
-        match is_new {
-            true => Ok(Box::new(SimulatedLock(self.world.clone(), self.name.clone()))),
-            false => Err(HostError::Failed("is in use by another test".to_owned())),
-        }
-    }
-
-    async fn is_ssh_alias(&self) -> bool {
-        self.world.state.lock().machines[&self.name].fault == Some(Fault::SshAlias)
-    }
-
-    async fn resolve(&self, _: &[&str]) -> HostResult<BTreeMap<String, Vec<IpAddr>>> {
-        self.act(|state, _| Ok(state.names.clone())).await
-    }
-
-    async fn listen(&self, _: &str, greeting: &str) -> HostResult<bool> {
-        self.act(|state, name| {
-            let machine = state.machine(name);
-            let is_possible = machine.process.is_none() && machine.fault != Some(Fault::NoTools);
-            machine.greeting = is_possible.then(|| greeting.to_owned());
-            Ok(is_possible)
-        })
-        .await
-    }
-
-    async fn stop_listening(&self) -> HostResult {
-        self.act(|state, name| {
-            state.machine(name).greeting = None;
-            Ok(())
-        })
-        .await
-    }
-
-    async fn probe(&self, targets: &[ProbeTarget]) -> HostResult<BTreeMap<String, ProbeResult>> {
-        self.act(|state, name| {
-            let targets = if state.machines[name].fault == Some(Fault::NoTools) { &[] } else { targets };
-            Ok(targets.iter().map(|target| (target.name.clone(), state.connect(name, &target.host))).collect())
-        })
-        .await
-    }
-
-    async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult {
-        sent(1, 1);
-        self.act(|state, name| {
-            state.machine(name).staged = Some(payload.version.clone());
-            Ok(())
-        })
-        .await
-    }
-
-    async fn check(&self, check: ConfigCheck<'_>) -> HostResult<Vec<String>> {
-        assert!(check.files.iter().any(|file| file.path == crate::files::CONFIG));
-        self.act(|state, name| {
-            let is_refused = state.machine(name).fault == Some(Fault::RefusedConfig);
-            Ok(is_refused.then(|| "`data` is refused".to_owned()).into_iter().collect())
-        })
-        .await
-    }
-
-    async fn install(&self, _: &Payload, service_files: &[HostFile]) -> HostResult {
-        self.write_files(service_files).await?;
-        self.act(|state, name| {
-            let machine = state.machine(name);
-            machine.version = machine.staged.take();
-            assert!(machine.version.is_some(), "nothing was uploaded");
-            Ok(())
-        })
-        .await
-    }
-
-    async fn write_files(&self, files: &[HostFile]) -> HostResult {
-        for file in files {
-            self.act(|state, name| {
-                let written = state.tick();
-                let machine = state.machine(name);
-                match &file.content {
-                    Some(content) => {
-                        let (content, permissions) = (content.expose().to_owned(), file.permissions.to_owned());
-                        machine.files.insert(file.path.to_owned(), StoredFile { content, permissions, written });
-                    }
-                    None => drop(machine.files.remove(file.path)),
-                }
-                Ok(())
-            })
-            .await?;
-        }
-        Ok(())
-    }
-
-    async fn start(&self) -> HostResult {
-        self.act(|state, name| {
-            state.machine(name).is_enabled = true;
-            if state.machines[name].process.is_none() {
-                state.start(name);
-            }
-            Ok(())
-        })
-        .await
-    }
-
-    async fn restart(&self) -> HostResult {
-        self.act(|state, name| {
-            state.machine(name).is_enabled = true;
-            state.restarted.push(name.to_owned());
-            state.start(name);
-            Ok(())
-        })
-        .await
-    }
-
-    async fn stop(&self) -> HostResult {
-        self.act(|state, name| {
-            state.served.remove(name);
-            let machine = state.machine(name);
-            (machine.process, machine.is_enabled) = (None, false);
-            Ok(())
-        })
-        .await
-    }
-
-    async fn readiness(&self, _: Duration) -> HostResult<Readiness> {
-        self.act(|state, name| {
-            if state.machine(name).fault == Some(Fault::CrashingBroker) {
-                return Ok(Readiness::Failed("the broker exited with status 1".to_owned()));
-            }
-            let fault = state.machine(name).fault.clone();
-            let Some(process) = &mut state.machine(name).process else {
-                return Ok(Readiness::Waiting("the broker is stopped".to_owned()));
-            };
-            match process.ready_in {
-                0 if process.is_draining => Ok(Readiness::Waiting("the broker is draining".to_owned())),
-                0 => match fault {
-                    Some(Fault::StaysOut(reason)) => Ok(Readiness::Waiting(reason.to_owned())),
-                    _ => Ok(Readiness::Ready),
-                },
-                1 => {
-                    process.ready_in = 0;
-                    state.served.insert(name.to_owned());
-                    state.unbalanced_for = POLLS_UNTIL_READY;
-                    Ok(Readiness::Waiting("consumer groups are still loading".to_owned()))
-                }
-                _ => {
-                    process.ready_in -= 1;
-                    Ok(Readiness::Waiting("the broker is starting".to_owned()))
-                }
-            }
-        })
-        .await
-    }
-
-    async fn cluster_status(&self) -> HostResult<ClusterStatus> {
-        self.act(|state, name| match state.is_serving(name) {
-            true => Ok(state.status()),
-            false => Err(HostError::Failed("the broker does not answer".to_owned())),
-        })
-        .await
-    }
-
-    async fn drain(&self, broker: i32, _: Duration) -> HostResult {
-        self.act(|state, _| {
-            let name = state.machines.keys().nth(broker.unsigned_abs() as usize).cloned().expect("a broker");
-            let unbalanced_for = state.unbalanced_for;
-            let process = state.machine(&name).process.as_mut().expect("a process");
-            let is_new = !std::mem::replace(&mut process.is_draining, true);
-            if is_new && unbalanced_for > 0 {
-                state.violations.push(format!("{name} is drained while other shards move"));
-            }
-            Ok(())
-        })
-        .await
-    }
-
-    async fn resume(&self, broker: i32) -> HostResult {
-        self.act(|state, _| {
-            let name = state.machines.keys().nth(broker.unsigned_abs() as usize).cloned().expect("a broker");
-            state.machine(&name).process.as_mut().expect("a process").is_draining = false;
-            Ok(())
-        })
-        .await
-    }
-
-    async fn balanced(&self, brokers: usize, _: Duration) -> HostResult<Option<String>> {
-        self.act(|state, _| {
-            let taking = state.status().brokers.iter().filter(|broker| !broker.draining).count();
-            if taking < brokers {
-                return Ok(Some(format!("{taking} brokers take shards, and {brokers} are waited for.")));
-            }
-            state.unbalanced_for = state.unbalanced_for.saturating_sub(1);
-            Ok((state.unbalanced_for > 0).then(|| "shards are still to be moved.".to_owned()))
-        })
-        .await
-    }
-
-    async fn set_mark(&self, mark: Mark, is_set: bool) -> HostResult {
-        self.act(|state, name| {
-            let marks = &mut state.machine(name).marks;
-            let _ = if is_set { marks.insert(mark) } else { marks.remove(&mark) };
-            Ok(())
-        })
-        .await
-    }
-
-    async fn log(&self, _: u32, _: Option<&str>) -> HostResult<Vec<LogLine>> {
-        self.act(|_, name| Ok(vec![LogLine { time: 1, text: format!("last words of {name}"), cursor: String::new() }]))
-            .await
-    }
-
-    async fn report(&self) -> HostResult<Vec<(String, Vec<u8>)>> {
-        self.act(|_, _| Ok(vec![("version.txt".to_owned(), b"lockgate".to_vec())])).await
-    }
-
-    fn host_key(&self) -> Option<String> {
-        None
     }
 }
