@@ -9,13 +9,8 @@ import scenarios as s
 
 
 def settings(bootstrap=s.BOOTSTRAP, **extra):
-    base = {
+    base = s.LIBRDKAFKA | {
         "bootstrap.servers": bootstrap,
-        "security.protocol": "SASL_SSL",
-        "ssl.ca.location": s.CA,
-        "sasl.mechanism": s.MECHANISM,
-        "sasl.username": s.USER,
-        "sasl.password": s.PASSWORD,
         "log_level": 2,
     }
     return base | {key.replace("_", "."): value for key, value in extra.items()}

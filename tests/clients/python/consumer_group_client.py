@@ -11,13 +11,7 @@ PARTITIONS = 4
 
 
 def settings(**extra):
-    base = {
-        "bootstrap.servers": s.BOOTSTRAP,
-        "security.protocol": "SASL_SSL",
-        "ssl.ca.location": s.CA,
-        "sasl.mechanism": s.MECHANISM,
-        "sasl.username": s.USER,
-        "sasl.password": s.PASSWORD,
+    base = s.LIBRDKAFKA | {
         "log_level": 2,
         "topic.metadata.refresh.interval.ms": 1000,
     }

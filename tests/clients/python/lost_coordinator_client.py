@@ -15,15 +15,7 @@ import scenarios as s
 
 LOOPS = 12 * int(os.environ.get("LG_LONGER", "1"))
 DEADLINE = 90.0
-SETTINGS = {
-    "bootstrap.servers": s.BOOTSTRAP,
-    "security.protocol": "SASL_SSL",
-    "ssl.ca.location": s.CA,
-    "sasl.mechanism": s.MECHANISM,
-    "sasl.username": s.USER,
-    "sasl.password": s.PASSWORD,
-    "log_level": 2,
-}
+SETTINGS = s.LIBRDKAFKA | {"log_level": 2}
 
 
 class Loop(threading.Thread):

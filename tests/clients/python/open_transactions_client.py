@@ -16,15 +16,7 @@ LONG_MS = 600_000
 
 
 def settings(**extra):
-    base = {
-        "bootstrap.servers": s.BOOTSTRAP,
-        "security.protocol": "SASL_SSL",
-        "ssl.ca.location": s.CA,
-        "sasl.mechanism": s.MECHANISM,
-        "sasl.username": s.USER,
-        "sasl.password": s.PASSWORD,
-    }
-    return base | extra
+    return s.LIBRDKAFKA | extra
 
 
 def leave_open():

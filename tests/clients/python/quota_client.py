@@ -17,13 +17,7 @@ errors = []
 
 
 def settings(**extra):
-    base = {
-        "bootstrap.servers": s.BOOTSTRAP,
-        "security.protocol": "SASL_SSL",
-        "ssl.ca.location": s.CA,
-        "sasl.mechanism": s.MECHANISM,
-        "sasl.username": s.USER,
-        "sasl.password": s.PASSWORD,
+    base = s.LIBRDKAFKA | {
         "log_level": 2,
         "error_cb": lambda error: errors.append(str(error)),
     }

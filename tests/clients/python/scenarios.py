@@ -19,6 +19,14 @@ USER = os.environ["LG_USER"]
 PASSWORD = os.environ["LG_PASSWORD"]
 MECHANISM = os.environ.get("LG_MECHANISM", "SCRAM-SHA-256")
 PREFIX = os.environ["LG_PREFIX"]
+LIBRDKAFKA = {
+    "bootstrap.servers": BOOTSTRAP,
+    "security.protocol": "SASL_SSL",
+    "ssl.ca.location": CA,
+    "sasl.mechanism": MECHANISM,
+    "sasl.username": USER,
+    "sasl.password": PASSWORD,
+}
 
 CODEC_RECORDS = 200
 IDEMPOTENT_RECORDS = 300

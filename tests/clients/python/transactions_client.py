@@ -20,13 +20,7 @@ SPREAD_SECONDS = 25 * LONGER
 
 
 def settings(**extra):
-    base = {
-        "bootstrap.servers": s.BOOTSTRAP,
-        "security.protocol": "SASL_SSL",
-        "ssl.ca.location": s.CA,
-        "sasl.mechanism": s.MECHANISM,
-        "sasl.username": s.USER,
-        "sasl.password": s.PASSWORD,
+    base = s.LIBRDKAFKA | {
         "log_level": 2,
         "reconnect.backoff.ms": 20,
         "reconnect.backoff.max.ms": 200,
