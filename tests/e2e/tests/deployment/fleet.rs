@@ -307,6 +307,7 @@ fn playbooks_and_fleet_configure_hosts_identically() -> Result<()> {
     Ok(())
 }
 
+/// The broker's machine has tcsh as login shell, and both machines allow one session for each connection.
 #[test]
 #[ignore = "a minute: make lab"]
 fn fleet_reaches_single_broker_behind_jump_host() -> Result<()> {
@@ -319,13 +320,21 @@ fn fleet_reaches_single_broker_behind_jump_host() -> Result<()> {
     inner.run("rm /usr/bin/python3*")?;
     refuses_brokers_that_cannot_be_used(folder.path(), &text, inner)?;
     let fleet = FleetFile::with_text(folder.path(), &text)?;
+    let bastion = lab.machine("bastion");
+    // The machines run the same release as this one, so its program works there.
+    inner.send(Path::new("/usr/bin/tcsh"), "/usr/bin/tcsh")?;
+    for machine in [bastion, inner] {
+        machine.run("echo 'MaxSessions 1' >/etc/ssh/sshd_config.d/10-sessions.conf && systemctl reload ssh")?;
+        until(Duration::from_secs(10), "sshd listens again", || machine.run("sshd -T | grep -x 'maxsessions 1'").ok())?;
+    }
+    inner.run("chsh --shell /usr/bin/tcsh root")?;
+    ensure!(inner.run("echo $version")?.starts_with("tcsh "), "the login shell is not tcsh");
     let rule = format!("ip saddr {HOST} tcp dport 22 ct state new drop");
     inner.run(&format!("nft add table ip lab && nft add chain ip lab input '{{ type filter hook input priority 0; }}' && nft add rule ip lab input {rule}"))?;
     ensure!(inner.run("true").is_err(), "the machine can be reached directly");
     let (_, refusal) = fleet.refused(&["plan"])?;
     ensure!(refusal.contains("inner: "), "{refusal}");
-    let plan =
-        fleet.with_variable("LOCKGATE_SSH", format!("root@{}", lab.machine("bastion").address)).done(&["plan"])?;
+    let plan = fleet.with_variable("LOCKGATE_SSH", format!("root@{}", bastion.address)).done(&["plan"])?;
     ensure!(plan.contains("inner: install"), "{plan}");
 
     let fleet = FleetFile::with_text(folder.path(), &text.replace("[ssh]\n", &format!("[ssh]\n{jump}\n")))?;
@@ -333,7 +342,7 @@ fn fleet_reaches_single_broker_behind_jump_host() -> Result<()> {
     let status = fleet.done(&["status"])?;
     ensure!(status.contains("running") && status.trim_end().ends_with("yes"), "{status}");
     let port = format!("timeout 5 bash -c '</dev/tcp/{}/9093'", inner.address);
-    until(Duration::from_secs(10), "the broker accepts clients", || lab.machine("bastion").run(&port).ok())?;
+    until(Duration::from_secs(10), "the broker accepts clients", || bastion.run(&port).ok())?;
     stdout_of(&mut fleet.command(&["logs"]))?;
     fleet.done(&["status", "--check"]).map(drop)
 }
