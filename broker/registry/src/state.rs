@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use lockgate_schema::framing::SchemaId;
-use lockgate_schema::{ReferencedText, Schema, SchemaReference};
+use lockgate_schema::{Cost, ReferencedText, Schema, SchemaReference};
 
 use crate::record::{Mode, RegistryRecord, SubjectConfig, SubjectVersion};
 use crate::shared_map::SharedMap;
@@ -224,6 +224,13 @@ impl RegistryState {
             pending.extend(schema.references.iter().zip(referenced_keys(entry.subject, &schema.references)));
         }
         Ok(found)
+    }
+
+    /// What it takes to load a version. Nothing if it cannot be loaded.
+    pub(crate) fn cost(&self, entry: Entry<'_>, work: &Work) -> Cost {
+        let (schema, budget) = (&entry.value.schema, work.budget.without_limits());
+        let Ok(referenced) = self.referenced(entry.subject, &schema.references) else { return Cost::default() };
+        work::parse(schema.kind, &schema.text(), &referenced, &budget).map(|_| budget.cost()).unwrap_or_default()
     }
 
     pub(crate) fn parse(&self, entry: Entry<'_>, work: &Work) -> Result<Schema, ApiError> {

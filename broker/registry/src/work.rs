@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use lockgate_schema::{Budget, Schema, SchemaError, SchemaType};
+use lockgate_schema::{Budget, Cost, Schema, SchemaError, SchemaType};
 
 use crate::limits::{SMALL_WORK_BYTES, SMALL_WORK_STEPS};
 use crate::state::Referenced;
@@ -12,6 +12,8 @@ use crate::state::Referenced;
 #[derive(Debug)]
 pub struct Work {
     pub(crate) budget: Budget,
+    /// The limits of the budget for a subject without versions.
+    unit: Cost,
     is_small: bool,
     is_exceeded: AtomicBool,
 }
@@ -26,7 +28,7 @@ impl Work {
     }
 
     pub(crate) fn new(budget: Budget, is_small: bool) -> Self {
-        Self { budget, is_small, is_exceeded: AtomicBool::new(false) }
+        Self { unit: budget.limits(), budget, is_small, is_exceeded: AtomicBool::new(false) }
     }
 
     /// Ends the work, from any thread. Its result means nothing then.
@@ -51,6 +53,35 @@ impl Work {
                 self.is_exceeded.store(true, Ordering::Relaxed);
             }
         })
+    }
+
+    /// Parses a subject's new version. As large work, it gets the least multiple of the budget that covers `latest`, the cost of
+    /// loading the latest version. A version within that multiple gives the next one no higher multiple, so budgets cannot be raised
+    /// step by step. `stored_text` selects the text that would be stored.
+    pub(crate) fn parse_next_version(
+        &self,
+        latest: impl FnOnce() -> Cost,
+        parse: impl Fn(Option<&str>, &Budget) -> Result<Schema, SchemaError>,
+        stored_text: fn(&Schema) -> &str,
+    ) -> Result<Schema, SchemaError> {
+        let (latest, unit) = (if self.is_small { Cost::default() } else { latest() }, self.unit);
+        let needed = |cost: usize, unit: usize| if unit == 0 { 1 } else { cost.div_ceil(unit).max(1) };
+        let multiple = needed(latest.steps, unit.steps).max(needed(latest.memory_bytes, unit.memory_bytes));
+        let limits = |more: Cost| Cost {
+            steps: unit.steps.saturating_mul(multiple).saturating_add(more.steps),
+            memory_bytes: unit.memory_bytes.saturating_mul(multiple).saturating_add(more.memory_bytes),
+        };
+        self.budget.set_limits(limits(Cost::default()));
+        let parsed = self.run(|budget| parse(None, budget))?;
+        if multiple > 1 {
+            // The stored text decides the next multiple, and may cost more than the one that was sent.
+            let again = self.budget.without_limits();
+            again.set_limits(limits(Cost::default()));
+            parse(Some(stored_text(&parsed)), &again)?;
+        }
+        // A schema that takes nearly all of the multiple still has to be compared.
+        self.budget.set_limits(limits(latest));
+        Ok(parsed)
     }
 
     /// Runs work on a stored schema, which has to load: as large work it has no limits.

@@ -13,24 +13,36 @@ pub struct Budget {
     steps: Account,
     memory: Account,
     cancelled: Arc<AtomicBool>,
+    is_for_stored: bool,
+}
+
+/// An amount of work and memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Cost {
+    pub steps: usize,
+    pub memory_bytes: usize,
 }
 
 #[derive(Debug)]
 struct Account {
     used: AtomicUsize,
-    limit: usize,
+    peak: AtomicUsize,
+    limit: AtomicUsize,
 }
 
 impl Account {
     fn new(limit: usize) -> Self {
-        Self { used: AtomicUsize::new(0), limit }
+        Self { used: AtomicUsize::new(0), peak: AtomicUsize::new(0), limit: AtomicUsize::new(limit) }
     }
 
     /// Whether the sum is within the limit.
     fn add(&self, amount: usize) -> bool {
         let (Ok(before) | Err(before)) =
             self.used.fetch_update(Relaxed, Relaxed, |used| Some(used.saturating_add(amount)));
-        before.saturating_add(amount) <= self.limit
+        let used = before.saturating_add(amount);
+        // Only one thread at a time works on a budget.
+        self.peak.store(used.max(self.peak.load(Relaxed)), Relaxed);
+        used <= self.limit.load(Relaxed)
     }
 }
 
@@ -42,16 +54,35 @@ impl Budget {
 
     /// Without limits: a schema that a registry has stored always loads.
     pub fn for_stored() -> Self {
-        Self::with_limits(usize::MAX, usize::MAX)
+        Self { is_for_stored: true, ..Self::with_limits(usize::MAX, usize::MAX) }
     }
 
     pub fn with_limits(steps: usize, memory_bytes: usize) -> Self {
-        Self { steps: Account::new(steps), memory: Account::new(memory_bytes), cancelled: Arc::default() }
+        Self {
+            steps: Account::new(steps),
+            memory: Account::new(memory_bytes),
+            cancelled: Arc::default(),
+            is_for_stored: false,
+        }
     }
 
     /// Like [`Self::for_stored`], and cancelled together with this budget.
     pub fn without_limits(&self) -> Self {
         Self { cancelled: self.cancelled.clone(), ..Self::for_stored() }
+    }
+
+    pub fn limits(&self) -> Cost {
+        Cost { steps: self.steps.limit.load(Relaxed), memory_bytes: self.memory.limit.load(Relaxed) }
+    }
+
+    pub fn set_limits(&self, limits: Cost) {
+        self.steps.limit.store(limits.steps, Relaxed);
+        self.memory.limit.store(limits.memory_bytes, Relaxed);
+    }
+
+    /// The least limits with which the work so far would have been done.
+    pub fn cost(&self) -> Cost {
+        Cost { steps: self.steps.peak.load(Relaxed), memory_bytes: self.memory.peak.load(Relaxed) }
     }
 
     /// Ends the work on this budget, from any thread.
@@ -66,7 +97,7 @@ impl Budget {
         }
         match self.steps.add(steps) {
             true => Ok(()),
-            false => Err(SchemaError::TooMuchWork { steps: self.steps.limit }),
+            false => Err(SchemaError::TooMuchWork { steps: self.limits().steps }),
         }
     }
 
@@ -74,7 +105,7 @@ impl Budget {
     pub fn reserve(&self, bytes: usize) -> Result<(), SchemaError> {
         match self.memory.add(bytes) {
             true => self.spend(0),
-            false => Err(SchemaError::TooMuchMemory { bytes: self.memory.limit }),
+            false => Err(SchemaError::TooMuchMemory { bytes: self.limits().memory_bytes }),
         }
     }
 
@@ -97,7 +128,7 @@ impl Budget {
         result
     }
 
-    pub(crate) fn has_limits(&self) -> bool {
-        self.steps.limit < usize::MAX
+    pub(crate) fn is_for_stored(&self) -> bool {
+        self.is_for_stored
     }
 }

@@ -24,7 +24,7 @@ use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-pub use budget::Budget;
+pub use budget::{Budget, Cost};
 pub use level::CompatibilityLevel;
 use limits::{MAX_INCOMPATIBILITIES, STACK_BYTES};
 pub use limits::{MAX_REFERENCES, MAX_REQUEST_MEMORY_BYTES, MAX_REQUEST_STEPS, MAX_SCHEMA_BYTES};
@@ -163,7 +163,7 @@ impl Schema {
         if text.trim().is_empty() {
             return Err(SchemaError::new("the schema is empty"));
         }
-        if text.len() > MAX_SCHEMA_BYTES && budget.has_limits() {
+        if text.len() > MAX_SCHEMA_BYTES && !budget.is_for_stored() {
             return Err(SchemaError::new(format!("the schema has more than {MAX_SCHEMA_BYTES} bytes")));
         }
         with_large_stack(|| {

@@ -2,7 +2,7 @@
 
 use lockgate_client::Error;
 use lockgate_client::registry::{Registry, RegistryError, SchemaDefinition};
-use lockgate_schema::{Budget, CompatibilityLevel, Schema};
+use lockgate_schema::{Budget, CompatibilityLevel, Schema, SchemaError};
 use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, ResourcePlan};
 
 use super::invalid_attribute;
@@ -36,7 +36,9 @@ pub(super) fn syntax_error(plan: &ResourcePlan<SchemaModel>, definition: &Schema
     if !definition.references.is_empty() {
         return None;
     }
-    let error = Schema::parse(definition.schema_type, &definition.schema, &[], &Budget::for_request()).err()?;
+    // The budget depends on the subject's latest version, so only the registry can refuse a schema for its cost.
+    let parsed = Schema::parse(definition.schema_type, &definition.schema, &[], &Budget::for_request());
+    let error = parsed.err().filter(|error| matches!(error, SchemaError::Invalid(_)))?;
     unless_destroyed(plan, invalid_attribute("schema", format!("As {}: {error}.", definition.schema_type.name())))
 }
 

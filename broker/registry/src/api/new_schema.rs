@@ -117,13 +117,18 @@ impl Handler<'_> {
                 "it may refer to {MAX_REFERENCES} schemas with {MAX_REFERENCED_BYTES} bytes"
             )));
         }
-        let parsed = self.work.run(|budget| work::parse(sent.kind, &sent.text(), &referenced, budget))?;
-        let (mut text, mut references) = (parsed.text(), sent.references.to_vec());
+        let (mut stored_text, mut references): (fn(&Schema) -> &str, _) = (Schema::text, sent.references.to_vec());
         if self.normalizes(subject) {
-            text = parsed.normalized();
+            stored_text = Schema::normalized;
             references.sort();
         }
-        let stored = StoredSchema::new(sent.kind, text, references, sent.annotations.clone());
+        let latest = self.state.versions(subject, false).next_back();
+        let parsed = self.work.parse_next_version(
+            || latest.map(|latest| self.state.cost(latest, self.work)).unwrap_or_default(),
+            |text, budget| work::parse(sent.kind, text.unwrap_or(&sent.text()), &referenced, budget),
+            stored_text,
+        )?;
+        let stored = StoredSchema::new(sent.kind, stored_text(&parsed), references, sent.annotations.clone());
         stored.normalized_hash.get_or_init(|| Some(hash(parsed.normalized())));
         Ok((NewSchema { stored: Arc::new(stored), ..*new }, parsed))
     }

@@ -1,6 +1,7 @@
+mod budgets;
+
 use std::collections::HashMap;
 
-use lockgate_schema::Budget;
 use rand::prelude::*;
 use serde_json::{Value, json};
 
@@ -334,46 +335,6 @@ fn producers_find_versions_that_were_stored_without_their_options() {
         ["POST /subjects/a/versions", serialized, {"version": 2}],
         ["POST /subjects/a", serialized, {"version": 2}]
     ]));
-}
-
-#[test]
-fn stored_versions_are_found_and_loaded_beyond_the_budget() {
-    let no_budget = || Work::new(Budget::with_limits(0, 0), false);
-    let mut registry = Registry::default();
-    registry.expect(json!([["POST /subjects/a/versions", avro("int"), {"id": 1}]]));
-    let error =
-        |line, body: Value| registry.answer(line, &body, &no_budget(), None).err().map(|error| error.error_code);
-    assert_eq!(error("POST /subjects/a/versions", avro("long")), Some(42201));
-    assert_eq!(error("POST /subjects/a/versions", avro("int")), None);
-    assert_eq!(error("POST /subjects/a", json!({"schema": " \"int\"\n"})), None);
-    assert_eq!(error("GET /schemas/ids/1?format=resolved", Value::Null), None);
-}
-
-#[test]
-fn work_that_ends_early_leaves_no_wrong_result() {
-    let mut registry = Registry::default();
-    registry.store("a", 1, 1, &json!({"schema": r#"{"type": "int"}"#}));
-    let mut limits = (0..).map(|power| 1 << power);
-    let answer = limits.find_map(|limit| {
-        let work = Work::new(Budget::with_limits(limit, usize::MAX), true);
-        Some(registry.answer("POST /subjects/a", &avro("int"), &work, None)).filter(|_| !work.is_exceeded())
-    });
-    assert!(answer.is_some_and(|answer| answer.is_ok()));
-}
-
-#[test]
-fn checks_are_repeated_only_after_changes_that_concern_them() {
-    let (line, mut registry) = ("POST /subjects/a/versions", Registry::default());
-    registry.expect(json!([[line, avro("int"), {"id": 1}]]));
-    let checked = registry.answer(line, &avro("long"), &Work::large(), None).expect("compatible").checked;
-    registry.expect(json!([["POST /subjects/b/versions", avro("string"), {"id": 2}]]));
-    let no_budget = Work::new(Budget::with_limits(0, 0), true);
-    let again = registry.answer(line, &avro("long"), &no_budget, checked.as_deref()).expect("no work");
-    assert_eq!(serde_json::from_str::<Value>(&again.body).expect("JSON")["id"], 3);
-
-    registry.expect(json!([[line, avro("double"), {"id": 3}]]));
-    let refused = registry.answer(line, &avro("long"), &Work::large(), checked.as_deref());
-    assert_eq!(refused.err().map(|error| error.error_code), Some(409));
 }
 
 #[test]
