@@ -2,7 +2,7 @@
 //!
 //! A schema is a list of constraints that all hold: its own keywords, those of `$ref` and `allOf`, and the choices of `anyOf` and
 //! `oneOf`. Each constraint of the reader has to follow from one of the writer. What cannot be shown this way, or by the
-//! search in [`exhaustive`], is incompatible.
+//! search in [`exhaustive`], is incompatible, unless it passes [`by_keyword`] and no [`counterexample`] is found.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -12,11 +12,11 @@ use indexmap::IndexSet;
 use super::JsonSchema;
 use super::dialect::Dialect;
 use super::documents::address;
-use super::exhaustive;
 use super::node::{Node, REFERENCE_KEYWORDS};
 use super::patterns::Patterns;
 use super::scalars::{self, Types};
 use super::unevaluated::{self, Evaluators};
+use super::{by_keyword, counterexample, exhaustive};
 use crate::limits::MAX_COMPARISON_DEPTH;
 use crate::{Budget, Incompatibility, MAX_INCOMPATIBILITIES, SchemaError, shortened};
 
@@ -24,9 +24,9 @@ use crate::{Budget, Incompatibility, MAX_INCOMPATIBILITIES, SchemaError, shorten
 const MAX_REMEMBERED_FAILURES: usize = 10_000;
 /// Work (steps) for looking at a subschema, and for comparing the keywords of two.
 pub(super) const NODE_STEPS: usize = 15;
-const KEYWORDS_STEPS: usize = 40;
+pub(super) const KEYWORDS_STEPS: usize = 40;
 /// Memory (bytes) for an entry of the lists and tables of a comparison.
-const ENTRY_BYTES: usize = 256;
+pub(super) const ENTRY_BYTES: usize = 256;
 
 pub(super) type Problems = Vec<Incompatibility>;
 /// An error ends the whole comparison.
@@ -37,7 +37,7 @@ pub(crate) fn compare(reader: &JsonSchema, writer: &JsonSchema, budget: &Budget)
         let [reader, writer] = [reader, writer].map(|schema| schema.documents.root(undeclared));
         match budget.temporarily(|| Comparison::new(budget).schemas(reader, writer, "#")) {
             Err(SchemaError::Invalid(reason)) => Ok(vec![Incompatibility::new("#", reason)]),
-            Ok(problems) if !problems.is_empty() && exhaustive::is_compatible(reader, writer, budget)? => {
+            Ok(problems) if !problems.is_empty() && passes_despite(&problems, reader, writer, budget)? => {
                 Ok(Problems::new())
             }
             checked => checked,
@@ -57,8 +57,22 @@ pub(crate) fn compare(reader: &JsonSchema, writer: &JsonSchema, budget: &Budget)
     Ok(compare(Dialect::Draft7)?.into_iter().map(with_hint).collect())
 }
 
+fn passes_despite(
+    problems: &Problems,
+    reader: Node<'_>,
+    writer: Node<'_>,
+    budget: &Budget,
+) -> Result<bool, SchemaError> {
+    let lacks_counterexample = || match budget.temporarily(|| counterexample::find(reader, writer, problems, budget)) {
+        Err(SchemaError::Invalid(_)) => Ok(false),
+        found => found.map(|document| document.is_none()),
+    };
+    Ok(exhaustive::is_compatible(reader, writer, budget)?
+        || by_keyword::is_compatible(reader, writer, budget)? && lacks_counterexample()?)
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum ConstraintKind {
+pub(super) enum ConstraintKind {
     /// The schema's own keywords, for values of these types.
     Keywords(Types),
     /// The branches below this keyword. As in Confluent's registry, branches of `oneOf` are assumed not to overlap.

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::compatibility::{Checked, Comparison, Constraint, Problems, all_of, problem};
 use super::members::{Member, Name, item_keywords};
-use super::node::Node;
+use super::node::{DEPENDENCIES, Node};
 use super::scalars::weight;
 use super::unevaluated::prefix_length;
 use crate::{SchemaError, shortened};
@@ -35,7 +35,7 @@ impl<'a> Comparison<'a> {
         problems.extend(self.unevaluated_properties(reader, writer, path)?);
         problems.extend(self.children(reader, writer.node, "propertyNames", path)?);
         problems.extend(self.required(reader, writer.node, path)?);
-        for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
+        for keyword in DEPENDENCIES {
             problems.extend(all_of(reader.entries(keyword).map(|(name, needed)| {
                 self.budget.spend(4 + name.len() / 16)?;
                 self.dependency(needed, writer, name, &shortened(format!("{path}/{keyword}/{name}")))

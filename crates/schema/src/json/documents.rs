@@ -152,11 +152,11 @@ pub(super) fn parse(text: &str, budget: &Budget) -> Result<Value, SchemaError> {
 }
 
 /// Visits a schema and all its subschemas with their JSON pointers.
-pub(super) fn visit(
-    node: Node<'_>,
+pub(super) fn visit<'a>(
+    node: Node<'a>,
     pointer: &str,
     budget: &Budget,
-    each: &mut impl FnMut(Node<'_>, &str) -> Result<(), SchemaError>,
+    each: &mut impl FnMut(Node<'a>, &str) -> Result<(), SchemaError>,
 ) -> Result<(), SchemaError> {
     budget.spend(4 + pointer.len() / 32)?;
     if pointer.len() > MAX_POINTER_BYTES {

@@ -1,7 +1,9 @@
 //! JSON Schema, from draft 4 to 2020-12. Without `$schema` it is draft 7, as in Confluent's registry.
 
+mod by_keyword;
 mod compatibility;
 mod containers;
+mod counterexample;
 mod dialect;
 mod documents;
 mod exhaustive;

@@ -9,6 +9,7 @@ use super::scalars;
 use crate::{Budget, SchemaError};
 
 pub(super) const REFERENCE_KEYWORDS: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRef"];
+pub(super) const DEPENDENCIES: [&str; 3] = ["dependencies", "dependentRequired", "dependentSchemas"];
 
 static ANYTHING: Value = Value::Bool(true);
 static MISSING: Value = Value::Null;
@@ -22,6 +23,8 @@ pub(super) struct Node<'a> {
     dialect: Dialect,
     /// The dialect of documents that declare none.
     inherited: Dialect,
+    /// Whether all keywords count, also those that its draft lacks.
+    ignores_drafts: bool,
     documents: &'a Documents,
 }
 
@@ -29,7 +32,11 @@ impl<'a> Node<'a> {
     pub(super) fn of_document(documents: &'a Documents, document: usize, inherited: Dialect) -> Self {
         let value = &documents.values[document];
         let dialect = Dialect::declared_by(value).unwrap_or(inherited);
-        Self { value, resource: value, document, dialect, inherited, documents }
+        Self { value, resource: value, document, dialect, inherited, ignores_drafts: false, documents }
+    }
+
+    pub(super) fn ignoring_drafts(self) -> Self {
+        Self { ignores_drafts: true, ..self }
     }
 
     pub(super) fn with(self, value: &'a Value) -> Self {
@@ -46,7 +53,7 @@ impl<'a> Node<'a> {
     }
 
     pub(super) fn get(self, keyword: &str) -> Option<&'a Value> {
-        self.value.get(keyword).filter(|_| self.dialect.applies(keyword, self.value))
+        self.value.get(keyword).filter(|_| self.ignores_drafts || self.dialect.applies(keyword, self.value))
     }
 
     /// Null if it is missing.
@@ -142,7 +149,7 @@ impl<'a> Node<'a> {
     }
 
     fn root_of(self, document: usize) -> Self {
-        Self::of_document(self.documents, document, self.inherited)
+        Self { ignores_drafts: self.ignores_drafts, ..Self::of_document(self.documents, document, self.inherited) }
     }
 
     fn at(self, (document, pointer): &Place, budget: &Budget) -> Result<Option<Self>, SchemaError> {

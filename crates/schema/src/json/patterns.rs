@@ -3,7 +3,7 @@
 //! A pattern becomes automata, so nothing backtracks. Of what regular expressions cannot do, lookaheads at the start are
 //! understood, as in `^(?!x-)`, and for a given name all lookarounds outside of groups and alternatives. Otherwise the answer is "maybe".
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 
 use regex_automata::Anchored;
 use regex_automata::hybrid::LazyStateID;
@@ -14,9 +14,9 @@ use regex_automata::util::start;
 use crate::{Budget, SchemaError};
 
 /// Memory of one automaton (bytes): for its definition, and for the states that it reaches.
-const NFA_BYTES: usize = 1 << 18;
+pub(super) const NFA_BYTES: usize = 1 << 18;
 const CACHE_BYTES: usize = 1 << 18;
-const COMPILATION_STEPS: usize = 5_000;
+pub(super) const COMPILATION_STEPS: usize = 5_000;
 /// A longer pattern (bytes) does not fit an automaton.
 const MAX_PATTERN_BYTES: usize = 1 << 14;
 /// Combinations of states that are searched for a name that two patterns match.
@@ -123,6 +123,37 @@ impl<'a> Patterns<'a> {
             ends.extend(state.is_match().then_some(end));
         }
         Some(ends)
+    }
+
+    /// One of the shortest texts of at least this length (bytes) that match. `variant` selects among them.
+    pub(super) fn example(
+        &mut self,
+        pattern: &'a str,
+        length: usize,
+        variant: usize,
+    ) -> Result<Option<String>, SchemaError> {
+        let Some(parts) = self.compile(pattern)? else { return Ok(None) };
+        let mut bytes = self.distinct_bytes(&parts)?;
+        let (first, Some(start)) = (variant * 7 % bytes.len(), self.start(&parts)) else { return Ok(None) };
+        bytes.rotate_left(first);
+        bytes.sort_by_key(|byte| !byte.is_ascii());
+        let (mut seen, mut pending) = (HashSet::new(), VecDeque::from([(start, Vec::new())]));
+        while let Some((states, text)) = pending.pop_front().filter(|_| seen.len() <= MAX_SEARCHED_STATES) {
+            self.budget.spend(self.steps(&parts) * bytes.len() + text.len() / 8)?;
+            if text.len() >= length
+                && self.accepts(&parts, &states) == Some(true)
+                && let Ok(text) = str::from_utf8(&text)
+            {
+                return Ok(Some(text.to_owned()));
+            }
+            for byte in &bytes {
+                let Some(next) = self.next(&parts, &states, *byte) else { return Ok(None) };
+                if seen.insert((next.clone(), length.min(text.len() + 1))) {
+                    pending.push_back((next, [&text[..], &[*byte]].concat()));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// False only if no name matches both.

@@ -180,25 +180,34 @@ pub(super) fn compare(reader: Node<'_>, writer: Node<'_>, types: Types, path: &s
 
 /// Whether a value satisfies the keywords without subschemas, apart from `type`. `None` if that is not certain.
 pub(super) fn accepts(schema: Node<'_>, value: &Value) -> Option<bool> {
-    let (is_within, unchecked) = match value {
-        Value::Null | Value::Bool(_) => (true, None),
-        Value::String(text) => {
+    let is_small_integer = value.as_i64().is_some_and(|integer| i32::try_from(integer).is_ok());
+    let is_exact = is_small_integer || matches!(value, Value::Null | Value::Bool(_) | Value::String(_));
+    let has_pattern = value.is_string() && schema.get("pattern").is_some();
+    is_exact.then(|| is_within_limits(schema, value)).filter(|accepts| !accepts || !has_pattern)
+}
+
+/// Whether a value satisfies the lists of values, and the limits of numbers and of lengths.
+pub(super) fn is_within_limits(schema: Node<'_>, value: &Value) -> bool {
+    let is_within = match (value, value.as_f64()) {
+        (Value::String(text), _) => {
             let limit = |keyword, otherwise| schema.keyword(keyword).as_f64().unwrap_or(otherwise);
-            let lengths = limit("minLength", 0.0)..=limit("maxLength", f64::MAX);
-            (lengths.contains(&(text.chars().count() as f64)), schema.get("pattern"))
+            (limit("minLength", 0.0)..=limit("maxLength", f64::MAX)).contains(&(text.chars().count() as f64))
         }
-        _ => {
-            let number = f64::from(i32::try_from(value.as_i64()?).ok()?);
+        (_, Some(number)) => {
             let is_within = |(keywords, sign)| bound(schema, keywords, sign) <= ((number * f64::from(sign), 0), false);
             let divides = number == 0.0 || is_multiple(&number.abs().into(), schema.keyword("multipleOf"));
-            (divides && BOUNDS.into_iter().all(is_within), None)
+            divides && BOUNDS.into_iter().all(is_within)
         }
+        _ => true,
     };
-    // 1 and 1.0 are the same value.
-    let is_same = |other: &Value| other == value || value.is_number() && other.as_f64() == value.as_f64();
-    let is_listed = schema.get("const").is_none_or(is_same)
-        && schema.keyword("enum").as_array().is_none_or(|listed| listed.iter().any(is_same));
-    Some(is_within && is_listed).filter(|accepts| !accepts || unchecked.is_none())
+    is_within
+        && schema.get("const").is_none_or(|only| is_same(only, value))
+        && schema.keyword("enum").as_array().is_none_or(|listed| listed.iter().any(|one| is_same(one, value)))
+}
+
+/// 1 and 1.0 are the same value.
+pub(super) fn is_same(left: &Value, right: &Value) -> bool {
+    left == right || left.is_number() && left.as_f64() == right.as_f64()
 }
 
 /// A limit of numbers and whether it is exclusive. With `sign`, a greater result is stricter. The limit is a float and, for integers

@@ -11,12 +11,11 @@ use crate::SchemaError;
 use crate::json::compatibility::{NODE_STEPS, too_deep};
 use crate::json::documents::address;
 use crate::json::members::item_keywords;
-use crate::json::node::{Node, REFERENCE_KEYWORDS};
+use crate::json::node::{DEPENDENCIES, Node, REFERENCE_KEYWORDS};
 use crate::json::patterns::Match;
 use crate::json::scalars::{self, Types};
 use crate::json::unevaluated::prefix_length;
 
-const DEPENDENCIES: [&str; 3] = ["dependencies", "dependentRequired", "dependentSchemas"];
 /// Nested schemas for the same value.
 const MAX_NESTING: usize = 64;
 

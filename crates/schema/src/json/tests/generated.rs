@@ -3,6 +3,7 @@
 use rand::prelude::*;
 use serde_json::{Value, json};
 
+use super::counterexamples::searched_document;
 use super::search::counterexample;
 use super::{DRAFT_7, DRAFT_2019, DRAFT_2020, in_draft, parse, problems};
 
@@ -105,11 +106,14 @@ impl Generator {
     }
 
     fn leaf(&mut self, place: &mut u64) -> Value {
-        match self.pick(place, 8) {
+        match self.pick(place, 11) {
             0 => json!({}),
             1 => json!({"enum": [1, "a"]}),
             2 => json!({"minimum": 1}),
             3 => json!({"type": ["integer", "string"]}),
+            8 => json!({"$ref": "#"}),
+            9 => json!({"const": {"a": 1}}),
+            10 => json!({"enum": [{}, [], [1]]}),
             kind => json!({"type": TYPES[kind - 4]}),
         }
     }
@@ -148,10 +152,26 @@ fn pair(seed: u64) -> ([Value; 2], bool) {
     ([first, Generator { changed, decisions: 0, ..generator }.root()], for_arrays)
 }
 
+fn pairs() -> u64 {
+    std::env::var("LOCKGATE_SCHEMA_PAIRS").map_or(300, |number| number.parse().expect("a number"))
+}
+
+fn validator(text: &Value) -> jsonschema::Validator {
+    let options = jsonschema::options();
+    let options = if text.get("$schema").is_some() { options } else { options.with_draft(jsonschema::Draft::Draft7) };
+    options.build(text).expect("a valid schema")
+}
+
+/// One that only the schema with the index `writer` accepts.
+fn refused_document(texts: &[Value; 2], writer: usize, documents: &[Value]) -> Option<Value> {
+    let (writes, reads) = (validator(&texts[writer]), validator(&texts[1 - writer]));
+    let refused = documents.iter().find(|one| writes.is_valid(one) && !reads.is_valid(one)).cloned();
+    refused.or_else(|| counterexample(texts, &writes, &reads, &documents[0], SEARCHED_DOCUMENTS))
+}
+
 #[test]
 fn validator_accepts_the_writers_documents_if_the_reader_is_compatible() {
-    let pairs = std::env::var("LOCKGATE_SCHEMA_PAIRS").map_or(300, |number| number.parse().expect("a number"));
-    let (documents, mut verdicts) = ([documents(false), documents(true)], [0, 0]);
+    let (pairs, documents, mut verdicts) = (pairs(), [documents(false), documents(true)], [0, 0]);
     for (texts, for_arrays) in (0..pairs).map(pair).filter(|([first, second], _)| first != second) {
         let schemas = texts.each_ref().map(|text| parse(text, &[]));
         for (reader, writer) in [(0, 1), (1, 0)] {
@@ -159,23 +179,25 @@ fn validator_accepts_the_writers_documents_if_the_reader_is_compatible() {
             let is_compatible = problems(&schemas[reader], &schemas[writer]).is_empty();
             verdicts[usize::from(is_compatible)] += 1;
             if is_compatible {
-                let validators = texts.each_ref().map(|text| {
-                    let options = jsonschema::options();
-                    let options = if text.get("$schema").is_some() {
-                        options
-                    } else {
-                        options.with_draft(jsonschema::Draft::Draft7)
-                    };
-                    options.build(text).expect("a valid schema")
-                });
-                let (documents, writes, reads) =
-                    (&documents[usize::from(for_arrays)], &validators[writer], &validators[reader]);
-                let refused = documents.iter().find(|one| writes.is_valid(one) && !reads.is_valid(one)).cloned();
-                let refused =
-                    refused.or_else(|| counterexample(&texts, writes, reads, &documents[0], SEARCHED_DOCUMENTS));
+                let refused = refused_document(&texts, writer, &documents[usize::from(for_arrays)]);
                 assert_eq!(refused, None, "reader {}, writer {}", texts[reader], texts[writer]);
             }
         }
     }
     assert!(verdicts.iter().all(|count| *count > pairs / 4), "incompatible and compatible: {verdicts:?}");
+}
+
+#[test]
+fn validator_confirms_the_counterexamples_of_the_search() {
+    let (pairs, documents, mut confirmed) = (pairs() / 3, [documents(false), documents(true)], 0);
+    for (texts, for_arrays) in (0..pairs).map(pair) {
+        let Some(known) = refused_document(&texts, 0, &documents[usize::from(for_arrays)]) else { continue };
+        let [writer, reader] = &texts;
+        let found = searched_document(writer, reader);
+        let found = found.unwrap_or_else(|| panic!("{known} is not found: writer {writer}, reader {reader}"));
+        let verdicts = [writer, reader].map(|text| validator(text).is_valid(&found));
+        assert_eq!(verdicts, [true, false], "{found}: writer {writer}, reader {reader}");
+        confirmed += 1;
+    }
+    assert!(confirmed > pairs / 8, "only {confirmed} pairs have a counterexample");
 }

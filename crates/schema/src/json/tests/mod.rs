@@ -1,3 +1,4 @@
+mod counterexamples;
 mod exhaustive;
 mod generated;
 mod search;

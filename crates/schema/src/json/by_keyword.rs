@@ -1,0 +1,238 @@
+//! The rules of release 0.1.0: each keyword of the reader is compared with the same keyword of the writer.
+//!
+//! They overlook how keywords act on each other. A pair that they accept is refused only with a
+//! [`counterexample`](super::counterexample), so they must not become stricter.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use indexmap::IndexSet;
+use regex::{Regex, RegexBuilder};
+use serde_json::Value;
+
+use super::compatibility::{ConstraintKind, ENTRY_BYTES, KEYWORDS_STEPS, NODE_STEPS, too_deep};
+use super::documents::address;
+use super::members::item_keywords;
+use super::node::{DEPENDENCIES, Node};
+use super::patterns::{COMPILATION_STEPS, NFA_BYTES};
+use super::scalars::{self, Types, weight};
+use crate::limits::MAX_COMPARISON_DEPTH;
+use crate::{Budget, SchemaError};
+
+type Verdict = Result<bool, SchemaError>;
+type Constraint<'a> = (Node<'a>, ConstraintKind);
+type Pair = [(usize, ConstraintKind); 2];
+
+pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget) -> Verdict {
+    let (assumed, failed, patterns) = (IndexSet::new(), HashSet::new(), HashMap::new());
+    let mut comparison = KeywordComparison { assumed, failed, patterns, budget, depth: 0 };
+    match budget.temporarily(|| comparison.schemas(reader.ignoring_drafts(), writer.ignoring_drafts())) {
+        Err(SchemaError::Invalid(_)) => Ok(false),
+        verdict => verdict,
+    }
+}
+
+struct KeywordComparison<'a> {
+    /// Pairs that are compatible, or are being compared.
+    assumed: IndexSet<Pair>,
+    failed: HashSet<Pair>,
+    patterns: HashMap<&'a str, Option<Regex>>,
+    budget: &'a Budget,
+    depth: usize,
+}
+
+pub(super) fn all<T>(items: impl IntoIterator<Item = T>, check: impl FnMut(T) -> Verdict) -> Verdict {
+    items.into_iter().map(check).find(|verdict| *verdict != Ok(true)).unwrap_or(Ok(true))
+}
+
+pub(super) fn any<T>(items: impl IntoIterator<Item = T>, check: impl FnMut(T) -> Verdict) -> Verdict {
+    items.into_iter().map(check).find(|verdict| *verdict != Ok(false)).unwrap_or(Ok(false))
+}
+
+impl<'a> KeywordComparison<'a> {
+    fn schemas(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
+        self.with_constraints(writer, |this, written| this.schema_from(reader, written))
+    }
+
+    fn schema_from(&mut self, reader: Node<'a>, written: &[Constraint<'a>]) -> Verdict {
+        self.with_constraints(reader, |this, needed| {
+            all(needed, |needed| any(written, |written| this.pair(*needed, *written)))
+        })
+    }
+
+    fn with_constraints(
+        &mut self,
+        schema: Node<'a>,
+        check: impl FnOnce(&mut Self, &[Constraint<'a>]) -> Verdict,
+    ) -> Verdict {
+        let (mut found, mut pending, mut seen) = (Vec::new(), vec![schema], HashSet::new());
+        while let Some(node) = pending.pop() {
+            self.budget.spend(NODE_STEPS + (node.items_of("enum").len() + node.items_of("type").len()) / 8)?;
+            if !seen.insert(address(node.value)) {
+                continue;
+            }
+            self.budget.reserve(ENTRY_BYTES)?;
+            if scalars::has_assertions(node) || self.open_references(node)?.iter().any(|url| !url.is_null()) {
+                found.push((node, ConstraintKind::Keywords(Types::of_schema(node))));
+            }
+            let choices = ["anyOf", "oneOf"].into_iter().filter(|keyword| node.keyword(keyword).is_array());
+            found.extend(choices.map(|keyword| (node, ConstraintKind::Choice(keyword))));
+            pending.extend(node.list("allOf").chain(node.targets("$ref", self.budget)?));
+        }
+        if found.is_empty() {
+            found.push((schema.anything(), ConstraintKind::Keywords(Types::ALL)));
+        }
+        let verdict = check(self, &found);
+        self.budget.release(seen.len() * ENTRY_BYTES);
+        verdict
+    }
+
+    /// The references that are compared by their text. Null for those that the schema lacks.
+    fn open_references(&self, schema: Node<'a>) -> Result<[&'a Value; 3], SchemaError> {
+        let unknown = if schema.targets("$ref", self.budget)?.is_empty() { schema } else { schema.anything() };
+        Ok([unknown.keyword("$ref"), schema.keyword("$dynamicRef"), schema.keyword("$recursiveRef")])
+    }
+
+    fn pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>) -> Verdict {
+        self.budget.spend(5)?;
+        if self.depth > MAX_COMPARISON_DEPTH {
+            return Err(too_deep());
+        }
+        let (pair, before) = ([reader, writer].map(|(node, kind)| (address(node.value), kind)), self.assumed.len());
+        if self.failed.contains(&pair) {
+            return Ok(false);
+        }
+        if *reader.0.value == true || !self.assumed.insert(pair) {
+            return Ok(true);
+        }
+        self.budget.reserve(ENTRY_BYTES)?;
+        self.depth += 1;
+        let is_compatible = self.new_pair(reader, writer)?;
+        self.depth -= 1;
+        if !is_compatible {
+            // Later pairs may have relied on this one.
+            self.budget.release((self.assumed.len() - before - 1) * ENTRY_BYTES);
+            self.assumed.truncate(before);
+            self.failed.insert(pair);
+        }
+        Ok(is_compatible)
+    }
+
+    fn new_pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>) -> Verdict {
+        match (reader.1, writer.1) {
+            (_, ConstraintKind::Choice(keyword)) => all(writer.0.list(keyword).enumerate(), |(index, branch)| {
+                self.with_constraints(branch, |this, written| match reader.1 {
+                    ConstraintKind::Choice(keyword) if this.any_branch(reader.0, keyword, index, written)? => Ok(true),
+                    _ => any(written, |written| this.pair(reader, *written)),
+                })
+            }),
+            (ConstraintKind::Choice(keyword), ConstraintKind::Keywords(types)) => all(types.each(), |only| {
+                self.any_branch(reader.0, keyword, 0, &[(writer.0, ConstraintKind::Keywords(only))])
+            }),
+            (ConstraintKind::Keywords(_), ConstraintKind::Keywords(Types::NONE)) => Ok(true),
+            (ConstraintKind::Keywords(accepted), ConstraintKind::Keywords(types)) => {
+                Ok(types.without(accepted) == Types::NONE && self.keywords(reader.0, writer.0, types)?)
+            }
+        }
+    }
+
+    /// Tries the reader's branches, from the one at `first` on.
+    fn any_branch(&mut self, reader: Node<'a>, keyword: &str, first: usize, written: &[Constraint<'a>]) -> Verdict {
+        let branches = reader.items_of(keyword);
+        any(0..branches.len(), |index| {
+            self.schema_from(reader.with(&branches[(first + index) % branches.len()]), written)
+        })
+    }
+
+    fn keywords(&mut self, reader: Node<'a>, writer: Node<'a>, types: Types) -> Verdict {
+        let steps = scalars::steps(reader) + scalars::steps(writer) + weight(reader.keyword("if"));
+        self.budget.spend(KEYWORDS_STEPS + steps)?;
+        let written = ["$ref", "$dynamicRef", "$recursiveRef"].map(|keyword| writer.keyword(keyword));
+        let mut references = self.open_references(reader)?.into_iter().zip(written);
+        Ok(references.all(|(needed, written)| needed.is_null() || needed == written)
+            && scalars::compare(reader, writer, types, "").is_empty()
+            && (!types.has(Types::OBJECT) || self.objects(reader, writer)?)
+            && (!types.has(Types::ARRAY) || self.arrays(reader, writer)?)
+            && all(reader.child("not"), |excluded| {
+                any(writer.child("not"), |written| self.schemas(written, excluded))
+            })?
+            && all(reader.get("if"), |condition| {
+                Ok(condition == writer.keyword("if")
+                    && all(["then", "else"], |keyword| self.children(reader, writer, keyword))?)
+            })?)
+    }
+
+    fn children(&mut self, reader: Node<'a>, writer: Node<'a>, keyword: &str) -> Verdict {
+        all(reader.child(keyword), |needed| self.schemas(needed, writer.child(keyword).unwrap_or(writer.anything())))
+    }
+
+    fn objects(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
+        let keys = |keyword| reader.entries(keyword).chain(writer.entries(keyword)).map(|(key, _)| key);
+        let of_pattern = |object: Node<'a>, pattern: &str| {
+            object.keyword("patternProperties").get(pattern).map_or(other_properties(object), |own| object.with(own))
+        };
+        let has_default = |name: &str| reader.keyword("properties")[name].get("default").is_some();
+        let missing = self.missing(reader.keyword("required"), writer.keyword("required"))?;
+        Ok(missing.into_iter().all(has_default)
+            && all(keys("properties"), |name| {
+                let (needed, written) = (self.of_property(reader, name)?, self.of_property(writer, name)?);
+                all(needed, |needed| any(&written, |written| self.schemas(needed, *written)))
+            })?
+            && all(keys("patternProperties"), |key| self.schemas(of_pattern(reader, key), of_pattern(writer, key)))?
+            && self.schemas(other_properties(reader), other_properties(writer))?
+            && self.children(reader, writer, "propertyNames")?
+            && all(DEPENDENCIES.into_iter().flat_map(|keyword| reader.entries(keyword)), |(name, needed)| {
+                self.dependency(needed, writer, name)
+            })?)
+    }
+
+    /// All schemas that the property has to satisfy. A pattern that the library refuses matches nothing.
+    fn of_property(&mut self, object: Node<'a>, name: &str) -> Result<Vec<Node<'a>>, SchemaError> {
+        let mut found = Vec::from_iter(object.keyword("properties").get(name).map(|own| object.with(own)));
+        self.budget.spend(4 + name.len() / 16)?;
+        for (pattern, schema) in object.entries("patternProperties") {
+            self.budget.spend((2 + pattern.len() / 8) * (1 + name.len()))?;
+            if !self.patterns.contains_key(pattern) {
+                self.budget.spend(COMPILATION_STEPS + 50 * pattern.len())?;
+                self.budget.reserve(4 * NFA_BYTES + 256 * pattern.len())?;
+                let compiled = RegexBuilder::new(pattern).size_limit(NFA_BYTES).dfa_size_limit(NFA_BYTES).build();
+                self.patterns.insert(pattern, compiled.ok());
+            }
+            found.extend(self.patterns[pattern].as_ref().filter(|regex| regex.is_match(name)).map(|_| schema));
+        }
+        Ok(if found.is_empty() { vec![other_properties(object)] } else { found })
+    }
+
+    fn dependency(&mut self, needed: Node<'a>, writer: Node<'a>, name: &str) -> Verdict {
+        let is_list = needed.value.is_array();
+        let mut written = DEPENDENCIES.into_iter().filter_map(|keyword| writer.keyword(keyword).get(name));
+        let written =
+            written.find(|value| value.is_array() == is_list).map_or(writer.anything(), |own| writer.with(own));
+        if is_list { Ok(self.missing(needed.value, written.value)?.is_empty()) } else { self.schemas(needed, written) }
+    }
+
+    /// The names of one list that another lacks.
+    fn missing(&self, needed: &'a Value, written: &Value) -> Result<Vec<&'a str>, SchemaError> {
+        self.budget.spend(weight(needed) + weight(written))?;
+        let written: BTreeSet<_> = written.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+        let needed = needed.as_array().into_iter().flatten().filter_map(Value::as_str);
+        Ok(needed.filter(|name| !written.contains(name)).collect())
+    }
+
+    fn arrays(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
+        let prefix = |array: Node<'a>| array.items_of(item_keywords(array).0);
+        let item = |array: Node<'a>, index: usize| {
+            let own = prefix(array).get(index).map(|value| array.with(value));
+            own.or(array.child(item_keywords(array).1)).or(array.child("unevaluatedItems")).unwrap_or(array.anything())
+        };
+        let limit = |array: Node<'_>, keyword, otherwise| array.keyword(keyword).as_f64().unwrap_or(otherwise);
+        let last = prefix(reader).len().max(prefix(writer).len());
+        Ok(limit(reader, "minContains", 1.0) <= limit(writer, "minContains", 1.0)
+            && limit(reader, "maxContains", f64::MAX) >= limit(writer, "maxContains", f64::MAX)
+            && all(0..=last, |index| self.schemas(item(reader, index), item(writer, index)))?
+            && self.children(reader, writer, "contains")?)
+    }
+}
+
+fn other_properties(object: Node<'_>) -> Node<'_> {
+    object.child("additionalProperties").or(object.child("unevaluatedProperties")).unwrap_or(object.anything())
+}

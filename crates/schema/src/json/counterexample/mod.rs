@@ -1,0 +1,170 @@
+//! Searches for a document that a writer's schema accepts and a reader's refuses.
+//!
+//! Each attempt changes a document in turns until the writer accepts it and until the reader refuses it, mostly at the place that a
+//! failed comparison has named. Choices are pseudo-random from a fixed seed, so all brokers give the same answer.
+
+mod changes;
+mod validator;
+mod values;
+
+use std::collections::HashMap;
+
+use indexmap::IndexSet;
+use serde_json::Value;
+
+use super::documents::{APPLICATORS, visit};
+use super::node::{DEPENDENCIES, Node, REFERENCE_KEYWORDS};
+use super::patterns::Patterns;
+use super::scalars::{self, weight};
+use crate::limits::{MAX_COUNTEREXAMPLE_ATTEMPTS, MAX_COUNTEREXAMPLE_STEPS};
+use crate::{Budget, Incompatibility, SchemaError};
+use validator::Validator;
+
+/// Changes of the whole document in one attempt.
+const TURNS: usize = 16;
+/// Subschemas that the shortest attempts work on. Every second one gets twice as many, every fourth one four times, and so on.
+const SHORTEST_ATTEMPT: usize = 100;
+/// Words that names prefer because they are from the subschemas that were changed last.
+const RECENT_WORDS: usize = 4;
+/// Subschemas of each side whose names are known from the start.
+const FIRST_SUBSCHEMAS: usize = 100;
+/// Memory (bytes) for each unit of a value's [`weight`].
+const VALUE_BYTES: usize = 700;
+
+/// One level of the way to a value in a document.
+enum Step {
+    Property(String),
+    Matching(String),
+    OtherProperty,
+    Item(Option<usize>),
+}
+
+struct Search<'a> {
+    validator: Validator<'a>,
+    random: u64,
+    /// Subschemas that this attempt may still work on. Recursive schemas can ask for endless documents.
+    remaining: usize,
+    /// Memory of this attempt's values.
+    held_bytes: usize,
+    /// The schema that a value was last chosen to fail. Repairs keep it failing if they can.
+    violated: Option<Node<'a>>,
+    /// Names that the schemas have, and texts for their patterns.
+    words: IndexSet<String>,
+    /// Indexes in `words`.
+    recent_words: [usize; RECENT_WORDS],
+    /// By pattern, least length and variant.
+    examples: HashMap<(&'a str, usize, usize), Option<String>>,
+}
+
+/// `problems` are those of the comparison, and not empty. In the result, a pattern that cannot be evaluated may be assumed to match.
+pub(super) fn find<'a>(
+    reader: Node<'a>,
+    writer: Node<'a>,
+    problems: &[Incompatibility],
+    budget: &'a Budget,
+) -> Result<Option<Value>, SchemaError> {
+    let validator = Validator { patterns: Patterns::new(budget), budget, assumes_match: true, scope: Vec::new() };
+    let (words, examples) = (["", "a", "0"].map(str::to_owned).into(), HashMap::new());
+    let mut search = Search {
+        validator,
+        random: 0,
+        remaining: 0,
+        held_bytes: 0,
+        violated: None,
+        words,
+        recent_words: [0; RECENT_WORDS],
+        examples,
+    };
+    for root in [reader, writer] {
+        let mut counts = std::iter::repeat_n(3, FIRST_SUBSCHEMAS);
+        visit(root, "", budget, &mut |schema, _| search.remember_names(schema, counts.next().unwrap_or_default()))?;
+    }
+    let routes: Vec<_> = problems.iter().map(|problem| route(&problem.path)).collect();
+    let end = budget.cost().steps.saturating_add(MAX_COUNTEREXAMPLE_STEPS);
+    for attempt in (1..=MAX_COUNTEREXAMPLE_ATTEMPTS).take_while(|_| budget.cost().steps < end) {
+        (search.remaining, search.violated) = (SHORTEST_ATTEMPT << attempt.trailing_zeros(), None);
+        search.validator.assumes_match = search.below(4) > 0;
+        let route = &routes[search.below(routes.len())];
+        let length = if search.below(4) > 0 { route.len() } else { search.below(route.len() + 1) };
+        let found = search.attempt(reader, writer, &route[..length]);
+        budget.release(std::mem::take(&mut search.held_bytes));
+        if let Some(document) = found? {
+            return Ok(Some(document));
+        }
+    }
+    Ok(None)
+}
+
+impl<'a> Search<'a> {
+    fn attempt(&mut self, reader: Node<'a>, writer: Node<'a>, route: &[Step]) -> Result<Option<Value>, SchemaError> {
+        let mut document = self.any_value();
+        if self.below(3) == 0 {
+            // The repair of this gives members that only the writer mentions.
+            self.satisfy(writer, &mut document)?;
+            self.violate(writer, &mut document, route)?;
+        }
+        let is_disturbed = self.below(2) == 0;
+        for _ in 0..TURNS {
+            let is_written = self.validator.accepts(writer, &document)?;
+            if is_written && !self.validator.accepts(reader, &document)? {
+                return Ok(Some(document));
+            }
+            match is_written {
+                _ if is_disturbed && self.below(3) > 0 => self.disturb(&mut document)?,
+                true => self.violate(reader, &mut document, route)?,
+                false => self.satisfy(writer, &mut document)?,
+            }
+        }
+        Ok(None)
+    }
+
+    /// The next number of SplitMix64, below a limit that is not 0.
+    fn below(&mut self, limit: usize) -> usize {
+        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        ((mixed ^ (mixed >> 31)) % limit as u64) as usize
+    }
+
+    fn choose<T>(&mut self, items: impl IntoIterator<Item = T>) -> Result<Option<T>, SchemaError> {
+        let mut items: Vec<_> = items.into_iter().collect();
+        self.validator.budget.spend(1 + items.len())?;
+        Ok((!items.is_empty()).then(|| items.swap_remove(self.below(items.len()))))
+    }
+
+    fn shuffle<T>(&mut self, items: &mut [T]) {
+        (1..items.len()).for_each(|index| items.swap(index, self.below(index + 1)));
+    }
+
+    /// Counts values that this attempt creates.
+    fn hold(&mut self, weight: usize) -> Result<(), SchemaError> {
+        self.validator.budget.spend(2 * weight)?;
+        self.held_bytes += weight * VALUE_BYTES;
+        self.validator.budget.reserve(weight * VALUE_BYTES)
+    }
+
+    fn copy(&mut self, value: &Value) -> Result<Value, SchemaError> {
+        self.hold(weight(value)).map(|()| value.clone())
+    }
+}
+
+/// The way through a document to the value that the path of a problem is about. It only guides the search, so it may be wrong.
+fn route(path: &str) -> Vec<Step> {
+    let is_keyword = |segment: &&str| {
+        scalars::assertions().chain(APPLICATORS).chain(REFERENCE_KEYWORDS).any(|keyword| keyword == *segment)
+    };
+    let (mut segments, mut steps) = (path.split('/').peekable(), Vec::new());
+    while let Some(keyword) = segments.next() {
+        let has_name = ["properties", "patternProperties"].contains(&keyword) || DEPENDENCIES.contains(&keyword);
+        let mut argument = Vec::from_iter(segments.next_if(|_| has_name));
+        argument.extend(std::iter::from_fn(|| segments.next_if(|segment| !is_keyword(segment))));
+        steps.extend(match keyword {
+            "properties" => Some(Step::Property(argument.join("/"))),
+            "patternProperties" => Some(Step::Matching(argument.join("/"))),
+            "additionalProperties" | "unevaluatedProperties" => Some(Step::OtherProperty),
+            "items" | "unevaluatedItems" => Some(Step::Item(argument.concat().parse().ok())),
+            _ => None,
+        });
+    }
+    steps
+}

@@ -1,0 +1,239 @@
+//! Validates values within a budget. The library's validator cannot be interrupted, and some schemas take it exponential time.
+
+use serde_json::Value;
+
+use crate::json::by_keyword::{all, any};
+use crate::json::compatibility::{ENTRY_BYTES, KEYWORDS_STEPS, too_deep};
+use crate::json::documents::address;
+use crate::json::members::item_keywords;
+use crate::json::node::{DEPENDENCIES, Node, REFERENCE_KEYWORDS};
+use crate::json::patterns::{Match, Patterns};
+use crate::json::scalars::{self, Types, weight};
+use crate::limits::MAX_COMPARISON_DEPTH;
+use crate::{Budget, SchemaError};
+
+/// The place of a member in an object or an array.
+pub(super) enum Key {
+    Name(String),
+    Index(usize),
+}
+
+impl Key {
+    pub(super) fn unevaluated_keyword(&self) -> &'static str {
+        match self {
+            Self::Name(_) => "unevaluatedProperties",
+            Self::Index(_) => "unevaluatedItems",
+        }
+    }
+}
+
+pub(super) fn members(value: &Value) -> impl Iterator<Item = (Key, &Value)> {
+    let properties = value.as_object().into_iter().flatten().map(|(name, own)| (Key::Name(name.clone()), own));
+    properties.chain(value.as_array().into_iter().flatten().enumerate().map(|(index, own)| (Key::Index(index), own)))
+}
+
+pub(super) fn size(value: &Value) -> usize {
+    value.as_array().map(Vec::len).or(value.as_object().map(serde_json::Map::len)).unwrap_or_default()
+}
+
+/// The least and the greatest number that these keywords allow.
+pub(super) fn limits(schema: Node<'_>, [min, max]: [&str; 2], least: usize) -> (usize, usize) {
+    let limit = |keyword, otherwise| schema.keyword(keyword).as_f64().map_or(otherwise, |limit| limit as usize);
+    (limit(min, least), limit(max, usize::MAX))
+}
+
+pub(super) fn size_limits(schema: Node<'_>, value: &Value) -> (usize, usize) {
+    match value {
+        Value::Array(_) => limits(schema, ["minItems", "maxItems"], 0),
+        Value::Object(_) => limits(schema, ["minProperties", "maxProperties"], 0),
+        _ => (0, 0),
+    }
+}
+
+pub(super) struct Validator<'a> {
+    pub(super) patterns: Patterns<'a>,
+    pub(super) budget: &'a Budget,
+    /// Whether a pattern that cannot be evaluated matches.
+    pub(super) assumes_match: bool,
+    /// The schemas that are being applied, from the outermost one on, with the address of their value.
+    pub(super) scope: Vec<(Node<'a>, usize)>,
+}
+
+impl<'a> Validator<'a> {
+    pub(super) fn accepts(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
+        self.accepts_and_marks(schema, value, &mut [])
+    }
+
+    /// Adds a schema to the scope, and reserves memory for lists of its subschemas. Returns how much.
+    pub(super) fn enter(&mut self, schema: Node<'a>, value_address: usize) -> Result<usize, SchemaError> {
+        let lists = ["allOf", "anyOf", "oneOf", "required"].into_iter().chain(DEPENDENCIES);
+        let bytes = 2 * ENTRY_BYTES * lists.map(|keyword| size(schema.keyword(keyword))).sum::<usize>();
+        self.scope.push((schema, value_address));
+        self.budget.reserve(bytes).map(|()| bytes)
+    }
+
+    pub(super) fn leave(&mut self, held_bytes: usize) {
+        self.scope.pop();
+        self.budget.release(held_bytes);
+    }
+
+    /// If the value is valid, marks the members that the schema evaluates.
+    fn accepts_and_marks(&mut self, schema: Node<'a>, value: &Value, marks: &mut [bool]) -> Result<bool, SchemaError> {
+        self.budget.spend(1 + self.scope.len() / 8 + size(value))?;
+        if let Some(accepts) = schema.value.as_bool() {
+            return Ok(accepts);
+        }
+        if self.scope.len() > MAX_COMPARISON_DEPTH {
+            return Err(too_deep());
+        }
+        // The specification leaves a loop of references undefined. Like the library, this ends it with success.
+        if self.scope.iter().any(|(open, at)| address(open.value) == address(schema.value) && *at == address(value)) {
+            return Ok(true);
+        }
+        let held = self.enter(schema, address(value))?;
+        let mut evaluated = vec![false; size(value)];
+        let is_valid = self.accepts_itself(schema, value)?
+            && self.accepts_in_place(schema, value, &mut evaluated)?
+            && self.accepts_members(schema, value, &mut evaluated)?;
+        self.leave(held);
+        marks.iter_mut().zip(evaluated).for_each(|(mark, is_evaluated)| *mark |= is_valid && is_evaluated);
+        Ok(is_valid)
+    }
+
+    /// The keywords without subschemas.
+    fn accepts_itself(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
+        let (least, most) = size_limits(schema, value);
+        let items = value.as_array().filter(|_| *schema.keyword("uniqueItems") == true).map_or(&[][..], Vec::as_slice);
+        self.budget.spend(if items.is_empty() { 0 } else { items.len() * weight(value) })?;
+        let is_repeated = |index: usize| items[..index].iter().any(|other| scalars::is_same(other, &items[index]));
+        Ok(self.accepts_kind(schema, value)?
+            && (least..=most).contains(&size(value))
+            && !(0..items.len()).any(is_repeated)
+            && self.missing_names(schema, value)?.is_empty())
+    }
+
+    /// The keywords that no change of a single member can satisfy.
+    pub(super) fn accepts_kind(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
+        self.budget.spend(KEYWORDS_STEPS + scalars::steps(schema) + value.as_str().map_or(0, str::len) / 32)?;
+        Ok(Types::of_schema(schema).has(Types::of_value(value))
+            && scalars::is_within_limits(schema, value)
+            && all(schema.keyword("pattern").as_str().zip(value.as_str()), |(pattern, text)| {
+                self.matches(pattern, text)
+            })?)
+    }
+
+    pub(super) fn missing_names(&self, schema: Node<'a>, value: &Value) -> Result<Vec<&'a str>, SchemaError> {
+        let Some(object) = value.as_object() else { return Ok(Vec::new()) };
+        let mut lists = vec![schema.keyword("required")];
+        lists
+            .extend(self.dependencies(schema, value)?.iter().map(|needed| needed.value).filter(|list| list.is_array()));
+        self.budget.spend(lists.iter().copied().map(weight).sum())?;
+        let names = lists.into_iter().filter_map(Value::as_array).flatten().filter_map(Value::as_str);
+        Ok(names.filter(|name| !object.contains_key(*name)).collect())
+    }
+
+    /// The schemas and lists of names that the value's properties bring in.
+    fn dependencies(&self, schema: Node<'a>, value: &Value) -> Result<Vec<Node<'a>>, SchemaError> {
+        let declared = DEPENDENCIES.into_iter().flat_map(|keyword| schema.entries(keyword));
+        self.budget.spend(DEPENDENCIES.into_iter().map(|keyword| 2 * size(schema.keyword(keyword))).sum())?;
+        Ok(declared.filter(|(name, _)| value.get(name).is_some()).map(|(_, needed)| needed).collect())
+    }
+
+    fn matches(&mut self, pattern: &'a str, text: &str) -> Result<bool, SchemaError> {
+        Ok(match self.patterns.matches(pattern, text)? {
+            Match::Yes => true,
+            Match::No => false,
+            Match::Maybe => self.assumes_match,
+        })
+    }
+
+    /// The subschemas that this value has to satisfy too: `allOf`, the targets of references, and dependent schemas.
+    pub(super) fn parts(&self, schema: Node<'a>, value: &Value) -> Result<Vec<Node<'a>>, SchemaError> {
+        let mut parts: Vec<_> = schema.list("allOf").collect();
+        for keyword in REFERENCE_KEYWORDS {
+            let targets = schema.targets(keyword, self.budget)?;
+            self.budget.spend(parts.len() + targets.len() * self.scope.len() / 8)?;
+            let outermost = self
+                .scope
+                .iter()
+                .find_map(|(open, _)| targets.iter().find(|target| address(target.resource) == address(open.resource)));
+            parts.extend(outermost.or(targets.first()));
+        }
+        parts.extend(self.dependencies(schema, value)?.into_iter().filter(|needed| !needed.value.is_array()));
+        Ok(parts)
+    }
+
+    fn accepts_in_place(&mut self, schema: Node<'a>, value: &Value, marks: &mut [bool]) -> Result<bool, SchemaError> {
+        for (keyword, most) in [("anyOf", usize::MAX), ("oneOf", 1)] {
+            let mut valid = 0;
+            for branch in schema.list(keyword) {
+                valid += usize::from(self.accepts_and_marks(branch, value, marks)?);
+            }
+            if schema.keyword(keyword).is_array() && !(1..=most).contains(&valid) {
+                return Ok(false);
+            }
+        }
+        let mut parts = self.parts(schema, value)?;
+        if let Some(condition) = schema.child("if") {
+            parts.extend(schema.child(if self.accepts_and_marks(condition, value, marks)? { "then" } else { "else" }));
+        }
+        Ok(all(parts, |part| self.accepts_and_marks(part, value, marks))?
+            && !any(schema.child("not"), |excluded| self.accepts(excluded, value))?)
+    }
+
+    /// Which members the subschemas for the same value evaluate.
+    pub(super) fn evaluated(&mut self, schema: Node<'a>, value: &Value) -> Result<Vec<bool>, SchemaError> {
+        let mut marks = vec![false; size(value)];
+        self.accepts_in_place(schema, value, &mut marks)?;
+        Ok(marks)
+    }
+
+    fn accepts_members(&mut self, schema: Node<'a>, value: &Value, marks: &mut [bool]) -> Result<bool, SchemaError> {
+        let (contained, mut count) = (schema.child("contains").filter(|_| value.is_array()), 0);
+        for ((key, member), is_evaluated) in members(value).zip(marks) {
+            if any(contained, |contained| self.accepts(contained, member))? {
+                count += 1;
+                *is_evaluated |= schema.evaluating_contains().is_some();
+            }
+            let applying = self.applying(schema, &key, *is_evaluated)?;
+            *is_evaluated |= !applying.is_empty();
+            if !self.accepts_name(schema, &key)? || !all(applying, |needed| self.accepts(needed, member))? {
+                return Ok(false);
+            }
+        }
+        let (least, most) = limits(schema, ["minContains", "maxContains"], 1);
+        Ok(contained.is_none() || (least..=most).contains(&count))
+    }
+
+    pub(super) fn accepts_name(&mut self, schema: Node<'a>, key: &Key) -> Result<bool, SchemaError> {
+        match (schema.child("propertyNames"), key) {
+            (Some(needed), Key::Name(name)) => self.accepts(needed, &name.as_str().into()),
+            _ => Ok(true),
+        }
+    }
+
+    /// The subschemas for a member, which those for the same value may have evaluated.
+    pub(super) fn applying(
+        &mut self,
+        schema: Node<'a>,
+        key: &Key,
+        is_evaluated: bool,
+    ) -> Result<Vec<Node<'a>>, SchemaError> {
+        let (own, rest) = match key {
+            Key::Name(name) => (schema.keyword("properties").get(name), "additionalProperties"),
+            Key::Index(index) => (schema.items_of(item_keywords(schema).0).get(*index), item_keywords(schema).1),
+        };
+        let mut found = Vec::from_iter(own.map(|own| schema.with(own)));
+        self.budget.spend(10)?;
+        if let Key::Name(name) = key {
+            self.budget.spend(name.len() / 16)?;
+            for (pattern, subschema) in schema.entries("patternProperties") {
+                found.extend(self.matches(pattern, name)?.then_some(subschema));
+            }
+        }
+        if found.is_empty() {
+            found.extend(schema.child(rest).or(schema.child(key.unevaluated_keyword()).filter(|_| !is_evaluated)));
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,137 @@
+//! Values and names that are likely to tell schemas apart.
+
+use serde_json::{Value, json};
+
+use super::{RECENT_WORDS, Search};
+use crate::SchemaError;
+use crate::json::node::{DEPENDENCIES, Node};
+use crate::json::scalars::listed_values;
+
+/// Listed values that are tried at once.
+const MAX_LISTED: usize = 256;
+/// Longest text that is built (bytes).
+const MAX_TEXT_BYTES: usize = 1 << 16;
+/// Different texts for one pattern and length.
+const VARIANTS: usize = 4;
+
+fn simple_values() -> Vec<Value> {
+    let scalars = [json!(null), json!(true), json!(false), json!(0), json!(1), json!(-1), json!(0.5), json!(1.5)];
+    scalars.into_iter().chain([json!(""), json!("a"), json!([]), json!({})]).collect()
+}
+
+fn number(float: f64) -> Value {
+    if float.fract() == 0.0 && float.abs() < 1e18 { (float as i64).into() } else { float.into() }
+}
+
+impl<'a> Search<'a> {
+    pub(super) fn any_value(&mut self) -> Value {
+        let mut values = simple_values();
+        values.swap_remove(self.below(values.len()))
+    }
+
+    /// Replaces a value by one that the keywords without subschemas accept or refuse, if one is found.
+    pub(super) fn replace(&mut self, schema: Node<'a>, value: &mut Value, is_valid: bool) -> Result<(), SchemaError> {
+        let (mut simple, mut has_one) = (simple_values(), false);
+        simple.extend(self.near_limits(schema, value)?);
+        let listed = listed_values(schema).filter(|_| is_valid).unwrap_or_default();
+        let first = self.below(listed.len().saturating_sub(MAX_LISTED) + 1);
+        let mut candidates: Vec<_> = listed[first..].iter().take(MAX_LISTED).chain(&simple).collect();
+        self.shuffle(&mut candidates);
+        let violated = self.violated.filter(|_| is_valid && self.below(4) > 0);
+        for candidate in candidates {
+            if self.validator.accepts_kind(schema, candidate)? != is_valid {
+                continue;
+            }
+            let is_best = !violated.map_or(Ok(false), |violated| self.validator.accepts_kind(violated, candidate))?;
+            if is_best || !std::mem::replace(&mut has_one, true) {
+                *value = self.copy(candidate)?;
+            }
+            if is_best {
+                break;
+            }
+        }
+        if !is_valid {
+            self.violated = Some(schema);
+        }
+        Ok(())
+    }
+
+    /// Numbers and texts on both sides of the schema's limits, and near the current value.
+    fn near_limits(&mut self, schema: Node<'a>, current: &Value) -> Result<Vec<Value>, SchemaError> {
+        let bounds = ["minimum", "exclusiveMinimum", "maximum", "exclusiveMaximum"].map(|name| schema.keyword(name));
+        let (mut found, factor) = (Vec::new(), schema.keyword("multipleOf").as_f64());
+        for limit in bounds.into_iter().chain([current, schema.keyword("multipleOf")]) {
+            let Some(float) = limit.as_f64() else { continue };
+            found.extend([-1.0, -0.5, -0.001, 0.0, 0.001, 0.5, 1.0].map(|change| number(float + change)));
+            for factor in factor.into_iter().chain([1.0]) {
+                found.extend([-1.0, 0.0, 1.0].map(|more| number(((float / factor).round() + more) * factor)));
+            }
+        }
+        let limits = ["minLength", "maxLength"].into_iter().filter_map(|keyword| schema.keyword(keyword).as_u64());
+        let lengths = limits.flat_map(|limit| [limit.saturating_sub(1), limit, limit.saturating_add(1)]);
+        let lengths = lengths.map(|length| length as usize).chain(current.as_str().map(str::len)).chain([0]);
+        for length in lengths.filter(|length| *length <= MAX_TEXT_BYTES) {
+            self.validator.budget.spend(length / 8)?;
+            found.push("a".repeat(length).into());
+            if let Some(pattern) = schema.keyword("pattern").as_str() {
+                found.push(self.text_for(pattern, length)?.into());
+            }
+        }
+        found.push(self.any_name()?.into());
+        Ok(found)
+    }
+
+    /// A text that probably matches the pattern, with at least this length.
+    pub(super) fn text_for(&mut self, pattern: &'a str, length: usize) -> Result<String, SchemaError> {
+        let key = (pattern, length, self.below(VARIANTS));
+        self.validator.budget.spend(5 + (pattern.len() + length) / 8)?;
+        if !self.examples.contains_key(&key) {
+            let example = self.validator.patterns.example(pattern, length, key.2)?;
+            self.validator.budget.reserve(128 + example.as_ref().map_or(0, String::len))?;
+            self.examples.insert(key, example);
+        }
+        let text = match self.examples[&key].clone() {
+            Some(example) => example,
+            None => {
+                let words = pattern.split(|one: char| !one.is_alphanumeric() && !"-_".contains(one));
+                words.filter(|_| self.below(2) == 0).collect()
+            }
+        };
+        self.remember(&text).map(|()| text)
+    }
+
+    /// Keeps some of the names that a schema mentions, and texts for some of its patterns.
+    pub(super) fn remember_names(&mut self, schema: Node<'a>, count: usize) -> Result<(), SchemaError> {
+        for _ in 0..count {
+            let keys = DEPENDENCIES.into_iter().chain(["properties"]).flat_map(|keyword| schema.entries(keyword));
+            let required = schema.items_of("required").iter().filter_map(Value::as_str);
+            self.choose(keys.map(|(name, _)| name).chain(required))?.map_or(Ok(()), |name| self.remember(name))?;
+            if let Some((pattern, _)) = self.choose(schema.entries("patternProperties"))? {
+                self.text_for(pattern, 0)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps a text as a part of later names.
+    fn remember(&mut self, word: &str) -> Result<(), SchemaError> {
+        self.validator.budget.spend(2 + word.len() / 16)?;
+        if !self.words.contains(word) {
+            self.validator.budget.reserve(128 + word.len())?;
+        }
+        let place = self.below(RECENT_WORDS);
+        self.recent_words[place] = self.words.insert_full(word.to_owned()).0;
+        Ok(())
+    }
+
+    /// One known word or several: a name may have to match two patterns, or one and not another.
+    pub(super) fn any_name(&mut self) -> Result<String, SchemaError> {
+        let mut name = String::new();
+        for _ in 0..[1, 1, 2, 3][self.below(4)] {
+            let (any, recent) = (self.below(self.words.len()), self.below(2 * RECENT_WORDS));
+            let index = self.recent_words.get(recent).copied().unwrap_or(any);
+            name.push_str(&self.words[index]);
+        }
+        self.validator.budget.spend(name.len() / 8).map(|()| name)
+    }
+}
