@@ -92,8 +92,8 @@ impl UnsignedPayloadStore {
     async fn probe_multipart(&self) -> Result<usize> {
         let nanos = chrono::Utc::now().timestamp_nanos_opt().unwrap_or_default();
         let location = self.probes.clone().join(format!("multipart-{}-{nanos}", std::process::id()));
-        for mode in self.mode.load(Ordering::Acquire)..SIGNED {
-            match upload_one_part(&self.clients[mode], &location).await {
+        for (mode, client) in self.clients.iter().enumerate().take(SIGNED).skip(self.mode.load(Ordering::Acquire)) {
+            match upload_one_part(client, &location).await {
                 Ok(()) => {
                     // A controller deletes what is left in this folder.
                     let _ = self.signed().delete(&location).await;

@@ -50,6 +50,12 @@ const ROWS: &[Row] = &[
         run: |size| memory(size, 1, &[SMALL_CACHE, "shards = 8"], 8 * FEW_PARTITIONS, 256),
     },
     Row {
+        name: "memory-both",
+        title: "8 shards of one broker at full speed, 1,000 partitions, batches of 16 KiB",
+        is_default: true,
+        run: |size| memory(size, 1, &[SMALL_CACHE, "shards = 8"], MANY_PARTITIONS, 16),
+    },
+    Row {
         name: "java",
         title: "Kafka's Java producer with default settings, one partition, three brokers",
         is_default: true,

@@ -148,8 +148,8 @@ impl ShardMemory {
     }
 
     /// Whether the shard may take more records. When the broker's memory is full, each shard still gets an equal part of it.
-    pub(super) fn has_room(&self, window: usize, settings: &BucketSettings) -> bool {
-        let (own, limit) = (self.undurable_bytes(), settings.max_undurable_bytes);
+    pub(super) fn has_room(&self, window: usize, limit: usize) -> bool {
+        let own = self.undurable_bytes();
         own < window && (self.broker.undurable_bytes() < limit || own <= limit / self.broker.shards() / 2)
     }
 
@@ -210,18 +210,18 @@ mod tests {
 
     fn two_shards() -> (ShardMemory, ShardMemory, BucketSettings) {
         let broker = Arc::new(BrokerMemory::default());
-        let settings = BucketSettings { max_undurable_bytes: 100, memtable_bytes: 100, ..BucketSettings::default() };
+        let settings = BucketSettings { memtable_bytes: 100, ..BucketSettings::default() };
         (ShardMemory::new(broker.clone()), ShardMemory::new(broker), settings)
     }
 
     #[test]
     fn shards_share_one_limit_and_none_starves() {
-        let (busy, quiet, settings) = two_shards();
-        assert!(busy.reserve(99, false) && busy.has_room(1_000, &settings) && !busy.has_room(99, &settings));
-        assert!(quiet.reserve(25, false) && quiet.has_room(1_000, &settings) && !busy.has_room(1_000, &settings));
-        assert!(quiet.reserve(1, false) && !quiet.has_room(1_000, &settings));
+        let (busy, quiet, _) = two_shards();
+        assert!(busy.reserve(99, false) && busy.has_room(1_000, 100) && !busy.has_room(99, 100));
+        assert!(quiet.reserve(25, false) && quiet.has_room(1_000, 100) && !busy.has_room(1_000, 100));
+        assert!(quiet.reserve(1, false) && !quiet.has_room(1_000, 100));
         busy.close();
-        assert!(quiet.has_room(1_000, &settings));
+        assert!(quiet.has_room(1_000, 100));
         assert_eq!(quiet.broker.undurable_bytes(), 26);
     }
 

@@ -23,6 +23,8 @@ use super::settings::BucketSettings;
 const TARGET_LATENCY: Duration = Duration::from_secs(1);
 const MIN_WINDOW_BYTES: usize = 512 << 10;
 const FIRST_WINDOW_BYTES: usize = 4 << 20;
+/// Memory that SlateDB needs to write a batch to its write-ahead log, as a multiple of the batch.
+const INLINE_COPIES: f64 = 1.5;
 /// The rate at which throttling begins (bytes per second), and how often it can be halved.
 const FIRST_RATE: f64 = (128 << 20) as f64;
 const MAX_HALVINGS: f64 = 9.0;
@@ -84,13 +86,23 @@ impl Throttle {
 
     /// Bytes that the bucket may lack before producers wait.
     pub(super) fn window(&self) -> usize {
-        self.window.load(Ordering::Relaxed)
+        self.window.load(Ordering::Relaxed).min(self.memory_limit())
+    }
+
+    /// Bytes that the bucket may lack of all shards, if their records are like this shard's. SlateDB copies batches on their
+    /// way to its write-ahead log, and writes one object at a time, so that more of them would only wait.
+    fn memory_limit(&self) -> usize {
+        (self.max_window as f64 / (1.0 + INLINE_COPIES * self.pace.lock().inline_share)) as usize
+    }
+
+    fn has_waiting_requests(&self) -> bool {
+        self.waiting.load(Ordering::Acquire) > 0
     }
 
     /// The bucket needed `latency` for a group of `bytes`, and so for all bytes that were in flight with it.
     pub(super) fn adjust_window(&self, latency: Duration, bytes: usize, bytes_in_flight: usize) {
         let within_target = (bytes_in_flight as f64 * TARGET_LATENCY.div_duration_f64(latency)) as usize;
-        let window = self.window();
+        let window = self.window.load(Ordering::Relaxed);
         let next = match latency > TARGET_LATENCY {
             true => window.min(within_target),
             // At most doubled with each round trip.
@@ -145,7 +157,7 @@ impl Throttle {
 impl ShardContext {
     /// `None` if a request with this many bytes may append now. Otherwise it may when the future is ready.
     pub(super) fn throttle_request(self: &Arc<Self>, bytes: usize) -> Option<BoxFuture<'static, ()>> {
-        if self.throttle.waiting.load(Ordering::Acquire) == 0 && self.has_room() && self.try_charge(bytes).is_ok() {
+        if !self.throttle.has_waiting_requests() && self.has_room() && self.try_charge(bytes).is_ok() {
             return None;
         }
         self.throttle.waiting.fetch_add(1, Ordering::AcqRel);
@@ -179,8 +191,13 @@ impl ShardContext {
         }
     }
 
+    /// Whether producers wait until the bucket has more of the shard's writes.
+    pub(super) fn is_out_of_room(&self) -> bool {
+        self.throttle.has_waiting_requests() && !self.has_room()
+    }
+
     fn has_room(&self) -> bool {
-        self.memory.has_room(self.throttle.window(), &self.settings)
+        self.memory.has_room(self.throttle.window(), self.throttle.memory_limit())
     }
 
     fn try_charge(&self, bytes: usize) -> Result<(), Instant> {
@@ -228,6 +245,8 @@ mod tests {
     #[test]
     fn window_is_what_the_bucket_takes_in_a_second() {
         let throttle = throttle();
+        assert_eq!(settled_window(&throttle, 1_000.0, 100), 64 * MIB * 2 / 5, "SlateDB copies its batches");
+        throttle.pace.lock().inline_share = 0.0;
         assert_eq!(settled_window(&throttle, 1_000.0, 100), 64 * MIB);
         assert!(settled_window(&throttle, 2.0, 100).abs_diff(2 * MIB) < 100);
         assert_eq!(settled_window(&throttle, 0.01, 100), MIN_WINDOW_BYTES);

@@ -174,15 +174,23 @@ impl ShardWriter {
     /// last one. While a journal acknowledges, it waits longer.
     fn flush_due(&self) -> Option<Instant> {
         let (since, settings) = (self.unflushed_since?, &self.shard.settings);
+        // A nearly full group would otherwise hold its part of the window until an earlier one is durable.
+        if self.group.bytes >= self.full_group_bytes() / 4 * 3 && self.shard.is_out_of_room() {
+            return Some(since);
+        }
         let earliest = since + settings.linger;
         let due = self.last_flush.map_or(earliest, |last_flush| earliest.max(last_flush + settings.flush_interval));
         let may_wait = !self.awaits_bucket && self.shard.may_flush_late();
         Some(if may_wait { due.max(since + settings.journal_flush_interval) } else { due })
     }
 
+    /// At most half of the window, so that producers can fill the next group during the upload.
+    fn full_group_bytes(&self) -> usize {
+        FULL_GROUP_BYTES.min(self.shard.throttle.window() / 2)
+    }
+
     fn add_all(&mut self, commands: &mut Vec<WriteCommand>) {
-        // Half of the window, so that producers can fill the next group during the upload.
-        let full_bytes = FULL_GROUP_BYTES.min(self.shard.throttle.window() / 2);
+        let full_bytes = self.full_group_bytes();
         for command in commands.drain(..) {
             self.add(command);
             if self.group.bytes >= full_bytes {

@@ -7,9 +7,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use futures_util::TryStreamExt;
 use object_store::path::Path;
-use object_store::{Error, GetOptions, ObjectMeta, ObjectStore, Result};
+use object_store::{Error, GetOptions, GetResult, GetResultPayload, ObjectMeta, ObjectStore, Result};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -21,7 +22,7 @@ const MAX_COLLECT_INTERVALS: usize = 5;
 /// Size above which no range is added to a request (bytes). Its transfer takes about as long as a second request.
 const MAX_MERGED_BYTES: u64 = 2 << 20;
 
-/// The bytes of a range; fewer if the object ends before it does.
+/// The bytes of a range, in memory of their own; fewer if the object ends before the range does.
 pub(in crate::store::bucket) struct RangeResponse {
     pub bytes: Bytes,
     pub meta: ObjectMeta,
@@ -113,10 +114,11 @@ impl MergedRequest {
 
     async fn send(self, store: &dyn ObjectStore) {
         let Self { path, range, mut parts } = self;
+        let ranges: Vec<_> = parts.iter().map(|part| part.range.clone()).collect();
         let get = async {
             let options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
             let result = store.get_opts(&path, options).await?;
-            Ok::<_, Error>((result.meta.clone(), result.bytes().await?))
+            Ok::<_, Error>((result.meta.clone(), split_body(result, &ranges).await?))
         };
         let abandoned = async {
             for part in &mut parts {
@@ -128,11 +130,9 @@ impl MergedRequest {
             () = abandoned => return,
         };
         match result {
-            Ok((meta, bytes)) => {
-                let at = |position: u64| ((position - range.start) as usize).min(bytes.len());
-                for part in parts {
-                    let bytes = bytes.slice(at(part.range.start)..at(part.range.end));
-                    _ = part.response.send(Ok(RangeResponse { bytes, meta: meta.clone() }));
+            Ok((meta, bodies)) => {
+                for (part, body) in parts.into_iter().zip(bodies) {
+                    _ = part.response.send(Ok(RangeResponse { bytes: body.freeze(), meta: meta.clone() }));
                 }
             }
             Err(error) => {
@@ -144,6 +144,30 @@ impl MergedRequest {
             }
         }
     }
+}
+
+/// Copies a response once, as it arrives. Slices of one buffer would keep all of it in memory for the slowest consumer.
+async fn split_body(result: GetResult, ranges: &[Range<u64>]) -> Result<Vec<BytesMut>> {
+    let Range { start: mut position, end } = result.range;
+    let capacity = |range: &Range<u64>| range.end.min(end).saturating_sub(range.start) as usize;
+    let mut bodies: Vec<_> = ranges.iter().map(|range| BytesMut::with_capacity(capacity(range))).collect();
+    let mut add = |piece: &[u8]| {
+        let at = |offset: u64| (offset.saturating_sub(position) as usize).min(piece.len());
+        for (range, body) in ranges.iter().zip(&mut bodies) {
+            body.extend_from_slice(&piece[at(range.start)..at(range.end)]);
+        }
+        position += piece.len() as u64;
+    };
+    match result.payload {
+        GetResultPayload::Stream(mut stream) => {
+            while let Some(piece) = stream.try_next().await? {
+                add(&piece);
+            }
+        }
+        // The stream of a file would read it in pieces of 8 KiB.
+        GetResultPayload::File(..) => add(&result.bytes().await?),
+    }
+    Ok(bodies)
 }
 
 fn copy_error(error: &Error) -> Error {

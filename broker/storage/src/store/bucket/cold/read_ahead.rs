@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::Instant;
@@ -85,14 +85,21 @@ enum ChunkState {
 
 struct LoadedChunk {
     end: Offset,
-    bytes: Bytes,
-    /// Last offset of each batch, and its end in `bytes`.
+    bytes: ChunkBytes,
+    /// Last offset of each batch, and the bytes up to its end.
     batches: Vec<(Offset, usize)>,
     /// A batch was returned, and the last one.
     is_started: bool,
     is_consumed: bool,
     loaded: Instant,
     _memory: OwnedSemaphorePermit,
+}
+
+enum ChunkBytes {
+    /// A copy: batches from SlateDB are parts of blocks that other partitions share, and would keep these in memory.
+    Joined(Bytes),
+    /// Each batch as it came from its data object.
+    Separate(Vec<Bytes>),
 }
 
 /// Why a read of chunks ended.
@@ -104,7 +111,11 @@ enum ReadEnd {
 }
 
 impl LoadedChunk {
-    /// Index of the first batch from `from` on, and its start in `bytes`.
+    fn len(&self) -> usize {
+        self.batches.last().map_or(0, |(_, end)| *end)
+    }
+
+    /// Index of the first batch from `from` on, and the bytes before it.
     fn seek(&self, from: Offset) -> (usize, usize) {
         let first = self.batches.partition_point(|(last_offset, _)| *last_offset < from);
         (first, first.checked_sub(1).map_or(0, |before| self.batches[before].1))
@@ -113,16 +124,20 @@ impl LoadedChunk {
     /// Adds batches to a slice. `None` if it got all from `from` on.
     fn read(&mut self, from: Offset, read: &ReadRange, slice: &mut BatchSlice) -> Option<ReadEnd> {
         let ((first, start), len) = (self.seek(from), slice.len());
-        let (mut end, mut reason) = (start, None);
+        let (mut end, mut count, mut reason) = (start, 0, None);
         for &(last_offset, batch_end) in &self.batches[first..] {
             if last_offset >= read.until || !read.fits(len + end - start, batch_end - end) {
                 reason = Some(if last_offset >= read.until { ReadEnd::Until } else { ReadEnd::Full });
                 break;
             }
-            (end, slice.next_offset) = (batch_end, last_offset + 1);
+            (end, count, slice.next_offset) = (batch_end, count + 1, last_offset + 1);
         }
-        if end > start {
-            slice.pieces.push(ByteSource::Memory(self.bytes.slice(start..end)));
+        match &self.bytes {
+            ChunkBytes::Joined(_) if count == 0 => {}
+            ChunkBytes::Joined(bytes) => slice.pieces.push(ByteSource::Memory(bytes.slice(start..end))),
+            ChunkBytes::Separate(batches) => {
+                slice.pieces.extend(batches[first..first + count].iter().cloned().map(ByteSource::Memory));
+            }
         }
         self.is_consumed |= reason.is_none();
         self.is_started |= end > start || self.is_consumed;
@@ -216,7 +231,7 @@ impl Chunks {
         while let Some((_, chunk)) = self.find(from) {
             match &chunk.state {
                 ChunkState::Loaded(loaded) => {
-                    ahead += loaded.bytes.len() - loaded.seek(from).1;
+                    ahead += loaded.len() - loaded.seek(from).1;
                     from = loaded.end;
                 }
                 ChunkState::Loading { bytes } => return ahead + bytes,
@@ -237,7 +252,7 @@ impl Chunks {
                 }
                 return None;
             };
-            if !loaded.bytes.is_empty() || !loaded.is_started {
+            if !loaded.batches.is_empty() || !loaded.is_started {
                 waiter.notify_one();
             }
             from = loaded.is_started.then_some(loaded.end)?;
@@ -330,8 +345,8 @@ impl BucketPartitionHandle {
             let rows = self.with_read_timeout(load.from, scanning).await?;
             let memory =
                 limits.resize(memory, rows.iter().map(|row| row.len() + size_of::<(Offset, usize)>()).sum()).await;
-            let copying = limits.limit_processors(self.copy_batches(read, rows, memory));
-            self.with_read_timeout(load.from, copying).await
+            let loading = limits.limit_processors(self.load_rows(read, rows, memory));
+            self.with_read_timeout(load.from, loading).await
         };
         Some(loading.await)
     }
@@ -349,33 +364,29 @@ impl BucketPartitionHandle {
         Ok(scan.rows)
     }
 
-    /// The batches are parts of responses that other partitions share, and would keep all of these in memory.
-    async fn copy_batches(
+    async fn load_rows(
         &self,
         read: ReadRange,
         rows: Vec<BatchRow>,
         memory: OwnedSemaphorePermit,
     ) -> Result<(LoadedChunk, Position), StoreError> {
         let loaded = load_batches(&self.shard, &rows).await?;
-        let mut bytes = BytesMut::with_capacity(loaded.iter().map(|(_, batch)| batch.len()).sum());
-        let mut batches = Vec::with_capacity(loaded.len());
-        for (last_offset, batch) in loaded {
-            bytes.extend_from_slice(&batch);
-            batches.push((last_offset, bytes.len()));
+        let (mut batches, mut len) = (Vec::with_capacity(loaded.len()), 0);
+        for (last_offset, batch) in &loaded {
+            len += batch.len();
+            batches.push((*last_offset, len));
         }
+        let pieces: Vec<_> = loaded.into_iter().map(|(_, batch)| batch).collect();
+        let bytes = match rows.iter().any(BatchRow::is_inline) {
+            true => ChunkBytes::Joined(pieces.concat().into()),
+            false => ChunkBytes::Separate(pieces),
+        };
         // The consumer continues after the last batch, so the next chunk has to start there.
         let end = batches.last().map_or(read.until, |(last_offset, _)| last_offset + 1);
         let largest_inline = rows.iter().filter(|row| row.is_inline()).map(BatchRow::len).max().unwrap_or(0);
         let now = Instant::now();
-        let position = Position {
-            end,
-            offsets: end - read.from,
-            bytes: bytes.len(),
-            batches: batches.len(),
-            largest_inline,
-            loaded: now,
-        };
-        let bytes = bytes.freeze();
+        let position =
+            Position { end, offsets: end - read.from, bytes: len, batches: batches.len(), largest_inline, loaded: now };
         Ok((
             LoadedChunk { end, bytes, batches, is_started: false, is_consumed: false, loaded: now, _memory: memory },
             position,

@@ -89,8 +89,11 @@ mod tests {
     use super::super::super::keys::RetentionClass;
     use super::*;
 
+    /// Partition, last offset and KiB.
+    type Run = (PartitionNumber, Offset, u32);
+
     /// For batches given as time span, partition, count and size in KiB: time span and runs of each object.
-    fn objects(runs: &[(u32, PartitionNumber, i64, usize)]) -> Vec<(u32, Vec<(PartitionNumber, Offset, u32)>)> {
+    fn objects(runs: &[(u32, PartitionNumber, i64, usize)]) -> Vec<(u32, Vec<Run>)> {
         let mut ops = Vec::new();
         for offset in 0..runs.iter().map(|run| run.2).max().unwrap_or(0) {
             for (time_span, partition, _, kib) in runs.iter().filter(|run| offset < run.2) {
