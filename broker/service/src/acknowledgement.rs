@@ -14,7 +14,7 @@ pub fn is_journal_default(config: &Config) -> bool {
 }
 
 /// Whether topics may have a journal. If the default is the bucket, the operator has to bound the wait for lost journal
-/// members first: otherwise one topic could keep all others of its shard offline for ever.
+/// members first: otherwise one topic could keep all others of its shard offline forever.
 pub fn allows_journals(config: &Config) -> bool {
     is_journal_default(config) || config.cluster.url.is_some() && config.cluster.journal_wait_ms.is_some()
 }

@@ -26,6 +26,7 @@ const SORTED_RUNS: usize = 95;
 const RUNS_MIB: u64 = 3_072;
 const RUNS_MIB_PER_SECOND: f64 = 10.0;
 const RUNS_STEP: Duration = Duration::from_secs(3);
+const RUNS_QUIET: Duration = Duration::from_secs(2);
 const TAIL_PARTITIONS: usize = 12;
 const TAIL_MIB_PER_SECOND: f64 = 2.0;
 /// With and without the consumers that catch up.
@@ -107,7 +108,16 @@ fn runs(size: &Size) -> Result<()> {
     let topic = cluster.create_topic(TOPIC, MANY.0)?;
     let mut produced = Produced::default();
     while produced.bytes < max_bytes && produced.refused_batches == 0 && cluster.sorted_runs()? < SORTED_RUNS {
-        produced = produced.merge(cluster.count(|| Steady::new(RUNS_MIB_PER_SECOND, RUNS_STEP).run(&topic))?.0);
+        // A backlog of L0 files would take the number of runs above the limit at which they are merged.
+        let is_near_limit = cluster.sorted_runs()? >= SORTED_RUNS - 15;
+        if is_near_limit {
+            cluster.wait_for_merges(RUNS_QUIET)?;
+            if cluster.sorted_runs()? >= SORTED_RUNS {
+                break;
+            }
+        }
+        let step = if is_near_limit { RUNS_STEP / 3 } else { RUNS_STEP };
+        produced = produced.merge(cluster.count(|| Steady::new(RUNS_MIB_PER_SECOND, step).run(&topic))?.0);
     }
     let (consumed, counts) = catch_up(&mut cluster, &topic, &produced)?;
     print_goal("sorted runs", cluster.sorted_runs()? as f64, AtLeast(SORTED_RUNS as f64));

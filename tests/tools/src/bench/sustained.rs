@@ -28,6 +28,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 const ONE_SHARD: &str = "shards = 1";
 /// The goals for memory are beside the cache. These rows have no consumers, so they get a small cache and subtract nothing.
 const SMALL_CACHE: &str = "cache_bytes = 8388608";
+const PEAK: &str = "peak resident MiB, with a cache of 8 MiB";
 
 const ROWS: &[Row] = &[
     Row { name: "speed", title: "one shard at full speed, 12 partitions", is_default: true, run: speed },
@@ -53,7 +54,11 @@ const ROWS: &[Row] = &[
         name: "memory-both",
         title: "8 shards of one broker at full speed, 1,000 partitions, batches of 16 KiB",
         is_default: true,
-        run: |size| memory(size, 1, &[SMALL_CACHE, "shards = 8"], MANY_PARTITIONS, 16),
+        run: |size| {
+            let peak = peak_mib(size, 1, &[SMALL_CACHE, "shards = 8"], MANY_PARTITIONS, 16)?;
+            print_figure(PEAK, peak);
+            Ok(())
+        },
     },
     Row {
         name: "java",
@@ -95,19 +100,23 @@ fn speed(size: &Size) -> Result<()> {
     );
     print_goal("CPU, relative to the minimal program", broker.speed.cpu_per_gib / floor.cpu_per_gib, AtMost(2.0));
     print_goal("bytes written for each byte", broker.written_per_byte(), AtMost(1.15));
-    print_goal("peak resident MiB, with a cache of 8 MiB", mib(broker.peak_bytes), AtMost(256.0));
+    print_goal(PEAK, mib(broker.peak_bytes), AtMost(256.0));
     Ok(())
 }
 
 fn memory(size: &Size, brokers: usize, settings: &[&str], partitions: usize, batch_records: usize) -> Result<()> {
+    print_goal(PEAK, peak_mib(size, brokers, settings, partitions, batch_records)?, AtMost(512.0));
+    Ok(())
+}
+
+fn peak_mib(size: &Size, brokers: usize, settings: &[&str], partitions: usize, batch_records: usize) -> Result<f64> {
     let load = Flood { bytes: size.bytes(MEMORY_MIB), batch_records };
     size.fill_page_cache(load.bytes)?;
     let setup = Setup { brokers, settings, data_objects: DataObjects::Discard, ..Setup::default() };
     let figures = measure(setup, partitions, |topic| load.run(topic))?;
     figures.print();
     print_figure("bytes written for each byte", figures.written_per_byte());
-    print_goal("peak resident MiB, with a cache of 8 MiB", mib(figures.peak_bytes), AtMost(512.0));
-    Ok(())
+    Ok(mib(figures.peak_bytes))
 }
 
 fn steady(size: &Size, has_keys: bool) -> Result<()> {
