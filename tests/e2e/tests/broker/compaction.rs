@@ -189,7 +189,7 @@ impl Topic {
         self.check_start(scan, account)?;
         match self.tombstones {
             None => check_gapless(scan),
-            Some(_) if committed || self.kind == Kind::Keyed => self.check_keys(scan, promised),
+            Some(_) if committed || self.kind == Kind::Keyed => self.check_keys(scan, promised, account),
             Some(_) => Ok(()),
         }
     }
@@ -219,7 +219,7 @@ impl Topic {
     }
 
     /// Checks that the newest record of each key exists, and that no later record of the key does.
-    fn check_keys(&self, scan: &Scan, promised: &ExpectedRecords) -> Result<()> {
+    fn check_keys(&self, scan: &Scan, promised: &ExpectedRecords, account: &TopicHistory) -> Result<()> {
         let grace = self.tombstones.unwrap_or_default();
         let keyed = scan.records.iter().filter_map(|(offset, record)| Some((record.key.as_ref()?, *offset)));
         let newest: HashMap<_, _> = keyed.collect();
@@ -229,7 +229,10 @@ impl Topic {
             let forgotten = record.value.is_none() && scan.ended + SLACK >= placed.sent + grace;
             // A slow reader may get a value whose tombstone is removed before the reader reaches it.
             let slow = forgotten && scan.began + SLACK < earlier(scan.ended, grace);
+            // Between two fetches, compaction may remove a record because of a newer one beyond the end of the scan.
+            let replaced = account.latest.get(key).is_some_and(|latest| *latest >= scan.end);
             match found {
+                _ if replaced => {}
                 Some(found) if found >= offset => {}
                 None if expired || forgotten => {}
                 Some(_) if slow => {}
