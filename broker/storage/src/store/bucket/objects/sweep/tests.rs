@@ -87,7 +87,10 @@ impl Rig {
     async fn objects(&self) -> Vec<ObjectName> {
         let folder = &self.shard.context.objects.folder;
         let listed: Vec<_> = self.bucket.store.list(Some(folder)).try_collect().await.expect("listed");
-        listed.iter().filter_map(|object| ObjectName::parse(folder, &object.location)).collect()
+        let mut names: Vec<_> =
+            listed.iter().filter_map(|object| ObjectName::parse(folder, &object.location)).collect();
+        names.sort();
+        names
     }
 
     async fn has_row(&self, name: ObjectName) -> bool {
