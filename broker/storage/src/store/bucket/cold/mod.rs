@@ -59,6 +59,8 @@ pub struct ColdReads {
     /// A load takes its permit before its memory: otherwise loads that need more memory could wait for each other.
     loads: Semaphore,
     requests: Arc<Semaphore>,
+    /// See [`Self::yield_to_other_tasks`].
+    turn: tokio::sync::Mutex<()>,
     /// Loads that may use a processor at the same time.
     processors: Semaphore,
     last_warning: Mutex<Option<Instant>>,
@@ -80,7 +82,8 @@ impl ColdReads {
             memory_units,
             memory_waiters: watch::Sender::new(0),
             loads: Semaphore::new(COLD_READS),
-            requests: Arc::new(Semaphore::new(COLD_REQUESTS)),
+            requests: Arc::new(Semaphore::new(COLD_REQUESTS * processors.clamp(2, 8))),
+            turn: tokio::sync::Mutex::new(()),
             processors: Semaphore::new((processors / 2).max(1)),
             last_warning: Mutex::default(),
         })
@@ -117,6 +120,13 @@ impl ColdReads {
         }
         drop(memory);
         self.reserve(bytes).await
+    }
+
+    /// Lets one caller at a time through, after the tasks that are ready have run. So cold reads start new work only as fast as
+    /// the runtime gets through its queue, and the queue stays short for producers.
+    async fn yield_to_other_tasks(&self) {
+        let _turn = self.turn.lock().await;
+        tokio::task::yield_now().await;
     }
 
     /// Runs a load on at most half of the processors. Hundreds of loads wake up together, and would otherwise stand in the

@@ -82,6 +82,7 @@ impl RangeQueue {
         let queued = std::mem::take(&mut *self.queued.lock());
         for request in merge(queued) {
             let (permit, store) = (self.limits.requests.clone().acquire_owned().await, self.store.clone());
+            self.limits.yield_to_other_tasks().await;
             tokio::spawn(async move {
                 request.send(&*store).await;
                 drop(permit);

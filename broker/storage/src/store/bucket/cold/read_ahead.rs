@@ -339,6 +339,7 @@ impl BucketPartitionHandle {
             return None;
         }
         let loading = async {
+            limits.yield_to_other_tasks().await;
             let until = self.partition.log.lock().tail.start();
             let read = ReadRange { from: load.from, until, max_bytes, at_least_one: true };
             let scanning = limits.limit_processors(self.scan_chunk(read, load));
