@@ -107,7 +107,7 @@ lint-version: ## Check that all files have the same version
 
 .PHONY: lint-shell
 lint-shell: ## Lint all shell scripts
-	grep -rIlE --exclude-dir=target --exclude-dir='.?*' '^#!.*(bash|sh)$$' . | xargs shellcheck --severity=warning
+	grep -rIlE --exclude-dir=target --exclude-dir='.?*' '^#!.*(bash|sh)$$' . | xargs shellcheck --external-sources --severity=warning
 
 .PHONY: lint-terraform
 lint-terraform: requirements-terraform ## Check the format of the Terraform modules, and that they know all settings of the broker
