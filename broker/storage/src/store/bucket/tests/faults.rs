@@ -158,10 +158,13 @@ async fn opening_ends_at_its_timeout() {
     test_store.hold(false);
     // The opening continues after its timeout, uses up an epoch, and is closed then.
     for attempt in 0.. {
-        let shard = open(&bucket).await;
-        let created = store_of(shard.clone()).create(new_id(), options(1 << 20)).await;
-        _ = shard.close().await;
-        match created {
+        let created = async {
+            let shard = Shard::open(&bucket, 0, None, environment(settings())).await?;
+            let created = store_of(shard.clone()).create(new_id(), options(1 << 20)).await;
+            _ = shard.close().await;
+            created
+        };
+        match created.await {
             Ok(()) => break,
             Err(error) => assert!(attempt < 3, "{error}"),
         }

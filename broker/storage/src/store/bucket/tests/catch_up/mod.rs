@@ -95,8 +95,8 @@ async fn catching_up_on_100_sorted_runs_reads_only_files_with_the_wanted_offsets
     let cold = cold.restart(4 << 20).await;
     cold.store.held.send_replace(true);
     let release = async {
-        // All filters are requested in the first round trip.
-        until(|| cold.store.waiting.load(Ordering::SeqCst) >= 100).await;
+        // As many filters as the limit allows are requested in the first round trip.
+        until(|| cold.store.waiting.load(Ordering::SeqCst) >= 2 * COLD_REQUESTS).await;
         cold.store.held.send_replace(false);
     };
     let (first, ()) = tokio::join!(cold.partitions[3].read(range(0, 200, 1)), release);
