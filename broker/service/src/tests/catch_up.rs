@@ -183,6 +183,8 @@ async fn session_keeps_max_bytes_and_serves_all_partitions_in_turn() {
         if finished == 6 {
             break;
         }
+        // Stands for the network. Loads start only when the runtime has nothing else to do.
+        tokio::time::sleep(Duration::from_millis(5)).await;
         next = request(served, FOREVER_MS).with_session_id(response.session_id).with_session_epoch(epoch);
     }
 }
