@@ -57,7 +57,8 @@ fn use_journal(cluster: &Cluster) -> Result<(usize, usize)> {
 
 #[test]
 fn shard_returns_after_the_wait_when_all_brokers_are_replaced() -> Result<()> {
-    const WAIT: Duration = Duration::from_secs(5);
+    // Longer than the start of a broker, which cannot be asked for the status before.
+    const WAIT: Duration = Duration::from_secs(20);
     let options = options_with(&format!("journal_wait_ms = {}", WAIT.as_millis()));
     let mut cluster = Cluster::start(3, &options)?;
     let (_, sent) = use_journal(&cluster)?;
