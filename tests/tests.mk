@@ -45,6 +45,13 @@ $(TEST_CACHE)/sarama_client: $(wildcard $(CLIENTS)/go/sarama_client/*.go) | requ
 	cd $(CLIENTS)/go/sarama_client && GOFLAGS= GO111MODULE=off GOPATH=/usr/share/gocode CGO_CFLAGS=-Wno-deprecated-declarations \
 		go build -o $(CURDIR)/$@ .
 
+$(TEST_CACHE)/franz_go_producer: $(wildcard $(CLIENTS)/failover/go/*) | requirements-go
+	@mkdir -p $(@D)
+	cd $(CLIENTS)/failover/go && go build -o $(CURDIR)/$@ .
+
+.PHONY: failover-deps
+failover-deps: kafka-deps java-deps $(TEST_CACHE)/franz_go_producer
+
 $(TEST_CACHE)/browser.done: tests/browser/package.json tests/browser/package-lock.json | requirements-browser
 	@mkdir -p $(TEST_CACHE)/browser
 	cp $^ $(TEST_CACHE)/browser/
@@ -205,8 +212,8 @@ $(SEAWEEDFS)/bin/weed:
 	micromamba create --quiet --yes --prefix $(SEAWEEDFS) --channel conda-forge seaweedfs=$(SEAWEEDFS_VERSION)
 
 .PHONY: simulate
-simulate: ## Test the cluster's logic with simulated time and networks, 10,000 seeds
-	LOCKGATE_LONGER=50 $(NEXTEST) --lib --profile long simulation
+simulate: ## Test the cluster's logic with simulated time and networks, 10,000 seeds, and 100 brokers
+	LOCKGATE_LONGER=50 $(NEXTEST) --lib --profile long --run-ignored all simulation
 
 SEEDS ?= 1-20
 # Number of parallel runs; they mostly wait. SIDE_BY_SIDE is its former name.

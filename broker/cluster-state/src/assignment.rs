@@ -44,6 +44,7 @@ pub(super) enum AssignmentPhase {
         by: Incarnation,
         epoch: Epoch,
         order: OrderId,
+        since: ActiveTime,
     },
 }
 
@@ -98,8 +99,8 @@ impl Assignment {
     }
 
     /// Takes the epoch from the manifest. `predecessors`: the epoch in which the previous controller owned this
-    /// shard, if it did.
-    pub(super) fn epoch_read(&mut self, at: &Moment, epoch: Epoch, predecessors: Option<Epoch>) {
+    /// shard, if it did, and when its leases from earlier controllers have expired.
+    pub(super) fn epoch_read(&mut self, at: &Moment, epoch: Epoch, predecessors: Option<(Epoch, ActiveTime)>) {
         let epoch = self.epoch.map_or(epoch, |known| known.max(epoch));
         self.epoch = Some(epoch);
         if self.phase != AssignmentPhase::Unknown {
@@ -109,10 +110,9 @@ impl Assignment {
             // The shard was never opened, so there are no leases.
             self.free_at = at.active_time;
             self.phase = AssignmentPhase::Free { clean: Some(0), avoid: None };
-        } else if predecessors == Some(epoch) {
-            // The previous controller was the last owner, and is gone. Its own proofs expire while the next owner
-            // settles.
-            self.free_at = at.active_time;
+        } else if let Some((_, leases_end)) = predecessors.filter(|(owned, _)| *owned == epoch) {
+            // The previous controller was the last owner. Its own proofs expire while the next owner settles.
+            self.free_at = leases_end;
             self.phase = AssignmentPhase::Free { clean: None, avoid: None };
         }
     }
@@ -151,9 +151,14 @@ impl Assignment {
     pub(super) fn update(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry, timing: &ClusterTiming) {
         self.apply_claims(at, shard, registry);
         self.apply_releases(at, shard, registry);
+        let is_suspected = |broker| registry.get(broker).is_some_and(BrokerRegistration::is_suspected);
         self.phase = match self.phase {
             AssignmentPhase::Unknown if at.active_time >= self.free_at && self.epoch.is_some() => {
                 AssignmentPhase::Free { clean: None, avoid: None }
+            }
+            // The next owner opens the shard during the lease, and is confirmed at `free_at`.
+            AssignmentPhase::Held { by, .. } | AssignmentPhase::Releasing { by, .. } if is_suspected(by) => {
+                AssignmentPhase::Free { clean: None, avoid: Some(by) }
             }
             AssignmentPhase::Held { by, .. }
                 if registry.get(by).is_none_or(|registration| !registration.is_reachable())
@@ -161,12 +166,13 @@ impl Assignment {
             {
                 AssignmentPhase::Free { clean: None, avoid: None }
             }
-            AssignmentPhase::Releasing { by, .. } if at.active_time >= self.free_at => {
+            // Flushing may take longer than the lease lasts; the owner renews it with its own proofs.
+            AssignmentPhase::Releasing { by, since, .. } if at.active_time.since(since) >= timing.failover_ms => {
                 AssignmentPhase::Free { clean: None, avoid: Some(by) }
             }
             AssignmentPhase::Ordered { to, order, clean, since, .. } => {
                 let failed = registry.get(to).is_none_or(|to| to.heartbeat.failed_orders.contains(&(shard, order)));
-                if failed || at.active_time.since(since) >= timing.order_timeout_ms {
+                if failed || is_suspected(to) || at.active_time.since(since) >= timing.order_timeout_ms {
                     self.record_failure(at);
                     self.tried.insert(to);
                     // The failed opening may have raised the epoch.
@@ -253,6 +259,12 @@ impl Assignment {
     pub(super) fn is_grantable(&self, at: &Moment, by: Incarnation, epoch: Epoch, active: bool) -> bool {
         let held = self.phase == AssignmentPhase::Held { by, epoch } && self.epoch == Some(epoch);
         held && (active || self.leased == Some((by, epoch)) || at.active_time >= self.free_at)
+    }
+
+    /// The owner that has not been confirmed yet, if it may be now.
+    pub(super) fn awaits_grant(&self, at: &Moment) -> Option<Incarnation> {
+        let AssignmentPhase::Held { by, epoch } = self.phase else { return None };
+        (self.leased != Some((by, epoch)) && self.is_grantable(at, by, epoch, false)).then_some(by)
     }
 
     /// Records that an owner is being confirmed. `until`: when the lease has expired in any case.

@@ -13,6 +13,7 @@ use super::message::{
     ShardId, ShardView, View,
 };
 use super::registry::{BrokerRegistration, BrokerRegistry, HeartbeatOutcome};
+use super::suspicion::SuspicionPauses;
 use super::time::{ActiveTime, ClockReading, Moment};
 use super::timing::ClusterTiming;
 
@@ -38,6 +39,8 @@ pub(super) struct ControllerState {
     /// The first controller of a cluster does not have to wait for brokers.
     is_first: bool,
     pub(super) registry: BrokerRegistry,
+    pub(super) suspicion_pauses: SuspicionPauses,
+    pub(super) ignores_suspicions_until: ActiveTime,
     pub(super) assignments: Assignments,
     replication: CatalogReplication,
     /// Start of the newest proof that this broker owns shard 0.
@@ -48,6 +51,9 @@ pub(super) struct ControllerState {
     previous_view: Arc<View>,
     /// The previous controller, if `previous_view` is its view.
     predecessor: Option<Incarnation>,
+    /// From then on, the leases that the predecessor had as a follower have expired. They count from before its
+    /// election.
+    predecessor_leases_end: ActiveTime,
     last_order: u64,
     /// Brokers that an answer has to be sent to.
     pub(super) answers_due: BTreeSet<Incarnation>,
@@ -56,13 +62,13 @@ pub(super) struct ControllerState {
 }
 
 impl ControllerState {
-    /// `view`: the last known view. `predecessor`: the previous controller, if known.
+    /// `view`: the last known view. `predecessor`: the previous controller if it is known, and since when.
     pub(super) fn new(
         at: &Moment,
         timing: ClusterTiming,
         controller: ControllerRef,
         view: Arc<View>,
-        predecessor: Option<&ControllerRef>,
+        predecessor: Option<(ControllerRef, ActiveTime)>,
         data_shards: u32,
     ) -> Self {
         let is_first = controller.epoch == 1;
@@ -70,7 +76,8 @@ impl ControllerState {
         let place_shards_at = at.active_time + timing.heartbeat_ms;
         let activate_features_at = at.active_time + timing.failover_ms;
         let delayed_until = if is_first { activate_features_at } else { at.active_time + timing.rollback_ms };
-        let named = predecessor.filter(|predecessor| predecessor.epoch == view.controller);
+        let named = predecessor.filter(|(predecessor, _)| predecessor.epoch == view.controller);
+        let predecessor_leases_end = named.as_ref().map_or(all_registered_at, |(_, since)| *since + timing.failover_ms);
         let mut state = Self {
             replication: CatalogReplication::new(at, timing.catalog_bound_ms, !is_first),
             timing,
@@ -82,10 +89,13 @@ impl ControllerState {
             features: view.features,
             is_first,
             registry: BrokerRegistry::default(),
+            suspicion_pauses: SuspicionPauses::default(),
+            ignores_suspicions_until: at.active_time,
             assignments: Assignments::new(),
             proof: None,
             proof_requested_at: None,
-            predecessor: named.map(|predecessor| predecessor.incarnation),
+            predecessor: named.map(|(predecessor, _)| predecessor.incarnation),
+            predecessor_leases_end,
             previous_view: view.clone(),
             view,
             last_order: 0,
@@ -158,7 +168,7 @@ impl ControllerState {
                 assignment.reading = None;
                 let before = self.previous_view.shards.get(shard);
                 let before = before.filter(|before| Some(before.incarnation) == self.predecessor);
-                assignment.epoch_read(at, epoch, before.map(|before| before.epoch));
+                assignment.epoch_read(at, epoch, before.map(|before| (before.epoch, self.predecessor_leases_end)));
             }
         }
     }
@@ -173,8 +183,12 @@ impl ControllerState {
         let limit = i64::try_from(self.timing.failover_ms).unwrap_or(i64::MAX);
         self.proof = self.proof.filter(|proof| at.now.longest_since(*proof) < limit);
         self.registry.expire(at, &self.timing);
+        self.act_on_suspicions(at, effects);
         for (shard, assignment) in &mut self.assignments {
             assignment.update(at, *shard, &self.registry, &self.timing);
+            // The owner should not have to wait for its next heartbeat.
+            let is_ready = |by: &Incarnation| self.registry.get(*by).is_some_and(may_be_granted);
+            self.answers_due.extend(assignment.awaits_grant(at).filter(is_ready));
             let reading =
                 assignment.reading.is_some_and(|(_, since)| at.active_time.since(since) < EPOCH_READ_TIMEOUT_MS);
             if assignment.epoch.is_none() && !reading {
@@ -183,7 +197,7 @@ impl ControllerState {
                 effects.push(Effect::ReadEpoch { shard: *shard, request: *requests });
             }
         }
-        if self.is_proven(at) && at.active_time >= self.place_shards_at {
+        if self.is_proven(at) && (at.active_time >= self.place_shards_at || self.knows_all_owners(at)) {
             self.place_unowned_shards(at);
             self.plan_moves(at);
         }
@@ -191,6 +205,13 @@ impl ControllerState {
         let applied = leased.map(|(_, registration)| registration.heartbeat.catalog_version);
         effects.extend(self.replication.advance(at, applied).map(|version| Effect::CatalogReplicated { version }));
         self.renew_view(at, effects);
+    }
+
+    /// Whether all brokers of the predecessor have registered, and their claims are checked.
+    fn knows_all_owners(&self, at: &Moment) -> bool {
+        self.predecessor.is_some()
+            && self.assignments.values().all(|assignment| assignment.epoch.is_some())
+            && !self.expects_brokers(at)
     }
 
     /// Whether a recent proof shows that this broker is the controller. Otherwise it changes no assignments.
@@ -304,12 +325,12 @@ impl ControllerState {
         let until = received.active_time + self.timing.failover_ms;
         let mut granted = Vec::new();
         let registration = self.registry.get(to)?;
-        for claim in registration.claims().iter().filter(|_| registration.id().is_some() && registration.is_reachable())
-        {
+        let free_at = received.active_time + self.timing.shard_lease_wait_ms(registration.heartbeat.shard_lease_ms);
+        for claim in registration.claims().iter().filter(|_| may_be_granted(registration)) {
             if let Some(assignment) = self.assignments.get_mut(&claim.shard)
                 && assignment.is_grantable(at, to, claim.epoch, claim.active)
             {
-                assignment.grant(to, claim.epoch, until);
+                assignment.grant(to, claim.epoch, free_at);
                 granted.push((claim.shard, claim.epoch));
             }
         }
@@ -342,7 +363,7 @@ impl ControllerState {
                 AssignmentPhase::Ordered { to: owner, order: id, expected, settle_ms, .. } if owner == to => {
                     orders.push(Order { id, shard: *shard, action: Action::Own { expected, settle_ms } });
                 }
-                AssignmentPhase::Releasing { by, epoch, order: id } if by == to => {
+                AssignmentPhase::Releasing { by, epoch, order: id, .. } if by == to => {
                     orders.push(Order { id, shard: *shard, action: Action::Release { epoch } });
                 }
                 AssignmentPhase::Held { by, .. } if by == to => {}
@@ -360,6 +381,10 @@ impl ControllerState {
     pub(super) fn is_settled(&self, at: &Moment) -> bool {
         self.is_first || at.active_time >= self.all_registered_at
     }
+}
+
+fn may_be_granted(registration: &BrokerRegistration) -> bool {
+    registration.id().is_some() && registration.is_reachable()
 }
 
 fn broker_view(registration: &BrokerRegistration) -> BrokerView {

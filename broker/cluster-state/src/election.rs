@@ -1,8 +1,9 @@
 //! Election of the controller.
 //!
 //! The newest object under `controller/` names the controller. A broker that got no answer from it for the failover
-//! time asks its peers whether they did, similar to Kafka's pre-vote. Only if none did, it opens shard 0 with the
-//! next epoch. If two brokers try at once, one fails, because each expects a certain epoch.
+//! time, or [suspects](super::suspicion) it, asks its peers whether they hear it, similar to Kafka's pre-vote. Only if
+//! none does, it opens shard 0 with the next epoch. If two brokers try at once, one fails, because each expects a
+//! certain epoch.
 //!
 //! A broker without a view, or without a majority of its view, may be the one that is cut off. It also needs a
 //! [liveness request](super::liveness) to time out.
@@ -14,6 +15,7 @@ use rand::{Rng as _, SeedableRng as _};
 
 use super::event::Effect;
 use super::message::{Address, CATALOG_SHARD, ControllerRef, Epoch, Incarnation, Message, View};
+use super::suspicion::ControllerSuspicion;
 use super::time::{ActiveTime, Moment};
 use super::timing::ClusterTiming;
 
@@ -25,6 +27,8 @@ const UNANNOUNCED_TIMEOUT_MS: u64 = 6_000;
 /// broker was controller and no other broker registered.
 const MINORITY_FACTOR: u64 = 2;
 const MAX_DOUBLINGS: u32 = 3;
+/// Pause after a peer still heard a suspected controller (ms). It may notice the failure a moment later.
+const ASK_AGAIN_MS: u64 = 200;
 
 /// Under which condition this broker may replace a silent controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +69,8 @@ pub(super) struct ControllerElection {
     random: StdRng,
     /// The newest known controller.
     pub(super) controller: Option<ControllerRef>,
+    pub(super) known_since: ActiveTime,
+    suspicion: ControllerSuspicion,
     /// Addresses of earlier controllers, which are asked while there is no view.
     earlier_addresses: Vec<Address>,
     /// When the controller became known, or last answered.
@@ -89,6 +95,8 @@ impl ControllerElection {
             own,
             random: StdRng::seed_from_u64(seed),
             controller: None,
+            known_since: ActiveTime::default(),
+            suspicion: ControllerSuspicion::default(),
             earlier_addresses: Vec::new(),
             silent_since: ActiveTime::default(),
             last_answer: None,
@@ -110,7 +118,9 @@ impl ControllerElection {
     pub(super) fn learn_controller(&mut self, at: &Moment, controller: &ControllerRef) -> bool {
         let newer = controller.epoch > self.controller_epoch();
         if newer {
+            self.suspicion.controller_changed(at, self.controller.as_ref(), &self.timing);
             self.controller = Some(controller.clone());
+            self.known_since = at.active_time;
             self.silent_since = at.active_time;
             self.last_answer = None;
             self.unannounced = None;
@@ -130,13 +140,33 @@ impl ControllerElection {
         }
     }
 
+    /// An answer has arrived, however old its proof is.
+    pub(super) fn answer_arrived(&mut self, at: &Moment, controller: Epoch) {
+        if controller == self.controller_epoch() {
+            self.suspicion.answer_arrived(at);
+        }
+    }
+
+    pub(super) fn connections_refused(&mut self, address: &Address) {
+        let is_there = |known: &ControllerRef| known.address == *address && known.incarnation != self.own;
+        self.suspicion.is_refused |= self.controller.as_ref().is_some_and(is_there);
+    }
+
+    /// Whether a suspicion allows an election, which the failover time does not yet.
+    fn is_early(&self, at: &Moment) -> bool {
+        let allows = |known| self.suspicion.allows_election(at, known, &self.timing);
+        self.doublings == 0
+            && self.silent_ms(at) < self.timing.failover_ms
+            && self.controller.as_ref().is_some_and(allows)
+    }
+
     /// Time since the controller became known or last answered (ms).
     pub(super) fn silent_ms(&self, at: &Moment) -> u64 {
         at.active_time.since(self.silent_since)
     }
 
     fn is_quiet(&self, at: &Moment) -> bool {
-        self.silent_ms(at) > self.timing.failover_ms / 4
+        self.suspicion.is_refused || self.silent_ms(at) > self.timing.failover_ms / 4
     }
 
     /// Whether another broker is the controller, and has left several heartbeats unanswered.
@@ -155,7 +185,7 @@ impl ControllerElection {
         // peers that it still lives.
         let limit = self.timing.failover_ms / 2;
         let recently = self.last_answer.is_some_and(|heard| at.active_time.since(heard) < limit);
-        recently && self.controller_epoch() >= controller
+        recently && self.controller_epoch() >= controller && !self.suspicion.is_suspected(at, &self.timing)
     }
 
     pub(super) fn controllers_listed(&mut self, at: &Moment, objects: &[ControllerRef]) -> bool {
@@ -186,7 +216,8 @@ impl ControllerElection {
         }
         if heard {
             let pause = self.timing.failover_ms / 2;
-            self.not_before = at.active_time + pause + self.random.random_range(0..=pause);
+            let pause = if self.is_early(at) { ASK_AGAIN_MS } else { pause + self.random.random_range(0..=pause) };
+            self.not_before = at.active_time + pause;
             self.step = ElectionStep::Following;
         } else if let Some(answered) = pre_vote.peers.get_mut(from) {
             *answered = true;
@@ -206,7 +237,9 @@ impl ControllerElection {
         self.list_if_silent(at, effects);
         match &mut self.step {
             ElectionStep::Following => {
-                if candidacy != Candidacy::None && self.is_due(at, own_address) {
+                // Of two brokers, one is no majority.
+                let may_be_early = candidacy == Candidacy::Unconditional || view.brokers.len() > 2;
+                if candidacy != Candidacy::None && self.is_due(at, own_address, may_be_early) {
                     self.ask_peers(at, view, own_address, request, effects);
                 }
                 None
@@ -260,9 +293,10 @@ impl ControllerElection {
         })
     }
 
-    fn is_due(&self, at: &Moment, own_address: &Address) -> bool {
+    fn is_due(&self, at: &Moment, own_address: &Address, may_be_early: bool) -> bool {
         let silent = at.active_time.since(self.silent_since) >= self.timing.failover_ms << self.doublings;
-        self.first_listed.is_some() && at.active_time >= self.not_before && (silent || self.is_surely_gone(own_address))
+        let is_missing = silent || (may_be_early && self.is_early(at)) || self.is_surely_gone(own_address);
+        self.first_listed.is_some() && at.active_time >= self.not_before && is_missing
     }
 
     fn ask_peers(
@@ -306,12 +340,17 @@ impl ControllerElection {
         };
         let interval = self.timing.list_interval_ms;
         self.not_before = at.active_time + interval + self.random.random_range(0..=interval);
+        let is_early = self.is_early(at);
+        if is_early {
+            // An early attempt must not delay the regular one.
+            self.not_before = self.not_before.min(self.silent_since + self.timing.failover_ms);
+        }
         let epoch = pre_vote.epoch.filter(|_| pre_vote.listed && candidacy != Candidacy::None)?;
         let reached = 1 + pre_vote.peers.values().filter(|answered| **answered).count();
         let is_minority = reached * 2 <= pre_vote.peers.len() + 1;
         let factor = if is_minority { MINORITY_FACTOR } else { 1 };
         let silent = at.active_time.since(self.silent_since);
-        let keeps_waiting = silent < (self.timing.failover_ms * factor) << self.doublings;
+        let keeps_waiting = silent < (self.timing.failover_ms * factor) << self.doublings && (is_minority || !is_early);
         let may_be_cut_off = match candidacy {
             Candidacy::WithMajority { controller_brokers } => !self.has_majority(reached, view, controller_brokers),
             Candidacy::None | Candidacy::Unconditional => false,
@@ -395,6 +434,7 @@ impl ControllerElection {
             self.doublings = if followed { 0 } else { (self.doublings + 1).min(MAX_DOUBLINGS) };
             self.silent_since = at.active_time;
             self.last_answer = None;
+            self.suspicion.controller_changed(at, None, &self.timing);
         }
         self.step = ElectionStep::Following;
         self.next_list = at.active_time;

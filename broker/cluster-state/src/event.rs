@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::features::FeatureSet;
 use super::liveness::{LivenessNote, LivenessObject};
 use super::message::{Address, BrokerId, ControllerRef, Epoch, Message, ShardId};
+use super::suspicion::SuspicionCause;
 use super::time::{ClockReading, MonotonicTime};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -19,6 +20,10 @@ pub enum Event {
     /// The last message to the controller's address has arrived. Needed while
     /// [`ClusterNode::misses_controller`](super::ClusterNode::misses_controller).
     ControllerReached,
+    /// The connection to this address has closed, and new ones are refused. The broker there may still run.
+    PeerSuspected {
+        address: Address,
+    },
 
     /// Result of [`Effect::ListControllers`]: the objects with the highest epochs, highest first. Ten are enough.
     ControllersListed(Vec<ControllerRef>),
@@ -179,6 +184,11 @@ pub enum Effect {
     /// The broker at this address reports through the bucket that it gets no answers from the controller.
     PeerIsolated {
         address: Address,
+    },
+    /// As controller: the shards of the broker at this address go to others.
+    BrokerSuspected {
+        address: Address,
+        cause: SuspicionCause,
     },
     /// [`ClusterNode::is_drained`](super::ClusterNode::is_drained) has changed.
     DrainedChanged,

@@ -13,6 +13,7 @@
 //! * A broker answers reads only under a [`Lease`]. Leases count from a proof that no other broker had opened the shard.
 //! * Of a machine's two clocks, giving something up follows the one that shows more elapsed time, and taking something
 //!   over the one that shows less.
+//! * A suspicion starts a takeover early, and shortens no wait for a lease.
 
 mod assignment;
 mod balance;
@@ -32,6 +33,7 @@ mod placement;
 mod receive;
 mod registry;
 mod status;
+mod suspicion;
 mod tick;
 mod time;
 mod timing;
@@ -50,5 +52,6 @@ pub use message::{
 };
 pub use node::ClusterNode;
 pub use status::ClusterDescription;
+pub use suspicion::SuspicionCause;
 pub use time::{ActiveTime, ClockReading, MonotonicTime};
 pub use timing::{ClusterTiming, UnsafeTiming};

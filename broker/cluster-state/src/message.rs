@@ -82,7 +82,8 @@ pub enum Message {
     Newest(Option<ControllerRef>),
     /// To a peer: asks whether it hears the controller.
     Ask { round: u64, controller: Epoch },
-    /// `heard`: whether this peer got an answer from the controller, or a newer one, within half the failover time.
+    /// `heard`: whether this peer got an answer from the controller, or a newer one, within half the failover time,
+    /// and does not suspect it.
     Heard { round: u64, heard: bool, newest: Option<ControllerRef> },
     /// To the broker that has to become controller now, because the sender has stopped writing to shard 0.
     Resign { controller: Epoch },
@@ -114,6 +115,9 @@ pub struct Heartbeat {
     pub active_flags: FeatureSet,
     /// All shards that the broker has open. It does not serve any others.
     pub shards: Vec<Claim>,
+    /// Length of the broker's leases on shards (ms). `None` from releases in which they last as long as the lease on the
+    /// catalog.
+    pub shard_lease_ms: Option<u64>,
     /// The last order to open each shard that failed.
     pub failed_orders: Vec<(ShardId, OrderId)>,
 }

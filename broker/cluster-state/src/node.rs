@@ -127,6 +127,10 @@ impl ClusterNode {
             Event::Tick => {}
             Event::Received { from, message } => self.receive(at, from, message, effects),
             Event::ControllerReached => self.liveness.delivered(at),
+            Event::PeerSuspected { address } => match &mut self.controller_state {
+                Some(state) => state.registry.connections_refused(at, &address),
+                None => self.election.connections_refused(&address),
+            },
             Event::LivenessRead(LivenessObject::Request, request) => {
                 if self.vouches_for_controller(at) {
                     self.liveness.request_read(at, request, self.view.brokers.len(), effects);
@@ -231,12 +235,12 @@ impl ClusterNode {
 
     /// A controller object was created or found.
     fn controller_object_found(&mut self, at: &Moment, object: &ControllerRef, effects: &mut Vec<Effect>) {
-        let predecessor = self.election.controller.clone();
+        let predecessor = self.election.controller.clone().map(|known| (known, self.election.known_since));
         let wanted = self.election.is_creating();
         if self.election.object_created(at, object) {
             self.ownership.confirm_catalog();
             let (timing, view) = (self.timing.clone(), self.view.clone());
-            let state = ControllerState::new(at, timing, object.clone(), view, predecessor.as_ref(), self.data_shards);
+            let state = ControllerState::new(at, timing, object.clone(), view, predecessor, self.data_shards);
             self.controller_state = Some(state);
             self.heartbeat_due = at.active_time;
             effects.push(Effect::BecameController { epoch: object.epoch });
@@ -352,7 +356,7 @@ impl ClusterNode {
         self.ownership.shards().filter_map(move |shard| Some((shard, self.read_lease(shard, now)?)))
     }
 
-    /// Whether the local catalog is complete enough to rely on. Otherwise new connections are refused.
+    /// Whether the local catalog is complete enough to rely on. Otherwise new connections are not served.
     pub fn has_lease(&self, now: ClockReading) -> bool {
         self.broker_lease.is_some_and(|lease| lease.holds(now)) && !self.stopped
     }

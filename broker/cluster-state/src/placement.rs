@@ -137,7 +137,7 @@ impl ControllerState {
         if let Some(assignment) = self.assignments.get_mut(&shard)
             && let AssignmentPhase::Held { by, epoch } = assignment.phase
         {
-            assignment.phase = AssignmentPhase::Releasing { by, epoch, order };
+            assignment.phase = AssignmentPhase::Releasing { by, epoch, order, since: at.active_time };
             assignment.moved = Some(at.active_time);
             self.answers_due.insert(by);
         }

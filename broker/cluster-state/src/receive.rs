@@ -67,6 +67,7 @@ impl ClusterNode {
         if own && self.controller_state.as_ref().is_none_or(|state| state.controller.epoch != answer.controller.epoch) {
             return;
         }
+        self.election.answer_arrived(at, answer.controller.epoch);
         // A controller of release 0.1.0 drops flags. It counts as silent, so that another broker replaces it.
         if !answer.view.features.includes(self.view.features.flagged()) {
             return;
@@ -103,12 +104,15 @@ impl ClusterNode {
             self.liveness.controller_answered();
         }
         // The next controller reassigns this one's shards immediately, so these depend on short leases only.
-        let lease_ms = if own { self.timing.proven_lease_ms } else { self.timing.granted_lease_ms };
-        self.ownership.granted(at, &answer.granted, proof, answer.lease_from(sent), lease_ms);
+        let (shard_ms, catalog_ms) = match own {
+            true => (self.timing.proven_lease_ms, self.timing.proven_lease_ms),
+            false => (self.timing.shard_lease_ms, self.timing.granted_lease_ms),
+        };
+        self.ownership.granted(at, &answer.granted, proof, answer.lease_from(sent), shard_ms);
         if let RegistrationState::Registered(_) = answer.registration {
             let from = sent.offset(answer.proof_offset_ms.min(answer.catalog_offset_ms).min(0));
             debug_assert!(from.monotonic <= proof.monotonic, "a catalog lease never starts after its proof");
-            self.broker_lease = Lease::longer(self.broker_lease, Lease::new(from, lease_ms), at.now);
+            self.broker_lease = Lease::longer(self.broker_lease, Lease::new(from, catalog_ms), at.now);
             if !own {
                 self.election.registered();
             }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use lockgate_common::limits::PEER_BROKERS;
 
 use super::features::FeatureSet;
-use super::message::{BrokerId, Claim, Heartbeat, Identity, Incarnation, RegistrationState};
+use super::message::{Address, BrokerId, Claim, Heartbeat, Identity, Incarnation, RegistrationState};
+use super::suspicion::SuspicionCause;
 use super::time::{ActiveTime, Moment};
 use super::timing::ClusterTiming;
 
@@ -20,8 +21,12 @@ pub(super) struct BrokerRegistration {
     first_sequence: u64,
     /// When a heartbeat last showed that the controller's answers arrive.
     last_reachable: ActiveTime,
-    /// No answer has arrived for the failover time.
+    /// No answer has arrived for the failover time, or the broker is suspected.
     is_unreachable: bool,
+    /// The first sign of a failure since the newest heartbeat.
+    pub(super) sign: Option<(SuspicionCause, ActiveTime)>,
+    /// The newest heartbeat when the broker was suspected. The suspicion ends when the answer to a later one has arrived.
+    suspected_sequence: Option<u64>,
     /// Until then the broker may have a lease on the catalog.
     pub(super) leased_until: ActiveTime,
     /// When the broker last failed to open a shard.
@@ -45,6 +50,21 @@ impl BrokerRegistration {
     /// Whether answers reach the broker. Without them it cannot get shards.
     pub(super) fn is_reachable(&self) -> bool {
         self.heartbeat.heard >= self.first_sequence && !self.is_unreachable
+    }
+
+    pub(super) fn is_suspected(&self) -> bool {
+        self.suspected_sequence.is_some()
+    }
+
+    /// The registration stays: the broker may have a lease on the catalog, which holds back catalog changes.
+    pub(super) fn suspect(&mut self) {
+        self.suspected_sequence = Some(self.heartbeat.sequence);
+        (self.is_unreachable, self.state) = (true, RegistrationState::Waiting);
+    }
+
+    /// Time since the newest heartbeat (ms).
+    pub(super) fn silent_ms(&self, at: &Moment) -> u64 {
+        at.active_time.since(self.received.active_time)
     }
 
     pub(super) fn accepts_shards(&self) -> bool {
@@ -129,9 +149,12 @@ impl BrokerRegistry {
         if new && self.by_incarnation.len() >= PEER_BROKERS {
             return HeartbeatOutcome::Outdated;
         }
-        self.supersede(&heartbeat.broker);
+        self.supersede(at, &heartbeat.broker);
         let last_heard = self.get(incarnation).map_or(0, |registration| registration.heartbeat.heard);
-        let hears = heartbeat.heard > last_heard || heartbeat.heard + 1 >= heartbeat.sequence;
+        // This heartbeat may be the last one of a killed broker.
+        let suspected_sequence = self.get(incarnation).and_then(|registration| registration.suspected_sequence);
+        let hears = (heartbeat.heard > last_heard || heartbeat.heard + 1 >= heartbeat.sequence)
+            && suspected_sequence.is_none_or(|sequence| heartbeat.heard > sequence);
         let state = match self.get(incarnation) {
             Some(registration) if registration.is_unreachable && !hears => RegistrationState::Waiting,
             _ => self.next_state(&heartbeat, may_assign_ids, active),
@@ -143,6 +166,8 @@ impl BrokerRegistry {
             first_sequence: heartbeat.sequence,
             last_reachable: at.active_time,
             is_unreachable: false,
+            sign: None,
+            suspected_sequence: None,
             leased_until: at.active_time,
             failed: None,
             skewed,
@@ -153,7 +178,9 @@ impl BrokerRegistry {
         }
         if hears {
             (registration.last_reachable, registration.is_unreachable) = (at.active_time, false);
+            registration.suspected_sequence = None;
         }
+        registration.sign = None;
         (registration.heartbeat, registration.state, registration.received, registration.skewed) =
             (heartbeat, state, *at, skewed);
         if new { HeartbeatOutcome::Registered } else { HeartbeatOutcome::Known }
@@ -161,10 +188,21 @@ impl BrokerRegistry {
 
     /// Frees the id of an earlier process at the same address. Its registration stays until its leases have expired,
     /// because the new heartbeat may be a delayed one of an even earlier process.
-    fn supersede(&mut self, broker: &Identity) {
+    fn supersede(&mut self, at: &Moment, broker: &Identity) {
         for (incarnation, registration) in &mut self.by_incarnation {
             if *incarnation != broker.incarnation && registration.heartbeat.broker.address == broker.address {
                 registration.state = RegistrationState::Waiting;
+                if broker.started_ms > registration.heartbeat.broker.started_ms {
+                    registration.sign.get_or_insert((SuspicionCause::Restarted, at.active_time));
+                }
+            }
+        }
+    }
+
+    pub(super) fn connections_refused(&mut self, at: &Moment, address: &Address) {
+        for registration in self.by_incarnation.values_mut() {
+            if registration.heartbeat.broker.address == *address {
+                registration.sign.get_or_insert((SuspicionCause::Refused, at.active_time));
             }
         }
     }
@@ -209,8 +247,7 @@ impl BrokerRegistry {
     /// Removes brokers that were silent for the failover time. Brokers that answers do not reach lose their id, but
     /// stay registered: they may have leases from the last answers.
     pub(super) fn expire(&mut self, at: &Moment, timing: &ClusterTiming) {
-        self.by_incarnation
-            .retain(|_, registration| at.active_time.since(registration.received.active_time) < timing.failover_ms);
+        self.by_incarnation.retain(|_, registration| registration.silent_ms(at) < timing.failover_ms);
         for registration in self.by_incarnation.values_mut() {
             if at.active_time.since(registration.last_reachable) >= timing.failover_ms {
                 (registration.is_unreachable, registration.state) = (true, RegistrationState::Waiting);

@@ -113,6 +113,7 @@ impl ClusterNode {
             catalog_version: self.catalog_version,
             active_flags: self.view.features.union(self.stored_features).flagged(),
             shards: self.ownership.claims(at),
+            shard_lease_ms: Some(self.timing.shard_lease_ms),
             failed_orders: self.ownership.failed_orders(),
         };
         match &mut self.controller_state {

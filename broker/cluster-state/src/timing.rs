@@ -2,6 +2,12 @@
 
 use thiserror::Error;
 
+/// Time between the end of a lease on a shard and the confirmation of the next owner (ms). It covers clocks that run at
+/// different speeds, or are set back a little.
+const LEASE_MARGIN_MS: u64 = 500;
+/// The controller is suspected this much later than another broker, because replacing it affects all of them (ms).
+const CONTROLLER_GRACE_MS: u64 = 1_000;
+
 /// Durations in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterTiming {
@@ -9,9 +15,15 @@ pub struct ClusterTiming {
     pub heartbeat_ms: u64,
     /// A broker or controller that was silent for this time counts as failed.
     pub failover_ms: u64,
-    /// Length of leases from the controller. They count from the controller's proof, or from the heartbeat if that is
-    /// older.
+    /// A broker that was silent for this time is suspected. Without effect from `failover_ms` on.
+    pub suspect_after_ms: u64,
+    /// Minimum time between two takeovers that suspicions of one address have started.
+    pub suspicion_pause_ms: u64,
+    /// Length of leases on the catalog. Leases from the controller count from its proof, or from the heartbeat if that
+    /// is older.
     pub granted_lease_ms: u64,
+    /// Length of leases on data shards from the controller, which learns it from heartbeats.
+    pub shard_lease_ms: u64,
     /// Length of leases from an owner's own proof. They count from the start of the request to the bucket.
     pub proven_lease_ms: u64,
     /// Time between the opening of a shard and the first acknowledgement, unless the previous owner has stopped. The
@@ -46,7 +58,10 @@ impl Default for ClusterTiming {
         Self {
             heartbeat_ms: 500,
             failover_ms: 6_000,
+            suspect_after_ms: 3_000,
+            suspicion_pause_ms: 30_000,
             granted_lease_ms: 4_500,
+            shard_lease_ms: 2_000,
             proven_lease_ms: 1_400,
             settle_ms: 1_500,
             proof_interval_ms: 400,
@@ -69,6 +84,8 @@ impl Default for ClusterTiming {
 pub enum UnsafeTiming {
     #[error("granted_lease_ms must be below failover_ms and catalog_bound_ms")]
     GrantedLease,
+    #[error("shard_lease_ms must not be above granted_lease_ms")]
+    ShardLease,
     #[error("proven_lease_ms must be below settle_ms")]
     ProvenLease,
     #[error("longest_gap_ms must be below a quarter of failover_ms")]
@@ -81,6 +98,7 @@ impl ClusterTiming {
         for duration in [
             &mut self.heartbeat_ms,
             &mut self.failover_ms,
+            &mut self.suspicion_pause_ms,
             &mut self.granted_lease_ms,
             &mut self.catalog_bound_ms,
             &mut self.list_interval_ms,
@@ -89,12 +107,27 @@ impl ClusterTiming {
         ] {
             *duration = (*duration as f64 * factor) as u64;
         }
+        self.shard_lease_ms = self.shard_lease_ms.min(self.granted_lease_ms);
         self.check().map(|()| self)
+    }
+
+    /// Time after a heartbeat at which the leases on shards that count from it have expired in any case. `lease_ms`:
+    /// their length according to the heartbeat.
+    pub(super) fn shard_lease_wait_ms(&self, lease_ms: Option<u64>) -> u64 {
+        lease_ms.map_or(self.failover_ms, |lease_ms| lease_ms.saturating_add(LEASE_MARGIN_MS))
+    }
+
+    /// A controller that was silent for this time is suspected.
+    pub(super) fn suspect_controller_after_ms(&self) -> u64 {
+        self.suspect_after_ms.saturating_add(CONTROLLER_GRACE_MS)
     }
 
     pub fn check(&self) -> Result<(), UnsafeTiming> {
         if self.granted_lease_ms >= self.failover_ms || self.granted_lease_ms >= self.catalog_bound_ms {
             return Err(UnsafeTiming::GrantedLease);
+        }
+        if self.shard_lease_ms > self.granted_lease_ms {
+            return Err(UnsafeTiming::ShardLease);
         }
         if self.proven_lease_ms >= self.settle_ms {
             return Err(UnsafeTiming::ProvenLease);
@@ -117,11 +150,20 @@ mod tests {
     }
 
     #[test]
+    fn scaled_timing_tolerates_as_much_silence() {
+        let timing = ClusterTiming::default().scaled(0.5).expect("safe");
+        assert_eq!((timing.suspect_after_ms, timing.shard_lease_ms), (3_000, 2_000));
+        let timing = ClusterTiming::default().scaled(0.4).expect("safe");
+        assert_eq!(timing.shard_lease_ms, timing.granted_lease_ms);
+    }
+
+    #[test]
     fn check_refuses_unsafe_timing() {
         let good = ClusterTiming::default();
         assert_eq!(good.check(), Ok(()));
         let long = ClusterTiming { granted_lease_ms: 6_000, ..good.clone() };
         assert_eq!(long.check(), Err(UnsafeTiming::GrantedLease));
+        assert_eq!(ClusterTiming { shard_lease_ms: 4_501, ..good.clone() }.check(), Err(UnsafeTiming::ShardLease));
         assert_eq!(ClusterTiming { settle_ms: 1_400, ..good.clone() }.check(), Err(UnsafeTiming::ProvenLease));
         assert_eq!(ClusterTiming { longest_gap_ms: u64::MAX, ..good }.check(), Err(UnsafeTiming::Gap));
     }

@@ -109,6 +109,8 @@ pub struct ClusterSettings {
     pub accept_journal_loss: bool,
     /// Time after which silent journal members count as lost (milliseconds); by default never.
     pub journal_wait_ms: Option<u64>,
+    /// Time without a heartbeat after which other brokers begin to open a broker's shards (milliseconds).
+    pub suspect_after_ms: u64,
     /// Minimum time between two flushes of a shard (milliseconds).
     pub flush_interval_ms: u64,
     /// Size of the cache for data from the bucket, shared by all shards (bytes).
@@ -386,6 +388,7 @@ impl Default for ClusterSettings {
             acknowledge: Acknowledgement::Bucket,
             accept_journal_loss: true,
             journal_wait_ms: None,
+            suspect_after_ms: 3_000,
             flush_interval_ms: 100,
             cache_bytes: 128 << 20,
             buffer_bytes: 256 << 20,

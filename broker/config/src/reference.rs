@@ -118,6 +118,12 @@ const CLUSTER: &[Setting] = &[
          loss](durability.md#journal-loss).",
     ),
     setting(
+        "suspect_after_ms",
+        "Time without a heartbeat after which other brokers begin to open a broker's shards (milliseconds, from 1500 to \
+         6000). The controller gets 1 s more, up to 6 s. Raise it if machines pause for seconds. Set it on all brokers; \
+         see [Failover](cluster-operations.md#failover).",
+    ),
+    setting(
         "flush_interval_ms",
         "Minimum time between two flushes of a shard (milliseconds). Each flush is a paid request, and producers wait \
          for the next one. A shard with 8 MiB to write does not wait.",

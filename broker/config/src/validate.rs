@@ -175,6 +175,11 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
         "cluster.journal_wait_ms",
         "must be at least 1000; leave it out to wait without a limit",
     );
+    found.require(
+        (1_500..=6_000).contains(&cluster.suspect_after_ms),
+        "cluster.suspect_after_ms",
+        "must be from 1500 to 6000; a broker that is silent for 6 s counts as failed in any case",
+    );
     let replay = 1 << 10..=64 << 20;
     found.require(
         replay.contains(&cluster.replay_bytes),

@@ -3,10 +3,12 @@
 //! The order of both is an invariant: clients are served only after the catalog is complete, and storage closes after the
 //! last connection.
 
+mod catalog_wait;
 mod certificates;
 #[cfg(test)]
 mod cluster_tests;
 mod connection_limiter;
+mod limits;
 mod listener;
 mod metrics_targets;
 mod observer;

@@ -29,6 +29,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::catalog_wait::CatalogWait;
 use super::connection_limiter::ConnectionLimiter;
 
 /// Size of the kernel's queue of connections that are not accepted yet.
@@ -197,6 +198,15 @@ pub(super) struct ListenerTask {
 
 impl ListenerTask {
     pub(super) async fn run(self) {
+        let catalog = CatalogWait::new(self.services.cluster.membership.clone());
+        tokio::select! {
+            biased;
+            () = catalog.monitor() => {}
+            () = self.accept(&catalog) => {}
+        }
+    }
+
+    async fn accept(&self, catalog: &CatalogWait) {
         let mechanisms = self.bound.mechanisms();
         let stop = self.stop.clone();
         while let Some(accepted) = stop.run_until_cancelled(self.bound.socket.accept()).await {
@@ -207,7 +217,7 @@ impl ListenerTask {
                             return;
                         }
                     }
-                    self.admit(stream, address, mechanisms.clone());
+                    self.admit(stream, address, mechanisms.clone(), catalog.clone());
                 }
                 Err(error) => {
                     tracing::warn!(listener = &*self.bound.name, %error, "listener failed to accept a connection");
@@ -217,7 +227,7 @@ impl ListenerTask {
         }
     }
 
-    fn admit(&self, stream: TcpStream, address: SocketAddr, sasl: Option<Arc<[SaslMechanism]>>) {
+    fn admit(&self, stream: TcpStream, address: SocketAddr, sasl: Option<Arc<[SaslMechanism]>>, catalog: CatalogWait) {
         let host = address.ip().to_canonical();
         let permit = match self.limiter.admit(host) {
             Ok(permit) => permit,
@@ -238,14 +248,6 @@ impl ListenerTask {
             });
             return;
         }
-        // The registry lets requests wait for the catalog instead.
-        if matches!(self.api, ListenerApi::Kafka) && !self.services.cluster.membership.has_current_catalog() {
-            // A user may have been deleted on another broker. Clients try the other brokers, which have the current
-            // catalog.
-            self.services.metrics.count_refused_connection(&self.bound.name);
-            tracing::debug!(%host, listener = &*self.bound.name, "connection refused: the catalog may be outdated");
-            return;
-        }
         if let Err(error) = set_socket_options(&stream) {
             tracing::debug!(%host, %error, "connection lost");
             return;
@@ -262,6 +264,12 @@ impl ListenerTask {
         let (api, stream) = (self.api.clone(), TcpSocket::new(stream));
         self.connections.spawn(async move {
             let _permit = permit;
+            // The registry lets requests wait for the catalog instead.
+            let must_wait = matches!(api, ListenerApi::Kafka) && !services.cluster.membership.has_current_catalog();
+            if must_wait && stop.run_until_cancelled(catalog.wait()).await != Some(true) {
+                services.metrics.count_refused_connection(&peer.listener);
+                return tracing::debug!(%host, listener = &*peer.listener, "connection refused: the catalog may be outdated");
+            }
             match tls {
                 None => api.serve(stream, peer, services, budget, stop).await,
                 Some(tls) => serve_tls(api, stream, &tls, peer, services, budget, stop).await,

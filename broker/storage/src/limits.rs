@@ -78,3 +78,6 @@ pub const MIN_FETCH_READ_AHEAD_BYTES: usize = 8 << 20;
 /// How long a fetch with a `max_wait_ms` of 0 waits for its first stored records. Such clients ask not to wait for new records,
 /// and may take an empty response for the end of the log.
 pub const STORED_RECORDS_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// State of a shard's partitions that is read in one scan when the shard is opened (bytes).
+pub const PRELOADED_STATE_BYTES: usize = 32 << 20;

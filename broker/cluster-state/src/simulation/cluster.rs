@@ -9,7 +9,7 @@ use rand::{Rng as _, SeedableRng as _};
 use super::super::journal::{JournalRow, Sequence};
 use super::super::{
     Address, ClockReading, ClusterNode, ClusterTiming, ControllerRef, Effect, Epoch, Event, LivenessNote,
-    LivenessObject, Message, ShardId,
+    LivenessObject, Message, ShardId, SuspicionCause,
 };
 use super::bucket::{Bucket, RecordNumber, WriteOp};
 use super::checker::InvariantChecker;
@@ -82,6 +82,13 @@ pub(super) enum ScheduledEvent {
 pub(super) enum ScenarioAction {
     Work,
     Kill(usize),
+    /// Ends the machine, so that no connection is closed or refused.
+    Vanish(usize),
+    /// Reports refused connections, whether the broker runs or not.
+    Suspect {
+        by: usize,
+        of: usize,
+    },
     Start(usize),
     Pause(usize),
     /// Suspends the machine, which also stops its monotonic clock.
@@ -154,12 +161,18 @@ pub(super) struct SimulatedCluster {
     pub(super) data_shards: u32,
     /// Data shards have journal members.
     pub(super) journal: bool,
+    /// All hosts get catalog changes in each round of work, instead of a random one.
+    pub(super) has_fast_catalog: bool,
     /// Arrival of the last message between two brokers about a shard. These messages keep their order.
     pub(super) journal_arrivals: BTreeMap<(usize, usize, ShardId), u64>,
     /// Interrupted connections, by sender and receiver. The bucket has the last index.
     pub(super) disconnected: Vec<Vec<bool>>,
     /// Addresses of the brokers that others have reported as isolated.
     pub(super) reported_isolated: Vec<Address>,
+    /// Suspicions that a controller has acted on.
+    pub(super) suspicions: Vec<SuspicionCause>,
+    /// Number of messages between brokers.
+    pub(super) messages: u64,
     pub(super) records: RecordNumber,
     pub(super) failure: Option<String>,
     pub(super) trace: Option<Vec<String>>,
@@ -184,9 +197,12 @@ impl SimulatedCluster {
             mutation,
             data_shards,
             journal: false,
+            has_fast_catalog: false,
             journal_arrivals: BTreeMap::new(),
             disconnected: vec![vec![false; nodes + 1]; nodes + 1],
             reported_isolated: Vec::new(),
+            suspicions: Vec::new(),
+            messages: 0,
             records: 0,
             failure: None,
             trace: None,
@@ -295,6 +311,7 @@ impl SimulatedCluster {
                 self.event(index, if is_reached { Event::ControllerReached } else { Event::Tick });
                 self.maintain_journals(index);
             }
+            HostInput::Probe { to, left } => self.probe(index, to, left),
             HostInput::Journal(input) => self.journal_input(index, input),
             HostInput::Message { from, message } => {
                 let message = self.hosts[index].decode(message);
@@ -343,6 +360,7 @@ impl SimulatedCluster {
         }
         let Some(node) = &mut self.hosts[index].node else { return };
         let effects = node.handle(now, event);
+        self.mutation.iter().for_each(|mutation| mutation.alter_node(node));
         let believed = node.controller().map_or(0, |controller| controller.epoch);
         let checked = self.checker.believes(index, self.hosts[index].process_number, believed);
         self.check(checked);
@@ -364,6 +382,7 @@ impl SimulatedCluster {
             Effect::ReadLiveness(object) => self.request(index, BucketRequest::ReadLiveness(object)),
             Effect::WriteLiveness(object, note) => self.request(index, BucketRequest::WriteLiveness(object, note)),
             Effect::PeerIsolated { address } => self.reported_isolated.push(address),
+            Effect::BrokerSuspected { cause, .. } => self.suspicions.push(cause),
             Effect::ReadEpoch { shard, request } => self.request(index, BucketRequest::ReadEpoch { shard, request }),
             Effect::OpenShard { shard, expected } => {
                 self.hosts[index].opening.insert(shard, expected);

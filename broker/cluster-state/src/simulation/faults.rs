@@ -17,7 +17,13 @@ impl SimulatedCluster {
                 let after = self.conditions.work_ms;
                 self.schedule(after, ScenarioAction::Work);
             }
-            ScenarioAction::Kill(host) => self.hosts[host].kill(),
+            ScenarioAction::Kill(host) => self.kill(host),
+            ScenarioAction::Vanish(host) => self.hosts[host].kill(),
+            ScenarioAction::Suspect { by, of } => {
+                if self.hosts[by].is_running() {
+                    self.event(by, super::super::Event::PeerSuspected { address: self.hosts[of].address.clone() });
+                }
+            }
             ScenarioAction::Start(host) => self.start(host),
             ScenarioAction::Pause(host) => self.hosts[host].paused = self.hosts[host].node.is_some(),
             ScenarioAction::Suspend(host) => {
@@ -54,7 +60,7 @@ impl SimulatedCluster {
                 if self.hosts[host].node.is_some() {
                     self.event(host, super::super::Event::Stop);
                 }
-                self.hosts[host].kill();
+                self.kill(host);
             }
             ScenarioAction::Heal => self.heal(),
         }
@@ -84,6 +90,18 @@ impl SimulatedCluster {
         }
     }
 
+    /// Plans suspicions of any broker, by one other or by all.
+    pub(super) fn plan_suspicions(&mut self, until: u64) {
+        let (mut at, hosts) = (0, self.hosts.len());
+        while at < until {
+            let (one, of) = (self.random.random_range(0..2 * hosts), self.random.random_range(0..hosts));
+            for by in (0..hosts).filter(|by| one >= hosts || *by == one) {
+                self.schedule(at, ScenarioAction::Suspect { by, of });
+            }
+            at += self.random.random_range(10..3_000);
+        }
+    }
+
     fn plan_fault(&mut self, at: u64) {
         let hosts = self.hosts.len();
         let host = self.random.random_range(0..hosts);
@@ -93,7 +111,7 @@ impl SimulatedCluster {
             1 => self.random.random_range(2_000..9_000),
             _ => self.random.random_range(9_000..30_000),
         };
-        let (begin, end): (Vec<ScenarioAction>, Vec<ScenarioAction>) = match self.random.random_range(0..18) {
+        let (begin, end): (Vec<ScenarioAction>, Vec<ScenarioAction>) = match self.random.random_range(0..20) {
             0 => (vec![ScenarioAction::Kill(host)], vec![ScenarioAction::Start(host)]),
             1 | 2 => (vec![ScenarioAction::Pause(host)], vec![ScenarioAction::Resume(host)]),
             3 => (vec![ScenarioAction::Suspend(host)], vec![ScenarioAction::Resume(host)]),
@@ -136,6 +154,14 @@ impl SimulatedCluster {
                 let cuts = ways.clone().map(|(from, to)| ScenarioAction::Disconnect { from, to });
                 let begin = cuts.chain([ScenarioAction::Kill(host), ScenarioAction::Start(host)]).collect();
                 (begin, ways.map(|(from, to)| ScenarioAction::Reconnect { from, to }).collect())
+            }
+            17 => (vec![ScenarioAction::Vanish(host)], vec![ScenarioAction::Start(host)]),
+            // A firewall that refuses connections, perhaps also those to the bucket.
+            18 => {
+                let others: Vec<_> = (0..hosts + other % 2).map(|other| (host, other)).collect();
+                let (mut begin, end) = self.both_ways(&others);
+                begin.extend((0..hosts).map(|by| ScenarioAction::Suspect { by, of: host }));
+                (begin, end)
             }
             _ => match self.random.random_range(0..2) {
                 0 => (vec![ScenarioAction::Drain(host)], vec![ScenarioAction::Stop(host), ScenarioAction::Start(host)]),

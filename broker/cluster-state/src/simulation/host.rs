@@ -21,9 +21,20 @@ pub(super) const START_MS: i64 = 1_700_000_000_000;
 #[derive(Clone, Debug)]
 pub(super) enum HostInput {
     Tick,
-    Message { from: Address, message: Message },
-    RequestOutcome { process_number: u64, done: RequestOutcome },
+    Message {
+        from: Address,
+        message: Message,
+    },
+    RequestOutcome {
+        process_number: u64,
+        done: RequestOutcome,
+    },
     Journal(JournalInput),
+    /// A connection attempt to a host whose connection has closed. `left`: the number of further ones.
+    Probe {
+        to: usize,
+        left: u32,
+    },
 }
 
 /// A shard that the process has open.
@@ -108,6 +119,8 @@ pub(super) struct Host {
     pub(super) features: BrokerFeatures,
     /// The process is of release 0.1.0, which knows neither the flags of features nor liveness requests.
     pub(super) drops_flags: bool,
+    /// The process is of a release without suspicions, whose leases on shards last as long as that on the catalog.
+    pub(super) has_long_leases: bool,
     pub(super) node: Option<ClusterNode>,
     /// The last heartbeat has arrived.
     pub(super) reaches_controller: bool,
@@ -149,6 +162,7 @@ impl Host {
             configured_id: None,
             features: BrokerFeatures { supported: journal, wanted: journal },
             drops_flags: false,
+            has_long_leases: false,
             node: None,
             reaches_controller: false,
             process_number: 0,
@@ -180,7 +194,10 @@ impl Host {
         }
     }
 
-    pub(super) fn start(&mut self, time: u64, timing: ClusterTiming, data_shards: u32, seed: u64) {
+    pub(super) fn start(&mut self, time: u64, mut timing: ClusterTiming, data_shards: u32, seed: u64) {
+        if self.has_long_leases {
+            (timing.shard_lease_ms, timing.suspect_after_ms) = (timing.granted_lease_ms, u64::MAX);
+        }
         self.process_number += 1;
         (self.draining, self.drained) = (false, false);
         let identity = Identity {
@@ -209,7 +226,17 @@ impl Host {
             Message::Answer(answer) if self.drops_flags => drop_flags(&mut Arc::make_mut(&mut answer.view).features),
             _ => {}
         }
+        self.drop_lease_length(&mut message);
         message
+    }
+
+    /// Earlier releases neither send nor read the length of leases.
+    pub(super) fn drop_lease_length(&self, message: &mut Message) {
+        if let Message::Heartbeat(heartbeat) = message
+            && self.has_long_leases
+        {
+            heartbeat.shard_lease_ms = None;
+        }
     }
 
     pub(super) fn incarnation(&self) -> Incarnation {

@@ -5,15 +5,18 @@ mod admin;
 mod bucket;
 mod checker;
 mod cluster;
+mod failover;
 mod faults;
 mod health;
 mod host;
 mod journal;
 mod journal_loss;
+mod large;
 mod mutation;
 mod network;
 mod newcomer;
 mod scenarios;
+mod suspicions;
 mod upgrade;
 mod workload;
 
@@ -36,6 +39,7 @@ struct Outcome {
     acknowledged: usize,
     controller_changes: usize,
     losses: usize,
+    suspicions: usize,
     steps: u64,
     trace: Vec<String>,
 }
@@ -48,9 +52,20 @@ fn run(seed: u64, mutation: Option<Mutation>, traced: bool) -> Outcome {
     cluster.trace = traced.then(Vec::new);
     cluster.conditions.loss = random.random_range(0..20);
     cluster.journal = mutation.map_or(seed % 2 == 1, Mutation::needs_journal);
+    if seed.is_multiple_of(3) {
+        cluster.hosts.iter_mut().for_each(|host| host.has_long_leases = random.random());
+    }
     if random.random_range(0..4) > 0 {
         cluster.run(40_000, |cluster| cluster.health_problem().is_none());
     }
+    if random.random() {
+        cluster.plan_suspicions(FAULTS_MS);
+    }
+    run_with_faults(cluster)
+}
+
+/// A minute of faults, and the recovery from them.
+fn run_with_faults(mut cluster: SimulatedCluster) -> Outcome {
     cluster.plan_faults(1, FAULTS_MS);
     cluster.run_for(FAULTS_MS);
     // All faults end now.
@@ -75,6 +90,7 @@ fn run(seed: u64, mutation: Option<Mutation>, traced: bool) -> Outcome {
         acknowledged: cluster.checker.acknowledged_count(),
         controller_changes: cluster.checker.controller_changes,
         losses: cluster.checker.losses,
+        suspicions: cluster.suspicions.len(),
         steps: cluster.steps,
         trace: cluster.trace.take().unwrap_or_default(),
     }
@@ -89,6 +105,7 @@ fn number(variable: &str, otherwise: u64) -> u64 {
 fn random_faults_lose_no_acknowledged_record() {
     let (first, count) = (number("LOCKGATE_SEED", 1), 200 * number("LOCKGATE_LONGER", 1));
     let (mut slowest, mut acknowledged, mut controller_changes, mut losses, mut steps) = (0, 0, 0, 0, 0);
+    let mut suspicions = 0;
     for seed in first..first + count {
         let outcome = run(seed, None, false);
         if let Some(what) = outcome.failure {
@@ -100,12 +117,14 @@ fn random_faults_lose_no_acknowledged_record() {
         acknowledged += outcome.acknowledged;
         controller_changes += outcome.controller_changes;
         losses += outcome.losses;
+        suspicions += outcome.suspicions;
         steps += outcome.steps;
     }
     println!(
-        "{count} seeds, {steps} steps, {acknowledged} records, {controller_changes} controllers, {losses} journals lost, healthy again within {slowest} ms"
+        "{count} seeds, {steps} steps, {acknowledged} records, {controller_changes} controllers, {suspicions} suspicions, {losses} journals lost, healthy again within {slowest} ms"
     );
     assert!(acknowledged as u64 > count * 100, "too few records were acknowledged");
+    assert!(suspicions as u64 > count, "too few suspicions started a takeover");
 }
 
 #[test]
@@ -117,6 +136,11 @@ fn checker_detects_every_mutation() {
             // These are only wrong for a moment.
             Mutation::OldMembersSuffice => scenarios::owner_killed_during_member_change(seed, Some(mutation)).err(),
             Mutation::RowKept => scenarios::next_owner_killed(seed, Some(mutation)).err(),
+            Mutation::SuspicionTrusted | Mutation::ShortLeaseAssumed | Mutation::SuspectedForgotten => {
+                suspicions::owner_behind_firewall(seed, Some(mutation)).err()
+            }
+            Mutation::ProofUndated => suspicions::controller_and_owner_behind_firewall(seed, Some(mutation)).err(),
+            Mutation::EarlierLeasesForgotten => suspicions::new_controller_behind_firewall(seed, Some(mutation)).err(),
             _ => run(seed, Some(mutation), false).failure,
         };
         let first = mutation.first_seed();

@@ -1,6 +1,6 @@
 //! Deliberate violations of the protocol, which the invariant checker has to detect.
 
-use super::super::{ClusterTiming, Message};
+use super::super::{ActiveTime, ClusterNode, ClusterTiming, Message};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mutation {
@@ -24,6 +24,14 @@ pub(super) enum Mutation {
     PeersIgnored,
     /// Brokers with an outdated catalog get full leases.
     LaggardsTrusted,
+    /// The shards of a suspected broker are served without a wait for its leases.
+    SuspicionTrusted,
+    /// A heartbeat without the length of leases stands for short ones.
+    ShortLeaseAssumed,
+    /// Catalog changes do not wait for a suspected broker.
+    SuspectedForgotten,
+    /// A controller that is replaced soon after its election counts as having no leases from the one before.
+    EarlierLeasesForgotten,
 
     /// New journal members count before their row is durable.
     MembersCountEarly,
@@ -54,7 +62,7 @@ pub(super) enum Mutation {
 }
 
 impl Mutation {
-    pub(super) const ALL: [Self; 23] = [
+    pub(super) const ALL: [Self; 27] = [
         Self::NoExpectedEpoch,
         Self::LongLease,
         Self::NoSettling,
@@ -65,6 +73,10 @@ impl Mutation {
         Self::FailureAcknowledged,
         Self::PeersIgnored,
         Self::LaggardsTrusted,
+        Self::SuspicionTrusted,
+        Self::ShortLeaseAssumed,
+        Self::SuspectedForgotten,
+        Self::EarlierLeasesForgotten,
         Self::MembersCountEarly,
         Self::OldMembersSuffice,
         Self::RestartedMembersCount,
@@ -84,7 +96,6 @@ impl Mutation {
     pub(super) fn first_seed(self) -> u64 {
         match self {
             Self::NoSettling => 406,
-            Self::ProofUndated => 1_773,
             Self::OlderOwnersJoined => 360,
             Self::NotSealed => 206,
             Self::RowKept => 201,
@@ -112,6 +123,25 @@ impl Mutation {
             (Self::ProofUndated, Message::Answer(answer)) => answer.proof_offset_ms = 0,
             (Self::LaggardsTrusted, Message::Answer(answer)) => answer.catalog_offset_ms = 0,
             (Self::PeersIgnored, Message::Heard { heard, .. }) => *heard = false,
+            (Self::SuspicionTrusted, Message::Heartbeat(heartbeat)) => heartbeat.shard_lease_ms = Some(0),
+            (Self::ShortLeaseAssumed, Message::Heartbeat(heartbeat)) => {
+                heartbeat.shard_lease_ms.get_or_insert(ClusterTiming::default().shard_lease_ms);
+            }
+            _ => {}
+        }
+    }
+
+    /// Runs after every event.
+    pub(super) fn alter_node(self, node: &mut ClusterNode) {
+        match (self, &mut node.controller_state) {
+            (Self::SuspectedForgotten, Some(state)) => {
+                let suspected = state.registry.iter().find(|(_, broker)| broker.is_suspected());
+                let suspected = suspected.map(|(incarnation, _)| incarnation);
+                if let Some(broker) = suspected.and_then(|incarnation| state.registry.get_mut(incarnation)) {
+                    broker.leased_until = ActiveTime::default();
+                }
+            }
+            (Self::EarlierLeasesForgotten, _) => node.election.known_since = ActiveTime::default(),
             _ => {}
         }
     }

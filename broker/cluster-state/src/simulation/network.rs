@@ -6,6 +6,10 @@ use super::super::{Event, Message};
 use super::cluster::{BucketRequest, RequestOutcome, ScheduledEvent, SimulatedCluster};
 use super::host::HostInput;
 
+/// Number of connection attempts after a connection has closed, and the time between them (ms).
+const PROBES: u32 = 12;
+const PROBE_INTERVAL_MS: u64 = 250;
+
 /// Whether a process can continue an operation.
 pub(super) enum ProcessStatus {
     Running,
@@ -16,6 +20,8 @@ pub(super) enum ProcessStatus {
 impl SimulatedCluster {
     pub(super) fn send(&mut self, from: usize, to: &str, mut message: Message) {
         let Some(to) = self.hosts.iter().position(|host| *host.address == *to) else { return };
+        self.hosts[from].drop_lease_length(&mut message);
+        self.messages += 1;
         self.mutation.iter().for_each(|mutation| mutation.alter_message(&mut message));
         let lost = self.random.random_range(0..1_000) < self.conditions.loss;
         let is_delivered = !lost && !self.disconnected[from][to];
@@ -31,6 +37,27 @@ impl SimulatedCluster {
             let after = 1 + self.random.random_range(0..=late);
             let input = HostInput::Message { from: self.hosts[from].address.clone(), message: message.clone() };
             self.push(after, ScheduledEvent::HostInput { host: to, input });
+        }
+    }
+
+    /// Ends a process on a machine that keeps running, and so refuses connections.
+    pub(super) fn kill(&mut self, to: usize) {
+        if self.hosts[to].node.is_some() {
+            for host in (0..self.hosts.len()).filter(|host| *host != to) {
+                let after = self.random.random_range(20..60);
+                self.push(after, ScheduledEvent::HostInput { host, input: HostInput::Probe { to, left: PROBES } });
+            }
+        }
+        self.hosts[to].kill();
+    }
+
+    pub(super) fn probe(&mut self, host: usize, to: usize, left: u32) {
+        let is_refused = self.hosts[to].node.is_none() && !self.disconnected[host][to] && !self.disconnected[to][host];
+        if is_refused && !self.hosts[host].has_long_leases {
+            self.event(host, Event::PeerSuspected { address: self.hosts[to].address.clone() });
+            if let Some(left) = left.checked_sub(1) {
+                self.push(PROBE_INTERVAL_MS, ScheduledEvent::HostInput { host, input: HostInput::Probe { to, left } });
+            }
         }
     }
 

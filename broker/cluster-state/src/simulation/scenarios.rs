@@ -52,11 +52,11 @@ pub(super) fn controller(cluster: &SimulatedCluster) -> usize {
     cluster.hosts.iter().find(controller_epoch).map(|host| host.index).expect("there is a controller")
 }
 
-fn shards_of(cluster: &SimulatedCluster, host: usize) -> Vec<ShardId> {
+pub(super) fn shards_of(cluster: &SimulatedCluster, host: usize) -> Vec<ShardId> {
     cluster.hosts[host].handles.keys().copied().filter(|shard| *shard != 0).collect()
 }
 
-fn shard_with_other_owner(cluster: &SimulatedCluster, host: usize) -> Vec<ShardId> {
+pub(super) fn shard_with_other_owner(cluster: &SimulatedCluster, host: usize) -> Vec<ShardId> {
     (1..=cluster.data_shards).filter(|shard| !cluster.hosts[host].handles.contains_key(shard)).collect()
 }
 
@@ -65,7 +65,7 @@ pub(super) fn epochs(cluster: &SimulatedCluster) -> Vec<Epoch> {
 }
 
 /// Starts to measure the pauses that producers and consumers see.
-fn measure(cluster: &mut SimulatedCluster) {
+pub(super) fn measure(cluster: &mut SimulatedCluster) {
     cluster.conditions.work_ms = 5;
     cluster.run_for(1_000);
     let began = cluster.time;
@@ -106,7 +106,9 @@ fn killed_controller_interrupts_only_its_own_shards() {
         cluster.schedule(1_500, ScenarioAction::Kill(victim));
         measure(&mut cluster);
         // Moves for balance begin when the new controller has waited for all brokers.
-        cluster.run_for(12_800);
+        let controller_changes = cluster.checker.controller_changes;
+        cluster.run(cluster.time + 12_800, |cluster| cluster.checker.controller_changes > controller_changes);
+        cluster.run_for(cluster.timing.failover_ms - 200);
         other = other.max(cluster.checker.longest(&others, cluster.time));
         let after = epochs(&cluster);
         others.iter().for_each(|shard| {
@@ -242,7 +244,7 @@ fn start_with_journal(seed: u64, mutation: Option<Mutation>) -> (SimulatedCluste
 }
 
 /// Ends all faults, and checks the records.
-fn heal(mut cluster: SimulatedCluster) -> Result<(), String> {
+pub(super) fn heal(mut cluster: SimulatedCluster) -> Result<(), String> {
     cluster.schedule(0, ScenarioAction::Heal);
     cluster.run_for(20_000);
     cluster.conditions.produces = false;

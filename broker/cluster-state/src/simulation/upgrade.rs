@@ -41,10 +41,10 @@ fn restart(cluster: &mut SimulatedCluster, host: usize, features: BrokerFeatures
     cluster.run_for(SETTLE_MS);
 }
 
-/// Kills the controller and starts it again at once, so that it becomes controller without a view.
+/// Restarts the controller before the others notice it, so that it becomes controller without a view.
 fn restart_as_controller(cluster: &mut SimulatedCluster, host: usize, features: BrokerFeatures) {
     cluster.hosts[host].features = features;
-    cluster.schedule(0, ScenarioAction::Kill(host));
+    cluster.schedule(0, ScenarioAction::Vanish(host));
     cluster.schedule(100, ScenarioAction::Start(host));
     cluster.run_for(5_000);
     assert_eq!(controller(cluster), host);

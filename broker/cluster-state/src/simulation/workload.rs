@@ -231,6 +231,11 @@ impl SimulatedCluster {
         let (leader, follower) =
             (self.random.random_range(0..self.hosts.len()), self.random.random_range(0..self.hosts.len()));
         self.follow(leader, follower);
+        if self.has_fast_catalog
+            && let Some(leader) = self.hosts.iter_mut().rposition(|host| host.is_running() && host.served(0).is_some())
+        {
+            (0..self.hosts.len()).for_each(|follower| self.follow(leader, follower));
+        }
     }
 
     /// Sends a record to a random broker that considers itself the owner.

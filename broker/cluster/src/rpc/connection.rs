@@ -15,7 +15,7 @@ use lockgate_common::limits;
 use rustls::pki_types::ServerName;
 use thiserror::Error;
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Notify};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
@@ -44,8 +44,13 @@ pub(super) struct PeerConnector {
 
 impl PeerConnector {
     pub(super) async fn connect(&self, address: &Address) -> Result<PeerConnection, PeerError> {
+        self.connect_watched(address, Arc::default()).await
+    }
+
+    /// Notifies `closed` when the connection has ended.
+    async fn connect_watched(&self, address: &Address, closed: Arc<Notify>) -> Result<PeerConnection, PeerError> {
         let unreachable = |reason: String| PeerError::Unreachable { address: address.clone(), reason };
-        match timeout(self.timeout, self.dial(address)).await {
+        match timeout(self.timeout, self.dial(address, closed)).await {
             Ok(Err(DialError::Bucket(BucketCheckError::OtherBucket))) => {
                 Err(PeerError::OtherBucket { address: address.clone() })
             }
@@ -54,7 +59,7 @@ impl PeerConnector {
         }
     }
 
-    async fn dial(&self, address: &Address) -> Result<PeerConnection, DialError> {
+    async fn dial(&self, address: &Address, closed: Arc<Notify>) -> Result<PeerConnection, DialError> {
         let stream = TcpStream::connect(&**address).await.map_err(DialError::Tcp)?;
         stream.set_nodelay(true).map_err(DialError::Tcp)?;
         let name = ServerName::try_from(NAME).expect("a valid name");
@@ -80,6 +85,7 @@ impl PeerConnector {
             if let Some(Some(Err(error))) = stop.run_until_cancelled(trusted.run_until_cancelled(connection)).await {
                 tracing::debug!(%address, %error, "peer connection closed");
             }
+            closed.notify_one();
         });
         Ok(PeerConnection { sender, identity: Arc::new(()) })
     }
@@ -156,11 +162,17 @@ pub(super) struct PeerLink {
     pub(super) address: Address,
     connector: Arc<PeerConnector>,
     current: Mutex<Option<PeerConnection>>,
+    closed: Arc<Notify>,
 }
 
 impl PeerLink {
     pub(super) fn new(address: Address, connector: Arc<PeerConnector>) -> Self {
-        Self { address, connector, current: Mutex::default() }
+        Self { address, connector, current: Mutex::default(), closed: Arc::default() }
+    }
+
+    /// Waits until a connection has ended since the last call.
+    pub(super) async fn closed(&self) {
+        self.closed.notified().await;
     }
 
     pub(super) async fn connection(&self) -> Result<PeerConnection, PeerError> {
@@ -169,7 +181,7 @@ impl PeerLink {
             return Ok(connection.clone());
         }
         *current = None;
-        let connection = self.connector.connect(&self.address).await?;
+        let connection = self.connector.connect_watched(&self.address, self.closed.clone()).await?;
         Ok(current.insert(connection).clone())
     }
 

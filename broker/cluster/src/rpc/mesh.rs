@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use rand::Rng;
 use tokio::runtime::Handle;
+use tokio::sync::broadcast;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -22,6 +23,7 @@ use tonic::{Code, Status};
 
 use super::connection::{PeerConnection, PeerConnector, PeerLink, was_not_sent};
 use super::queue::MessageQueue;
+use super::refusals::report_refusals;
 use super::tls::PeerTls;
 use super::wire::{self, PROTOCOL, UpdateAssembler, proto};
 use super::{ASK_TIMEOUT, MARKER_TIMEOUT, PeerError};
@@ -79,6 +81,7 @@ struct Shared {
     timeouts: PeerTimeouts,
     runtime: Handle,
     peers: Mutex<HashMap<Address, Arc<RemoteBroker>>>,
+    refusals: broadcast::Sender<Address>,
 }
 
 /// The connections to one broker. Messages, proposals, journals and other requests use separate ones, so that none delays
@@ -115,6 +118,7 @@ impl PeerMesh {
             timeouts,
             runtime: Handle::current(),
             peers: Mutex::default(),
+            refusals: broadcast::Sender::new(limits::PEER_BROKERS),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -131,6 +135,11 @@ impl PeerMesh {
     /// Whether the last message to this address has arrived, or why not. `None` before the first result.
     pub fn last_delivery(&self, to: &Address) -> Option<Result<(), Arc<str>>> {
         self.shared.peers.lock().get(to)?.last_delivery.lock().clone()
+    }
+
+    /// The addresses of brokers that got messages, and whose connection has closed while new ones are refused.
+    pub fn refusals(&self) -> broadcast::Receiver<Address> {
+        self.shared.refusals.subscribe()
     }
 
     /// Tests whether a broker accepts a connection.
@@ -262,7 +271,12 @@ impl Shared {
         let acted = act(&peer);
         let (shared, stop) = (self.clone(), self.connector.stop.clone());
         let work = async move {
-            stop.run_until_cancelled(shared.deliver(&peer)).await;
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = shared.deliver(&peer) => {}
+                () = report_refusals(&peer.messages, &shared.refusals) => {}
+            }
         };
         self.connector.tasks.spawn_on(work, &self.runtime);
         Some(acted)

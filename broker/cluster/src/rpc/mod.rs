@@ -11,6 +11,7 @@ mod connection;
 mod journal;
 mod mesh;
 mod queue;
+mod refusals;
 mod server;
 mod tls;
 mod transactions;

@@ -102,7 +102,7 @@ impl ClusterBootstrap {
         let environment = bucket_environment(config, self.cluster_clock.clone(), journal_reader.clone());
         let driver_config = DriverConfig {
             identity: self.identity(config, &advertised),
-            timing: timing(),
+            timing: timing(config),
             // The number comes with the catalog.
             data_shards: 0,
             bucket: self.bucket,
@@ -112,6 +112,7 @@ impl ClusterBootstrap {
         };
         let (handle, notices, driver) = driver::start(driver_config, stop);
         let driver = tokio::spawn(driver);
+        tokio::spawn(disconnect.clone().run_until_cancelled_owned(handle.clone().suspect(mesh.refusals())));
         tokio::spawn(journal_reader.waits.clone().follow(handle.status(), disconnect.clone()));
         let catalog =
             Catalog::for_cluster(Arc::new(ControllerProposals { handle: handle.clone(), mesh: mesh.clone() }));
@@ -253,9 +254,9 @@ impl Clock for RecordClock {
 
 /// In a development build, end-to-end tests shorten the times of failure detection with `LOCKGATE_TEST_TIME_SCALE`, and
 /// the time for a rollback with `LOCKGATE_TEST_ROLLBACK_MS`.
-fn timing() -> ClusterTiming {
+fn timing(config: &Config) -> ClusterTiming {
     let variable = |name| cfg!(debug_assertions).then(|| std::env::var(name).ok()).flatten();
-    let mut timing = ClusterTiming::default();
+    let mut timing = ClusterTiming { suspect_after_ms: config.cluster.suspect_after_ms, ..ClusterTiming::default() };
     if let Some(rollback_ms) = variable("LOCKGATE_TEST_ROLLBACK_MS") {
         timing.rollback_ms = rollback_ms.parse().expect("LOCKGATE_TEST_ROLLBACK_MS must be a number");
     }

@@ -73,7 +73,7 @@ fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
 
 #[test]
 fn consume_waits_for_a_failover() -> Result<()> {
-    let mut cluster = Cluster::start(3, &Options::default())?;
+    let mut cluster = Cluster::start(3, &Options { real_timing: true, ..Options::default() })?;
     cluster.settled()?;
     create_test_topic(&cluster, 0)?;
     let url = format!("file://{}", cluster.bucket().display());
@@ -90,6 +90,8 @@ fn consume_waits_for_a_failover() -> Result<()> {
     cluster.brokers[killed].kill()?;
     let read = lockgate(&["consume", TOPIC, "--from-beginning", "--exit-at-end"])?;
     ensure!(read.status.success() && read.stdout == "one\n".repeat(PARTITIONS as usize).as_bytes(), "{read:?}");
+    let is_noticed = cluster.brokers.iter().any(|broker| broker.log_text().contains("it refuses connections"));
+    ensure!(is_noticed, "refused connections started no takeover: {}", cluster.log_tails());
     Ok(())
 }
 

@@ -1,5 +1,8 @@
 //! How long producers with default settings pause, on a store with the latency of a bucket: when a broker dies, when
-//! the controller dies, when a broker stops, and when a broker joins.
+//! the controller dies, when a broker stops, and when a broker joins. [`takeover`] measures failures in more detail.
+
+mod clients;
+mod takeover;
 
 use std::time::{Duration, Instant};
 
@@ -37,8 +40,24 @@ pub struct Figures {
     pub broker_joined: Pauses,
 }
 
-/// Prints the figures.
-pub fn run() -> Result<()> {
+/// Prints the tables with these names, or all.
+pub fn run(tables: &[String]) -> Result<()> {
+    const TABLES: [(&str, Table); 5] = [
+        ("pauses", print_pauses),
+        ("takeover", takeover::print_takeovers),
+        ("partitions", takeover::print_with_many_partitions),
+        ("kafka", takeover::print_kafka),
+        ("clients", clients::print_delays),
+    ];
+    let names = TABLES.map(|(name, _)| name);
+    ensure!(tables.iter().all(|table| names.contains(&table.as_str())), "the tables are {}", names.join(", "));
+    let mut wanted = TABLES.iter().filter(|(name, _)| tables.is_empty() || tables.iter().any(|table| table == name));
+    wanted.try_for_each(|(_, print)| print())
+}
+
+type Table = fn() -> Result<()>;
+
+fn print_pauses() -> Result<()> {
     let figures = measure()?;
     println!("{:<26} {:>12} {:>12}", "longest pause, s", "its shards", "others");
     for (name, pauses) in [

@@ -53,7 +53,7 @@ pub fn run(args: &[String]) -> Result<()> {
         Some(("bucket", rest)) => bucket::run(number(bucket::MIB, rest)?),
         Some(("groups", rest)) => groups::run(number(MEMBERS, rest)?),
         Some(("partitions", rest)) => partitions::run(number(PARTITIONS, rest)?),
-        Some(("failover", [])) => failover::run(),
+        Some(("failover", rest)) => failover::run(rest),
         Some(("cluster", rest)) => cluster::run(number(cluster::MIB, rest)?),
         Some((first, _)) if first.parse::<usize>().is_err() => bail!(USAGE),
         _ => {
@@ -63,7 +63,7 @@ pub fn run(args: &[String]) -> Result<()> {
             groups::run(MEMBERS)?;
             partitions::run(PARTITIONS)?;
             bucket::run(bucket::MIB)?;
-            failover::run()
+            failover::run(&[])
         }
     }
 }
@@ -75,7 +75,7 @@ fn in_filled_memory(part: impl FnOnce() -> Result<()>) -> Result<()> {
 }
 
 const USAGE: &str = "usage: bench [MIB] | throughput [MIB] | latency | transactions [TRANSACTIONS] | groups [MEMBERS] | \
-                     partitions [PARTITIONS] | bucket [MIB] | failover | cluster [MIB] | \
+                     partitions [PARTITIONS] | bucket [MIB] | failover [TABLE ...] | cluster [MIB] | \
                      (sustained | catch-up) [--rows NAME,...] [--mib MIB] [--minutes MINUTES]";
 
 /// A thousand connections and more are open at the same time, on either side.

@@ -59,6 +59,7 @@ fn heartbeat() -> Message {
         catalog_version: 0,
         active_flags: FeatureSet::default(),
         shards: Vec::new(),
+        shard_lease_ms: None,
         failed_orders: Vec::new(),
     }))
 }

@@ -35,8 +35,10 @@ async fn messages_reach_restarted_broker_within_seconds() {
     let cluster = Cluster::new().await;
     let (one, mut two) = (cluster.broker().await, cluster.broker().await);
     until_one_arrives(&one, &mut two).await;
-    let address = two.address.clone();
+    let (address, mut refusals) = (two.address.clone(), one.mesh.refusals());
     two.stop().await;
+    // No message is needed to notice the end.
+    assert_eq!(timeout(LONG, refusals.recv()).await.expect("a report"), Ok(address.clone()));
     for round in 0..200 {
         one.mesh.send(address.clone(), ask(round));
         tokio::time::sleep(Duration::from_millis(5)).await;

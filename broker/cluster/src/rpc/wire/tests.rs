@@ -65,6 +65,7 @@ fn heartbeat() -> Heartbeat {
                 undurable_ms: u64::from(shard),
             })
             .collect(),
+        shard_lease_ms: Some(2_000),
         failed_orders: vec![(3, OrderId { controller: 9, number: 8 }), (3, OrderId { controller: 0, number: 0 })],
     }
 }
@@ -113,7 +114,8 @@ fn answer(registration: RegistrationState, view: View) -> Answer {
 }
 
 fn messages() -> Vec<Message> {
-    let plain = Heartbeat { id: None, shards: Vec::new(), failed_orders: Vec::new(), ..heartbeat() };
+    let plain =
+        Heartbeat { id: None, shards: Vec::new(), shard_lease_ms: None, failed_orders: Vec::new(), ..heartbeat() };
     vec![
         Message::Heartbeat(Box::new(heartbeat())),
         Message::Heartbeat(Box::new(plain)),

@@ -9,7 +9,8 @@ use lockgate_cluster_state::{
     Address, BrokerId, ClockReading, ClusterDescription, ClusterNode, ControllerRef, Epoch, Event, Lease, Message,
     ShardId, View,
 };
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::sleep;
 
 use super::DriverInput;
@@ -90,6 +91,18 @@ impl DriverHandle {
         self.send(DriverInput::Event(event));
     }
 
+    /// Passes on the addresses that refuse connections.
+    pub async fn suspect(self, mut refusals: broadcast::Receiver<Address>) {
+        loop {
+            match refusals.recv().await {
+                Ok(address) => self.send_event(Event::PeerSuspected { address }),
+                // Reports are repeated.
+                Err(RecvError::Lagged(_)) => {}
+                Err(RecvError::Closed) => return,
+            }
+        }
+    }
+
     /// Status of brokers and shards, with the given number of partitions per shard; `None` unless this broker is the
     /// controller.
     pub async fn describe(&self, partitions: Arc<BTreeMap<ShardId, i64>>) -> Option<ClusterDescription> {
@@ -123,7 +136,7 @@ impl DriverHandle {
         self.shared.leases.load().get(&shard).map_or(0, |lease| lease.remaining_ms(self.shared.clocks.now()))
     }
 
-    /// Whether the local catalog is complete enough to rely on; otherwise new connections are refused.
+    /// Whether the local catalog is complete enough to rely on; otherwise new connections are not served.
     pub fn has_catalog_lease(&self) -> bool {
         self.shared.catalog_lease.load().as_ref().is_some_and(|lease| lease.holds(self.shared.clocks.now()))
     }

@@ -220,6 +220,9 @@ impl Driver {
             Effect::PeerIsolated { address } => {
                 return tracing::warn!(%address, "broker cannot join: it has no contact with the controller; its log has the cause");
             }
+            Effect::BrokerSuspected { address, cause } => {
+                return tracing::info!(%address, %cause, "broker suspected");
+            }
             Effect::ReadEpoch { shard, request } => return self.shards.read_epoch(shard, request),
             Effect::OpenShard { shard, expected } => return self.shards.open(shard, expected),
             Effect::ProveShard { shard, epoch } => return self.shards.prove(shard, epoch, &self.clocks),

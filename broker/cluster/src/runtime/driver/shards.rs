@@ -17,8 +17,8 @@ use super::handle::DriverHandle;
 
 /// Limit for reading a manifest; the controller repeats the request.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// Limit for flushing memory before a move; the next owner replays the rest. Well below the lease of the current
-/// owner.
+/// Limit for flushing memory before a move; the next owner replays the rest. Well below the failover time, after which
+/// the controller stops waiting.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 const PROOF_DELAY: Duration = Duration::from_millis(2);
 
@@ -74,6 +74,8 @@ impl OpenShards {
             match Shard::open(&bucket, shard, Some(expected), environment).await {
                 Ok(opened) => {
                     debug_assert!(opened.epoch() as Epoch > expected, "opening a shard raises its epoch");
+                    // Runs while the shard waits for the leases of its previous owner.
+                    tokio::spawn(opened.preload_state());
                     handle.send(DriverInput::ShardOpened(opened));
                 }
                 Err(error) => {

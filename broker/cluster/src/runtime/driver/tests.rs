@@ -66,6 +66,7 @@ fn timing() -> ClusterTiming {
         heartbeat_ms: 150,
         failover_ms: 2_500,
         granted_lease_ms: 1_800,
+        shard_lease_ms: 1_200,
         proven_lease_ms: 700,
         settle_ms: 800,
         proof_interval_ms: 200,

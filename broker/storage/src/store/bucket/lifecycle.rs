@@ -76,7 +76,7 @@ impl Shard {
             self.context.wait_durable().await?;
         }
         let handle = BucketPartitionHandle::new(self.context.clone(), partition, generation);
-        let state = handle.read_state().await?;
+        let state = self.preloaded.take_or_read(&handle, has_writes).await?;
         let loaded = {
             let mut log = handle.partition.log.lock();
             log.finish_opening(generation)?;

@@ -31,6 +31,7 @@ mod merges;
 mod objects;
 mod partition;
 mod partition_handle;
+mod preload;
 pub mod probe;
 mod reading;
 mod registry;

@@ -34,6 +34,7 @@ use super::merges::ShardMerges;
 use super::merges::polls::MergePolls;
 use super::objects::DataObjects;
 use super::objects::sweep::task::run_sweep;
+use super::preload::PreloadedState;
 use super::registry::{PartitionRegistry, ShardPartitions};
 use super::retention::ShardRetention;
 use super::rows::FORMAT_5_ROW;
@@ -51,6 +52,7 @@ const MAX_MEMTABLE_AGE: Duration = Duration::from_secs(60);
 pub struct Shard {
     number: u32,
     pub(super) context: Arc<ShardContext>,
+    pub(super) preloaded: PreloadedState,
     stop: CancellationToken,
     /// Finished when the database is closed.
     tasks: TaskTracker,
@@ -142,7 +144,7 @@ impl Shard {
             close_database(db, close_timeout).await;
         });
         tasks.close();
-        Ok(Arc::new(Self { number, context, stop, tasks }))
+        Ok(Arc::new(Self { number, context, preloaded: PreloadedState::default(), stop, tasks }))
     }
 
     pub fn number(&self) -> u32 {

@@ -7,6 +7,7 @@ mod faults;
 mod fencing;
 mod journal;
 mod merges;
+mod preload;
 mod probe;
 mod retention;
 mod writing;

@@ -1,0 +1,125 @@
+//! Suspicions: signs that a broker has failed, before the failover time has passed.
+//!
+//! None is a proof: a firewall or a proxy refuses connections just as a machine without the process does. So a suspicion
+//! only starts a takeover. The next owner is confirmed when the leases have expired, and a false suspicion costs a pause.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::controller::ControllerState;
+use super::event::Effect;
+use super::message::{Address, ControllerRef};
+use super::registry::BrokerRegistration;
+use super::time::{ActiveTime, Moment};
+use super::timing::ClusterTiming;
+
+/// The controller waits this long for signs about other brokers, which show that the fault is its own (ms).
+const GATHER_MS: u64 = 50;
+
+/// Why a broker is suspected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SuspicionCause {
+    Refused,
+    Restarted,
+    Silent,
+}
+
+impl fmt::Display for SuspicionCause {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Refused => "it refuses connections",
+            Self::Restarted => "another process has its address",
+            Self::Silent => "no heartbeat within `cluster.suspect_after_ms`",
+        })
+    }
+}
+
+/// Addresses whose suspicion has started a takeover recently. For them only the failover time counts, so that an
+/// unsteady link does not move shards all the time.
+#[derive(Debug, Default)]
+pub(super) struct SuspicionPauses {
+    until: BTreeMap<Address, ActiveTime>,
+}
+
+impl SuspicionPauses {
+    fn start(&mut self, at: &Moment, address: Address, timing: &ClusterTiming) {
+        self.until.retain(|_, until| at.active_time < *until);
+        self.until.insert(address, at.active_time + timing.suspicion_pause_ms);
+    }
+
+    fn contains(&self, at: &Moment, address: &Address) -> bool {
+        self.until.get(address).is_some_and(|until| at.active_time < *until)
+    }
+}
+
+/// What a follower holds against the controller that it knows.
+#[derive(Debug, Default)]
+pub(super) struct ControllerSuspicion {
+    /// It has refused connections since its last answer.
+    pub(super) is_refused: bool,
+    /// Arrival of its last answer, even one with an old proof: a slow bucket is no reason to hurry.
+    answer_at: Option<ActiveTime>,
+    pauses: SuspicionPauses,
+}
+
+impl ControllerSuspicion {
+    pub(super) fn answer_arrived(&mut self, at: &Moment) {
+        (self.is_refused, self.answer_at) = (false, Some(at.active_time));
+    }
+
+    pub(super) fn is_suspected(&self, at: &Moment, timing: &ClusterTiming) -> bool {
+        let limit = timing.suspect_controller_after_ms();
+        self.is_refused || self.answer_at.is_some_and(|answer| at.active_time.since(answer) >= limit)
+    }
+
+    /// Whether the controller may be replaced before the failover time has passed.
+    pub(super) fn allows_election(&self, at: &Moment, controller: &ControllerRef, timing: &ClusterTiming) -> bool {
+        self.is_suspected(at, timing) && !self.pauses.contains(at, &controller.address)
+    }
+
+    /// `previous` is no longer the controller.
+    pub(super) fn controller_changed(&mut self, at: &Moment, previous: Option<&ControllerRef>, timing: &ClusterTiming) {
+        if let Some(previous) = previous.filter(|previous| self.allows_election(at, previous, timing)) {
+            self.pauses.start(at, previous.address.clone(), timing);
+        }
+        (self.is_refused, self.answer_at) = (false, None);
+    }
+}
+
+impl ControllerState {
+    /// Marks suspected brokers as unreachable, so that their shards are opened by others.
+    pub(super) fn act_on_suspicions(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
+        let others = || self.registry.iter().filter(|(incarnation, _)| *incarnation != self.controller.incarnation);
+        // Brokers that fall silent together reach the limit one after the other, so half of it counts here.
+        let late_ms = self.timing.suspect_after_ms / 2;
+        let is_doubtful = |broker: &BrokerRegistration| {
+            broker.is_suspected() || broker.sign.is_some() || broker.silent_ms(at) >= late_ms
+        };
+        if others().filter(|(_, broker)| is_doubtful(broker)).count() * 2 > self.registry.iter().count() {
+            // It is more likely that this broker is overloaded or cut off. The others also return one after the other.
+            self.ignores_suspicions_until = at.active_time + late_ms;
+        }
+        if at.active_time < self.ignores_suspicions_until {
+            return;
+        }
+        let due: Vec<_> =
+            others().filter_map(|(incarnation, broker)| Some((incarnation, self.suspicion_of(at, broker)?))).collect();
+        for (incarnation, cause) in due {
+            let Some(broker) = self.registry.get_mut(incarnation) else { continue };
+            broker.suspect();
+            let address = broker.heartbeat.broker.address.clone();
+            self.suspicion_pauses.start(at, address.clone(), &self.timing);
+            effects.push(Effect::BrokerSuspected { address, cause });
+        }
+    }
+
+    fn suspicion_of(&self, at: &Moment, broker: &BrokerRegistration) -> Option<SuspicionCause> {
+        let cause = match broker.sign {
+            Some((cause, since)) if at.active_time.since(since) >= GATHER_MS => cause,
+            _ if broker.silent_ms(at) >= self.timing.suspect_after_ms => SuspicionCause::Silent,
+            _ => return None,
+        };
+        let is_paused = self.suspicion_pauses.contains(at, &broker.heartbeat.broker.address);
+        (broker.is_reachable() && !is_paused).then_some(cause)
+    }
+}

@@ -1,0 +1,72 @@
+//! Notices that a broker refuses connections, which makes the state machine suspect it.
+//!
+//! The controller only answers heartbeats, so no message would show it that a broker has ended.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use lockgate_cluster_state::Address;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+use tokio::sync::broadcast;
+use tokio::time::{sleep, timeout};
+
+use super::connection::PeerLink;
+
+/// Time between the two attempts before the first report.
+const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
+/// The report is repeated, because a late message of the ended process cancels it. After 3 s, silence has the same effect.
+const REPORTS: usize = 12;
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+/// Below the time for which a broker waits for a TLS handshake.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Reports the link's address whenever its connection has closed and two new ones are refused. Never returns.
+pub(super) async fn report_refusals(link: &PeerLink, reports: &broadcast::Sender<Address>) {
+    loop {
+        link.closed().await;
+        if !is_refused(&link.address).await {
+            continue;
+        }
+        sleep(CONFIRM_PAUSE).await;
+        for _ in 0..REPORTS {
+            if !is_refused(&link.address).await {
+                break;
+            }
+            // Without a receiver, the broker is starting or stopping.
+            let _ = reports.send(link.address.clone());
+            sleep(REPORT_INTERVAL).await;
+        }
+    }
+}
+
+/// A proxy in front of an ended broker accepts the connection and closes it. A broker waits for the handshake.
+async fn is_refused(address: &str) -> bool {
+    let attempt = async { TcpStream::connect(address).await?.read(&mut [0]).await };
+    match timeout(ATTEMPT_TIMEOUT, attempt).await {
+        Ok(Ok(bytes)) => bytes == 0,
+        Ok(Err(error)) => matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset),
+        Err(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn proxy_that_closes_connections_refuses_and_a_busy_broker_does_not() {
+        let listen = async || {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+            (listener.local_addr().expect("bound").to_string(), listener)
+        };
+        let (address, _busy) = listen().await;
+        assert!(!is_refused(&address).await);
+        let (address, proxy) = listen().await;
+        tokio::spawn(async move { while proxy.accept().await.is_ok() {} });
+        let refusal = async { while !is_refused(&address).await {} };
+        timeout(Duration::from_secs(60), refusal).await.expect("refused");
+    }
+}

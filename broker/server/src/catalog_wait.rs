@@ -1,0 +1,83 @@
+//! Lets new connections wait while a new controller is elected.
+//!
+//! Without a lease on the catalog, a broker may not know that a user was deleted, so it must not serve new connections.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockgate_cluster_state::view::Membership;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::limits::{CATALOG_OUTAGE, CATALOG_WAIT};
+
+const MONITOR_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Clone)]
+pub(super) struct CatalogWait {
+    membership: Arc<Membership>,
+    /// When the broker last had a lease.
+    leased_at: watch::Sender<Option<Instant>>,
+}
+
+impl CatalogWait {
+    pub(super) fn new(membership: Arc<Membership>) -> Self {
+        Self { membership, leased_at: watch::Sender::new(None) }
+    }
+
+    /// Notices the start of an outage, also while no client connects. Never returns.
+    pub(super) async fn monitor(&self) {
+        while !self.membership.is_single_broker() {
+            if self.membership.has_current_catalog() {
+                self.leased_at.send_replace(Some(Instant::now()));
+            }
+            sleep(MONITOR_INTERVAL).await;
+        }
+        std::future::pending().await
+    }
+
+    /// Whether the broker has a lease, or gets one in time.
+    pub(super) async fn wait(&self) -> bool {
+        let latest = Instant::now() + CATALOG_WAIT;
+        while !self.membership.has_current_catalog() {
+            let leased_at = *self.leased_at.borrow();
+            if leased_at.is_none_or(|leased_at| Instant::now() >= latest.min(leased_at + CATALOG_OUTAGE)) {
+                return false;
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// For a broker without a lease during `outage`: whether a connection at `arrival` is served, and when that is
+    /// decided. All times are seconds.
+    async fn connect(outage: std::ops::Range<u64>, arrival: u64) -> (bool, u64) {
+        let began = Instant::now();
+        let catalog =
+            CatalogWait::new(Membership::in_cluster(Arc::new(move |_| !outage.contains(&began.elapsed().as_secs()))));
+        let connection = async {
+            sleep(Duration::from_secs(arrival)).await;
+            (catalog.wait().await, began.elapsed().as_secs())
+        };
+        tokio::select! {
+            () = catalog.monitor() => unreachable!("it never returns"),
+            outcome = connection => outcome,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connection_waits_for_a_lease_only_at_the_start_of_an_outage() {
+        assert_eq!(connect(10..99, 5).await, (true, 5));
+        assert_eq!(connect(10..15, 11).await, (true, 15));
+        assert_eq!(connect(10..99, 11).await, (false, 17));
+        assert_eq!(connect(10..99, 19).await, (false, 21));
+        assert_eq!(connect(10..99, 30).await, (false, 30));
+        assert_eq!(connect(0..99, 1).await, (false, 1), "it never had a lease");
+    }
+}
