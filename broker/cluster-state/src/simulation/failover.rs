@@ -2,6 +2,7 @@
 
 use super::super::{ClusterNode, ShardId, SuspicionCause};
 use super::cluster::{ScenarioAction, SimulatedCluster};
+use super::mutation::Mutation;
 use super::scenarios::{assert_invariants, controller, measure, shard_with_other_owner, shards_of, wait_until_stable};
 
 const SEEDS: u64 = 8;
@@ -10,7 +11,11 @@ pub(super) const REPLAY_MS: (u64, u64) = (650, 750);
 
 /// A stable cluster in which every broker has two data shards or more. Odd seeds have journals.
 pub(super) fn start_stable(seed: u64, brokers: usize) -> SimulatedCluster {
-    let mut cluster = SimulatedCluster::new(seed, brokers, 3 * brokers as u32 - 1, None);
+    start_mutated(seed, brokers, None)
+}
+
+pub(super) fn start_mutated(seed: u64, brokers: usize, mutation: Option<Mutation>) -> SimulatedCluster {
+    let mut cluster = SimulatedCluster::new(seed, brokers, 3 * brokers as u32 - 1, mutation);
     (cluster.conditions.replay_ms, cluster.conditions.work_ms) = (REPLAY_MS, 200);
     cluster.has_fast_catalog = true;
     wait_until_stable(&mut cluster, seed);

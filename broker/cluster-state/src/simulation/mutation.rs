@@ -95,7 +95,8 @@ impl Mutation {
     /// Where the search for a seed begins that shows the violation. Saves time where earlier seeds do not.
     pub(super) fn first_seed(self) -> u64 {
         match self {
-            Self::NoSettling => 406,
+            Self::NoSettling => 457,
+            Self::ProofUndated => 7,
             Self::OlderOwnersJoined => 360,
             Self::NotSealed => 206,
             Self::RowKept => 201,

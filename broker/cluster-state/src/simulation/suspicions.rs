@@ -2,7 +2,7 @@
 
 use super::super::SuspicionCause;
 use super::cluster::{ScenarioAction, SimulatedCluster};
-use super::failover::{follower, restart_with_long_leases, start_stable};
+use super::failover::{follower, restart_with_long_leases, start_mutated, start_stable};
 use super::mutation::Mutation;
 use super::scenarios::{assert_invariants, controller, epochs, heal, shards_of, wait_until_stable};
 
@@ -31,7 +31,7 @@ fn finish(mut cluster: SimulatedCluster) -> Result<(), String> {
 
 /// Every third seed has long leases.
 pub(super) fn owner_behind_firewall(seed: u64, mutation: Option<Mutation>) -> Result<(), String> {
-    let mut cluster = start_stable(seed, 3);
+    let mut cluster = start_mutated(seed, 3, mutation);
     let owner = follower(&cluster);
     if seed.is_multiple_of(3) {
         restart_with_long_leases(&mut cluster, owner, seed);
