@@ -6,7 +6,7 @@ use thiserror::Error;
 /// different speeds, or are set back a little.
 const LEASE_MARGIN_MS: u64 = 500;
 /// The controller is suspected this much later than another broker, because replacing it affects all of them (ms).
-const CONTROLLER_GRACE_MS: u64 = 1_000;
+const CONTROLLER_GRACE_MS: u64 = 500;
 
 /// Durations in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]

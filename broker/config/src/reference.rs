@@ -120,7 +120,7 @@ const CLUSTER: &[Setting] = &[
     setting(
         "suspect_after_ms",
         "Time without a heartbeat after which other brokers begin to open a broker's shards (milliseconds, from 1500 to \
-         6000). The controller gets 1 s more, up to 6 s. Raise it if machines pause for seconds. Set it on all brokers; \
+         6000). The controller gets 0.5 s more, up to 6 s. Raise it if machines pause for seconds. Set it on all brokers; \
          see [Failover](cluster-operations.md#failover).",
     ),
     setting(

@@ -139,7 +139,7 @@ fn short_pauses_and_a_slow_bucket_move_nothing() {
     let mut cluster = start_stable(0, 3);
     let (leader, other) = (controller(&cluster), follower(&cluster));
     let before = (cluster.checker.controller_changes, epochs(&cluster));
-    for (at, host, lasts) in [(0, other, 2_400), (5_000, leader, 3_400), (12_000, other, 2_400)] {
+    for (at, host, lasts) in [(0, other, 2_400), (5_000, leader, 2_900), (12_000, other, 2_400)] {
         cluster.schedule(at, ScenarioAction::Pause(host));
         cluster.schedule(at + lasts, ScenarioAction::Resume(host));
     }
