@@ -18,7 +18,7 @@ const IN_FLIGHT: Duration = Duration::from_secs(1);
 pub(super) fn print_delays() -> Result<()> {
     println!("{:<42} {:>11} {:>11} {:>11}", "added by the client, s", "librdkafka", "Java", "franz-go");
     for failure in FAILURES {
-        let mut cluster = start_cluster(Vec::new())?;
+        let (_store, mut cluster) = start_cluster(Vec::new())?;
         let bootstrap = addresses(&cluster).iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         let start = |command| ClientProducer::start(command, &bootstrap);
         let producers = commands()?.into_iter().map(start).collect::<Result<Vec<_>>>()?;

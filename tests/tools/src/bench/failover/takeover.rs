@@ -19,6 +19,7 @@ use lockgate_harness::wire::Connection;
 
 use super::super::cluster::start_kafka;
 use super::super::metered::JOURNAL;
+use super::super::store::{DataObjects, Delays, MeteredStore};
 use super::{PARTITIONS, REQUEST, TIMEOUT, TOPIC};
 
 /// Topics of 1,000 partitions each, for 10,000 in all.
@@ -57,7 +58,7 @@ pub(super) fn print_takeovers() -> Result<()> {
     print_header("records accepted after, s");
     for (suffix, settings) in [("", Vec::new()), (", with journals", vec![JOURNAL.to_owned()])] {
         for failure in FAILURES {
-            let mut cluster = start_cluster(settings.clone())?;
+            let (_store, mut cluster) = start_cluster(settings.clone())?;
             // The next owner has to replay what these write.
             let _producers = AvailabilityProbe::start(&cluster, TOPIC, PARTITIONS)?;
             std::thread::sleep(Duration::from_secs(2));
@@ -72,7 +73,7 @@ pub(super) fn print_takeovers() -> Result<()> {
 pub(super) fn print_with_many_partitions() -> Result<()> {
     print_header("with 10,000 partitions, s");
     for failure in &FAILURES[..2] {
-        let mut cluster = start_cluster(Vec::new())?;
+        let (_store, mut cluster) = start_cluster(Vec::new())?;
         let (operator, mut topics) = (Operator::of(&cluster.brokers[0])?, vec![TOPIC.to_owned()]);
         for topic in (0..LARGE_TOPICS).map(|index| format!("{TOPIC}-{index}")) {
             operator.topic(&topic, LARGE_PARTITIONS, &[])?;
@@ -118,17 +119,19 @@ fn print_row(name: &str, takeover: &Takeover, goal_seconds: Option<u64>) {
 }
 
 /// Three new brokers for each failure: the controller acts on one suspicion of an address in 30 s.
-pub(super) fn start_cluster(settings: Vec<String>) -> Result<Cluster> {
+pub(super) fn start_cluster(settings: Vec<String>) -> Result<(MeteredStore, Cluster)> {
     // The controller has two data shards, and the others three each.
     let cluster = [vec!["shards = 8".to_owned()], settings].concat();
     let options = Options { real_timing: true, plaintext: true, cluster, ..Options::default() };
-    let cluster = Cluster::start_with_latency(3, REQUEST, &options)?;
+    // The S3 emulator is too slow to open several shards at the same time.
+    let store = MeteredStore::start(Delays { write: REQUEST, read: REQUEST }, DataObjects::Keep)?;
+    let cluster = Cluster::of_store_at(store.address(), 3, |_| options.clone())?;
     cluster.settled()?;
     Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS, &[])?;
     produce_to_all(&addresses(&cluster), &(TOPIC.to_owned(), (0..PARTITIONS).collect()), &mut 0)?;
     // Journals are activated, and leases from before the election have expired, 6 s after the start.
     std::thread::sleep(Duration::from_secs(6));
-    Ok(cluster)
+    Ok((store, cluster))
 }
 
 pub(super) fn addresses(cluster: &Cluster) -> Vec<SocketAddr> {
