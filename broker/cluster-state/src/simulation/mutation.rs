@@ -97,10 +97,10 @@ impl Mutation {
         match self {
             Self::NoSettling => 457,
             Self::ProofUndated => 7,
-            Self::OlderOwnersJoined => 360,
-            Self::NotSealed => 206,
-            Self::RowKept => 201,
-            Self::RowReadEarly => 317,
+            Self::OlderOwnersJoined => 1_111,
+            Self::NotSealed => 417,
+            Self::RowKept => 217,
+            Self::RowReadEarly => 403,
             _ => 1,
         }
     }
