@@ -12,12 +12,15 @@ use lockgate_harness::until;
 use object_store::ObjectStoreExt;
 use object_store::memory::InMemory;
 use slatedb::admin::Admin;
+use slatedb::manifest::Segment;
 
 use super::load::{Consumed, Produced, Topic, Until, consume, in_parallel};
 use super::store::{Counts, DataObjects, Delays, MeteredStore, ObjectKind, PREFIX};
 
 /// What `lockgate init` writes.
 pub(super) const JOURNAL: &str = "acknowledge = \"journal\"\njournal_wait_ms = 120000";
+/// L0 files that a broker merges at once.
+const MERGED_L0_FILES: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Differences from one broker with default settings.
@@ -109,7 +112,7 @@ impl MeteredCluster {
         Ok((work().with_context(logs)?, self.store.counts().since(&before)))
     }
 
-    /// Waits until SlateDB has written no file for this time.
+    /// Waits until SlateDB has written no file for this time. On a busy machine that may be only a pause.
     pub(super) fn wait_for_merges(&self, quiet: Duration) -> Result<()> {
         let puts = || self.store.counts()[ObjectKind::Compacted].puts;
         until(TIMEOUT, "the merges end", || {
@@ -121,13 +124,25 @@ impl MeteredCluster {
 
     /// The most sorted runs of one segment prefix in the first shard for topics.
     pub(super) fn sorted_runs(&self) -> Result<usize> {
+        self.most_of_a_prefix(|segment| segment.compacted().len())
+    }
+
+    /// Waits until no prefix of that shard has enough L0 files for a merge.
+    pub(super) fn wait_for_l0_merges(&self) -> Result<()> {
+        until(TIMEOUT, "the L0 files are merged", || match self.most_of_a_prefix(|segment| segment.l0().len()) {
+            Ok(MERGED_L0_FILES..) => None,
+            result => Some(result.map(drop)),
+        })?
+    }
+
+    fn most_of_a_prefix(&self, count: impl Fn(&Segment) -> usize) -> Result<usize> {
         let shard = format!("{PREFIX}/shards/1");
         let (key, content) = self.store.last_object(&format!("{shard}/manifest/"))?;
         let copy = Arc::new(InMemory::new());
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             copy.put(&key.into(), content.into()).await?;
             let manifest = Admin::builder(shard, copy).build().read_manifest(None).await?.context("no manifest")?;
-            Ok(manifest.segments().iter().map(|segment| segment.compacted().len()).max().unwrap_or(0))
+            Ok(manifest.segments().iter().map(count).max().unwrap_or(0))
         })
     }
 

@@ -33,6 +33,8 @@ pub fn small_batches() -> Result<RoundTrip> {
         let (mut produced, mut most_runs) = (Produced::default(), 0);
         loop {
             produced = produced.merge(step.run(topic)?);
+            // Otherwise a busy machine keeps much of the topic in memory, and merges it while it is read.
+            cluster.wait_for_l0_merges()?;
             let runs = cluster.sorted_runs()?;
             if runs < most_runs || produced.refused_batches > 0 {
                 return Ok(produced);
