@@ -24,7 +24,7 @@ use lockgate_storage::store::{ColdRead, Offset};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::fetch_read_ahead::{ColdPartition, start_loads};
+use super::fetch_read_ahead::{ColdPartition, linger, start_loads};
 use super::fetch_session::{FetchKey, FetchPlan, FetchPosition};
 use super::{RequestContext, Services};
 
@@ -174,6 +174,10 @@ impl<'a> FetchReader<'a> {
                 changes = self.partition_changes().collect();
                 result = self.read_partitions().await;
             }
+        }
+        let linger = linger(&result.cold, result.bytes, self.max_bytes);
+        if !linger.is_zero() && !result.has_errors {
+            tokio::time::sleep_until(self.deadline.min(Instant::now() + linger)).await;
         }
         self.into_response(result)
     }

@@ -1,7 +1,16 @@
 //! Decides which partitions of a fetch are read ahead from the bucket, and how far.
 
+use std::time::Duration;
+
 use lockgate_storage::limits::{MIN_FETCH_READ_AHEAD_BYTES, MIN_READ_AHEAD_BYTES};
 use lockgate_storage::store::{ColdRead, Offset};
+
+/// Waiting partitions from which a small response lingers, and the time for each.
+const MIN_LINGER_PARTITIONS: usize = 64;
+const LINGER_PER_PARTITION: Duration = Duration::from_micros(100);
+const MAX_LINGER: Duration = Duration::from_millis(40);
+/// A response is small below this part of the fetch's limit.
+const SMALL_RESPONSE_DIVISOR: usize = 8;
 
 /// A partition of a fetch whose next records are in the bucket.
 pub(super) struct ColdPartition {
@@ -41,7 +50,18 @@ pub(super) fn start_loads(
     None
 }
 
+/// How long a response is held back. Each fetch visits all its partitions, so one fetch for each finished load would take more
+/// processor time than the loads do. These go on meanwhile, and the next response is larger.
+pub(super) fn linger(partitions: &[ColdPartition], bytes: usize, max_bytes: usize) -> Duration {
+    let waiting = partitions.iter().filter(|partition| partition.is_waiting()).count();
+    if waiting < MIN_LINGER_PARTITIONS || bytes >= max_bytes / SMALL_RESPONSE_DIVISOR {
+        return Duration::ZERO;
+    }
+    MAX_LINGER.min(LINGER_PER_PARTITION * waiting as u32)
+}
+
 #[cfg(test)]
+
 mod tests {
     use super::*;
 
@@ -69,6 +89,16 @@ mod tests {
         assert_eq!((started.len(), started[0], next), (200, (0, MIN_READ_AHEAD_BYTES), Some(200)));
         partitions[999].read.bytes_ahead = 49 << 20;
         assert_eq!(loads(&partitions, 50 << 20).1, Some(4), "running loads count, also those of later partitions");
+    }
+
+    #[test]
+    fn only_small_responses_with_many_waiting_partitions_linger() {
+        let linger_ms = |waiting, has_records, bytes| {
+            let partitions: Vec<_> = (0..waiting).map(|at| partition(at, has_records, 0)).collect();
+            linger(&partitions, bytes, 48 << 20).as_millis()
+        };
+        assert_eq!([63, 300, 10_000].map(|waiting| linger_ms(waiting, false, 1)), [0, 30, 40]);
+        assert_eq!([linger_ms(300, false, 6 << 20), linger_ms(300, true, 1)], [0, 0]);
     }
 
     #[test]
