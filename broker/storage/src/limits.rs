@@ -57,9 +57,8 @@ pub const MAX_UNDURABLE_INTERNAL_BYTES: usize = 80 << 20;
 /// Loads for consumers that a broker runs at the same time. With 256 KiB and 100 ms each, they give 640 MiB/s.
 pub const COLD_READS: usize = 256;
 
-/// Requests for records that a broker sends to the bucket at the same time, for each processor from two to eight. Their
-/// responses arrive together, and producers wait while these are processed.
-pub const COLD_REQUESTS: usize = 16;
+/// Requests for records that a broker sends to the bucket at the same time. Each needs a connection.
+pub const COLD_REQUESTS: usize = 128;
 
 /// Size of the first load at a new position in a partition, and of the largest one (bytes).
 pub const FIRST_READ_AHEAD_BYTES: usize = 32 << 10;

@@ -34,6 +34,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// For one request to the instance's metadata service, which is near.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// An extension that gives a request connections of its own. A connection's task stays on the runtime that opened it, so a
+/// shared one would make urgent requests wait for the runtime of background work.
+#[derive(Clone, Copy, Debug)]
+pub struct BackgroundRequest;
+
 /// Makes clients for object_store.
 #[derive(Debug)]
 pub(super) struct StoreHttpConnector;
@@ -72,22 +77,22 @@ pub fn client(connect_timeout: Duration) -> Result<Client, String> {
     build_client(Client::builder().timeout(REQUEST_TIMEOUT).connect_timeout(connect_timeout), native_roots())
 }
 
-fn native_roots() -> RootCertStore {
+fn native_roots() -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
     // Without any, endpoints without TLS can still be reached, and others fail with an error that says so.
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    roots
+    Arc::new(roots)
 }
 
 /// A client for the metadata service of this machine, without TLS and without a proxy, which would send its own metadata.
 pub fn metadata_client() -> Result<Client, String> {
     build_client(
         Client::builder().timeout(METADATA_TIMEOUT).connect_timeout(METADATA_TIMEOUT).no_proxy(),
-        RootCertStore::empty(),
+        Arc::new(RootCertStore::empty()),
     )
 }
 
-fn build_client(builder: ClientBuilder, roots: RootCertStore) -> Result<Client, String> {
+fn build_client(builder: ClientBuilder, roots: Arc<RootCertStore>) -> Result<Client, String> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -106,6 +111,8 @@ fn build_client(builder: ClientBuilder, roots: RootCertStore) -> Result<Client, 
 #[derive(Debug)]
 struct StoreHttpService {
     client: Client,
+    /// For [`BackgroundRequest`].
+    background: Client,
     /// Opens a new connection for every request, since a connection on which no response comes may lead to a broken server. The
     /// metadata service needs none.
     unpooled: Option<Client>,
@@ -116,17 +123,23 @@ impl StoreHttpService {
         let roots = native_roots();
         let builder = || Client::builder().timeout(REQUEST_TIMEOUT).connect_timeout(CONNECT_TIMEOUT);
         let unpooled = build_client(builder().pool_max_idle_per_host(0), roots.clone())?;
-        Ok(Self { client: build_client(builder(), roots)?, unpooled: Some(unpooled) })
+        let background = build_client(builder(), roots.clone())?;
+        Ok(Self { client: build_client(builder(), roots)?, background, unpooled: Some(unpooled) })
     }
 
     fn for_metadata() -> Result<Self, String> {
-        Ok(Self { client: metadata_client()?, unpooled: None })
+        let client = metadata_client()?;
+        Ok(Self { background: client.clone(), client, unpooled: None })
+    }
+
+    fn pooled(&self, request: &HttpRequest) -> &Client {
+        if request.extensions().get::<BackgroundRequest>().is_some() { &self.background } else { &self.client }
     }
 
     /// Repeats a small request that gets no response. A write may have been done already; the store then refuses its repetition if
     /// it has a condition, as when object_store repeats one after an error. So after a refused condition callers read what is there.
     async fn send_small(&self, unpooled: &Client, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let mut client = &self.client;
+        let mut client = self.pooled(&request);
         for wait in FIRST_ATTEMPT_TIMEOUTS {
             if let Ok(response) = timeout(wait, send(client, request.clone())).await {
                 return response;
@@ -145,7 +158,7 @@ impl HttpService for StoreHttpService {
         let is_small = is_repeatable && request.body().content_length() < SMALL_REQUEST;
         let response = match &self.unpooled {
             Some(unpooled) if is_small => self.send_small(unpooled, request).await?,
-            _ => send(&self.client, request).await?,
+            _ => send(self.pooled(&request), request).await?,
         };
         if response.status() == StatusCode::TOO_MANY_REQUESTS {
             sleep(TOO_MANY_REQUESTS_PAUSE).await;

@@ -20,7 +20,7 @@ use lockgate_storage::store::PartitionId;
 use lockgate_storage::store::bucket::clock::ClusterClock;
 use lockgate_storage::store::bucket::probe::probe;
 use lockgate_storage::store::bucket::requests::{RequestStats, count_requests};
-use lockgate_storage::store::bucket::{BucketSettings, BucketStore, ShardEnvironment};
+use lockgate_storage::store::bucket::{BucketSettings, BucketStore, ColdReads, ShardEnvironment};
 use lockgate_trust as trust;
 use lockgate_trust::ClusterTrust;
 use tokio::net::TcpListener;
@@ -218,6 +218,7 @@ fn bucket_environment(
     let settings = settings.with_buffer_bytes(config.cluster.buffer_bytes);
     ShardEnvironment {
         journal: Some(journal_reader),
+        cold_reads: ColdReads::new(config.cluster.cache_bytes),
         ..ShardEnvironment::new(settings, clock, config.cluster.cache_bytes)
     }
 }

@@ -1,5 +1,6 @@
 //! Small servers and scripts stand in for the stores and the services that give credentials.
 
+mod connections;
 mod credentials;
 mod payloads;
 mod reading;

@@ -175,9 +175,9 @@ pub struct ShardEnvironment {
 }
 
 impl ShardEnvironment {
-    /// Without a journal. `cache_bytes`: size of the cache for data that was read from the bucket.
+    /// Without a journal and without threads for cold reads. `cache_bytes`: size of the cache for data that was read from the bucket.
     pub fn new(settings: BucketSettings, clock: Arc<ClusterClock>, cache_bytes: u64) -> Self {
-        let cold_reads = ColdReads::new(cache_bytes);
+        let cold_reads = ColdReads::on_shared_runtime(cache_bytes);
         let merges = Arc::new(BrokerMerges::new(&settings));
         Self { settings, clock, cold_reads, journal: None, memory: Arc::default(), stats: Arc::default(), merges }
     }

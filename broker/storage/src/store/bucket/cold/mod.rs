@@ -8,20 +8,18 @@
 //! | pointers are replaced by their batches | [`super::objects::read`] |
 //! | adjacent ranges of an object become one request, also for different partitions | [`queue`] |
 //!
-//! Reads from [`super::tail`] use none of this, so they never wait for its limits.
+//! These steps have threads of their own, see [`runtime`]. Reads from [`super::tail`] use none of this, so they never wait for its limits.
 
 mod cache;
 pub(super) mod filter;
 pub(super) mod queue;
 mod queued_store;
 pub(super) mod read_ahead;
+mod runtime;
 pub(super) mod scan;
 pub(super) mod warm;
 
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use object_store::ObjectStore;
@@ -33,6 +31,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use self::cache::ClockCache;
 use self::queue::RangeQueue;
 use self::queued_store::QueuedStore;
+use self::runtime::ColdRuntime;
 use self::warm::WarmedPrefixes;
 use crate::limits::{COLD_READS, COLD_REQUESTS};
 use crate::store::{Offset, PartitionId, StoreError};
@@ -59,32 +58,36 @@ pub struct ColdReads {
     /// A load takes its permit before its memory: otherwise loads that need more memory could wait for each other.
     loads: Semaphore,
     requests: Arc<Semaphore>,
-    /// See [`Self::yield_to_other_tasks`].
-    turn: tokio::sync::Mutex<()>,
-    /// Loads that may use a processor at the same time.
-    processors: Semaphore,
+    runtime: ColdRuntime,
     last_warning: Mutex<Option<Instant>>,
 }
 
 impl ColdReads {
     /// `cache_bytes`: half for loaded batches, a quarter for indexes and filters, an eighth for blocks. The rest is left for
     /// responses of the bucket that are being copied.
-    pub(super) fn new(cache_bytes: u64) -> Arc<Self> {
+    pub fn new(cache_bytes: u64) -> Arc<Self> {
+        Self::with_runtime(cache_bytes, ColdRuntime::default())
+    }
+
+    /// Without threads of their own, for tests that control the order of tasks or the time.
+    pub(super) fn on_shared_runtime(cache_bytes: u64) -> Arc<Self> {
+        Self::with_runtime(cache_bytes, ColdRuntime::shared())
+    }
+
+    fn with_runtime(cache_bytes: u64, runtime: ColdRuntime) -> Arc<Self> {
         let bytes = usize::try_from(cache_bytes).unwrap_or(usize::MAX);
         let cache = SplitCache::new()
             .with_meta_cache(Some(Arc::new(ClockCache::new(bytes / 4))))
             .with_block_cache(Some(Arc::new(ClockCache::new(bytes / 8))));
         let memory_units = u32::try_from(bytes / 2 / MEMORY_UNIT).unwrap_or(u32::MAX).max(1);
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Arc::new(Self {
             cache: Arc::new(cache.build()),
             memory: Arc::new(Semaphore::new(memory_units as usize)),
             memory_units,
             memory_waiters: watch::Sender::new(0),
             loads: Semaphore::new(COLD_READS),
-            requests: Arc::new(Semaphore::new(COLD_REQUESTS * processors.clamp(2, 8))),
-            turn: tokio::sync::Mutex::new(()),
-            processors: Semaphore::new((processors / 2).max(1)),
+            requests: Arc::new(Semaphore::new(COLD_REQUESTS)),
+            runtime,
             last_warning: Mutex::default(),
         })
     }
@@ -120,29 +123,6 @@ impl ColdReads {
         }
         drop(memory);
         self.reserve(bytes).await
-    }
-
-    /// Lets one caller at a time through, after the tasks that are ready have run. So cold reads start new work only as fast as
-    /// the runtime gets through its queue, and the queue stays short for producers.
-    async fn yield_to_other_tasks(&self) {
-        let _turn = self.turn.lock().await;
-        tokio::task::yield_now().await;
-    }
-
-    /// Runs a load on at most half of the processors. Hundreds of loads wake up together, and would otherwise stand in the
-    /// runtime's queue in front of producers.
-    async fn limit_processors<T>(&self, load: impl Future<Output = T>) -> T {
-        let mut load = pin!(load);
-        loop {
-            let mut processor = Some(self.processors.acquire().await);
-            let step = poll_fn(|context| match processor.take() {
-                Some(_processor) => load.as_mut().poll(context).map(Some),
-                None => Poll::Ready(None),
-            });
-            if let Some(output) = step.await {
-                return output;
-            }
-        }
     }
 
     /// Logs a failed read, because a fetch response has only an error code.
@@ -217,22 +197,5 @@ mod tests {
             let options = scan_options(bytes);
             assert_eq!((options.read_ahead_bytes, options.max_fetch_tasks), (read_ahead, tasks));
         }
-    }
-
-    #[tokio::test]
-    async fn loads_run_only_with_a_processor_and_release_it_while_they_wait() {
-        let reads = ColdReads::new(1 << 20);
-        let all = reads.processors.available_permits();
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        let load = reads.limit_processors(async {
-            let before = reads.processors.available_permits();
-            receiver.await.expect("sent");
-            (before, reads.processors.available_permits())
-        });
-        let other = async {
-            assert_eq!(reads.processors.available_permits(), all);
-            sender.send(()).expect("received");
-        };
-        assert_eq!(tokio::join!(load, other).0, (all - 1, all - 1));
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::TryStreamExt;
+use lockgate_bucket::http::BackgroundRequest;
 use object_store::path::Path;
 use object_store::{Error, GetOptions, GetResult, GetResultPayload, ObjectMeta, ObjectStore, Result};
 use parking_lot::Mutex;
@@ -16,7 +17,7 @@ use tokio::sync::oneshot;
 
 use super::ColdReads;
 
-/// How long ranges are collected. Repeated while loads wait for a processor, because their ranges are still to come.
+/// How long ranges are collected. Repeated while more are coming.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_COLLECT_INTERVALS: usize = 5;
 /// Size above which no range is added to a request (bytes). Its transfer takes about as long as a second request.
@@ -65,15 +66,16 @@ impl RangeQueue {
             queued.len() == 1
         };
         if is_first {
-            tokio::spawn(self.clone().send_queued());
+            self.limits.runtime.spawn(self.clone().send_queued());
         }
         received.await.unwrap_or_else(|error| Err(Error::Generic { store: "bucket", source: error.into() }))
     }
 
     async fn send_queued(self: Arc<Self>) {
         for _ in 0..MAX_COLLECT_INTERVALS {
+            let before = self.queued.lock().len();
             tokio::time::sleep(COLLECT_INTERVAL).await;
-            if self.limits.processors.available_permits() > 0 {
+            if self.queued.lock().len() == before {
                 break;
             }
         }
@@ -82,7 +84,6 @@ impl RangeQueue {
         let queued = std::mem::take(&mut *self.queued.lock());
         for request in merge(queued) {
             let (permit, store) = (self.limits.requests.clone().acquire_owned().await, self.store.clone());
-            self.limits.yield_to_other_tasks().await;
             tokio::spawn(async move {
                 request.send(&*store).await;
                 drop(permit);
@@ -117,7 +118,8 @@ impl MergedRequest {
         let Self { path, range, mut parts } = self;
         let ranges: Vec<_> = parts.iter().map(|part| part.range.clone()).collect();
         let get = async {
-            let options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
+            let mut options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
+            options.extensions.insert(BackgroundRequest);
             let result = store.get_opts(&path, options).await?;
             Ok::<_, Error>((result.meta.clone(), split_body(result, &ranges).await?))
         };
@@ -195,7 +197,7 @@ mod tests {
         for name in ["a", "b"] {
             bucket.store.put(&Path::from(name), object.clone().into()).await.expect("stored");
         }
-        let queue = RangeQueue::new(bucket.store, ColdReads::new(1 << 20));
+        let queue = RangeQueue::new(bucket.store, ColdReads::on_shared_runtime(1 << 20));
         let ranges = [("a", 10..20), ("a", 0..10), ("b", 20..30), ("a", 5..8), ("a", 91..99), ("a", 99..110)];
         let gets = ranges.iter().map(|(name, range)| queue.get(Path::from(*name), range.clone()));
         for (response, (_, range)) in join_all(gets).await.into_iter().zip(&ranges) {

@@ -312,14 +312,14 @@ impl BucketPartitionHandle {
         let bytes = bytes.min(MAX_READ_AHEAD_BYTES).min(self.shard.reads.broker.memory_bytes() / 4).max(1);
         chunks.last_id += 1;
         let (id, consumed) = (chunks.last_id, Arc::new(Notify::new()));
-        let task = tokio::spawn(run_chunk(self.clone(), Load { id, from, bytes, previous }, consumed.clone()));
+        let task = run_chunk(self.clone(), Load { id, from, bytes, previous }, consumed.clone());
         let chunk = Chunk {
             id,
             state: ChunkState::Loading { bytes },
             used: Instant::now(),
             waiters: vec![Arc::downgrade(waiter)],
             consumed,
-            _task: AbortOnDropHandle::new(task),
+            _task: AbortOnDropHandle::new(self.shard.reads.broker.runtime.spawn(task)),
         };
         chunks.by_start.insert(from, chunk);
         bytes
@@ -339,15 +339,12 @@ impl BucketPartitionHandle {
             return None;
         }
         let loading = async {
-            limits.yield_to_other_tasks().await;
             let until = self.partition.log.lock().tail.start();
             let read = ReadRange { from: load.from, until, max_bytes, at_least_one: true };
-            let scanning = limits.limit_processors(self.scan_chunk(read, load));
-            let rows = self.with_read_timeout(load.from, scanning).await?;
+            let rows = self.with_read_timeout(load.from, self.scan_chunk(read, load)).await?;
             let memory =
                 limits.resize(memory, rows.iter().map(|row| row.len() + size_of::<(Offset, usize)>()).sum()).await;
-            let loading = limits.limit_processors(self.load_rows(read, rows, memory));
-            self.with_read_timeout(load.from, loading).await
+            self.with_read_timeout(load.from, self.load_rows(read, rows, memory)).await
         };
         Some(loading.await)
     }
