@@ -15,6 +15,8 @@ pub(crate) const MAX_COMPARISON_DEPTH: usize = 2_000;
 /// The search for a document that only a writer's JSON schema accepts begins no further attempt after this number, or this work (steps).
 pub(crate) const MAX_COUNTEREXAMPLE_ATTEMPTS: usize = 2_000;
 pub(crate) const MAX_COUNTEREXAMPLE_STEPS: usize = 10_000_000;
+/// The part of that work for building the document from the formulas of the proof.
+pub(crate) const MAX_CONSTRUCTION_STEPS: usize = 800_000;
 /// A comparison ends after this number of findings.
 pub(crate) const MAX_INCOMPATIBILITIES: usize = 20;
 /// Parsers and comparisons are recursive. Their limits of depth fit this stack, of which only used pages take memory.

@@ -71,7 +71,7 @@ impl<'a> Search<'a> {
         changed
     }
 
-    fn make(&mut self, schema: Node<'a>, value: &mut Value, is_valid: bool) -> Changed {
+    pub(super) fn make(&mut self, schema: Node<'a>, value: &mut Value, is_valid: bool) -> Changed {
         if is_valid { self.satisfy(schema, value) } else { self.violate(schema, value, &[]) }
     }
 

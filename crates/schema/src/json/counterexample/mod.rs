@@ -1,7 +1,8 @@
 //! Searches for a document that a writer's schema accepts and a reader's refuses.
 //!
-//! Each attempt changes a document in turns until the writer accepts it and until the reader refuses it, mostly at the place that a
-//! failed comparison has named. Choices are pseudo-random from a fixed seed, so all brokers give the same answer.
+//! First a document is built from the formulas of the failed proof, which suits small schemas. Then each attempt changes a document in
+//! turns until the writer accepts it and until the reader refuses it, mostly at the place that a failed comparison has named.
+//! Choices are pseudo-random from a fixed seed, so all brokers give the same answer.
 
 mod changes;
 mod validator;
@@ -13,6 +14,7 @@ use indexmap::IndexSet;
 use serde_json::Value;
 
 use super::documents::{APPLICATORS, visit};
+use super::exhaustive;
 use super::node::{DEPENDENCIES, Node, REFERENCE_KEYWORDS};
 use super::patterns::Patterns;
 use super::scalars::{self, weight};
@@ -24,6 +26,8 @@ use validator::Validator;
 const TURNS: usize = 16;
 /// Subschemas that the shortest attempts work on. Every second one gets twice as many, every fourth one four times, and so on.
 const SHORTEST_ATTEMPT: usize = 100;
+/// Parts of names for all schemas.
+const FIRST_WORDS: [&str; 3] = ["", "a", "0"];
 /// Words that names prefer because they are from the subschemas that were changed last.
 const RECENT_WORDS: usize = 4;
 /// Subschemas of each side whose names are known from the start.
@@ -39,7 +43,7 @@ enum Step {
     Item(Option<usize>),
 }
 
-struct Search<'a> {
+pub(super) struct Search<'a> {
     validator: Validator<'a>,
     random: u64,
     /// Subschemas that this attempt may still work on. Recursive schemas can ask for endless documents.
@@ -63,24 +67,27 @@ pub(super) fn find<'a>(
     problems: &[Incompatibility],
     budget: &'a Budget,
 ) -> Result<Option<Value>, SchemaError> {
-    let validator = Validator { patterns: Patterns::new(budget), budget, assumes_match: true, scope: Vec::new() };
-    let (words, examples) = (["", "a", "0"].map(str::to_owned).into(), HashMap::new());
-    let mut search = Search {
-        validator,
-        random: 0,
-        remaining: 0,
-        held_bytes: 0,
-        violated: None,
-        words,
-        recent_words: [0; RECENT_WORDS],
-        examples,
-    };
+    let end = budget.cost().steps.saturating_add(MAX_COUNTEREXAMPLE_STEPS);
+    match exhaustive::counterexample(reader, writer, budget)? {
+        None => by_changes(reader, writer, problems, budget, end),
+        built => Ok(built),
+    }
+}
+
+/// Begins no attempt after the budget has counted `end` steps.
+pub(super) fn by_changes<'a>(
+    reader: Node<'a>,
+    writer: Node<'a>,
+    problems: &[Incompatibility],
+    budget: &'a Budget,
+    end: usize,
+) -> Result<Option<Value>, SchemaError> {
+    let mut search = Search::new(budget);
     for root in [reader, writer] {
         let mut counts = std::iter::repeat_n(3, FIRST_SUBSCHEMAS);
         visit(root, "", budget, &mut |schema, _| search.remember_names(schema, counts.next().unwrap_or_default()))?;
     }
     let routes: Vec<_> = problems.iter().map(|problem| route(&problem.path)).collect();
-    let end = budget.cost().steps.saturating_add(MAX_COUNTEREXAMPLE_STEPS);
     for attempt in (1..=MAX_COUNTEREXAMPLE_ATTEMPTS).take_while(|_| budget.cost().steps < end) {
         (search.remaining, search.violated) = (SHORTEST_ATTEMPT << attempt.trailing_zeros(), None);
         search.validator.assumes_match = search.below(4) > 0;
@@ -96,6 +103,29 @@ pub(super) fn find<'a>(
 }
 
 impl<'a> Search<'a> {
+    pub(super) fn new(budget: &'a Budget) -> Self {
+        Self {
+            validator: Validator { patterns: Patterns::new(budget), budget, assumes_match: true, scope: Vec::new() },
+            random: 0,
+            remaining: 0,
+            held_bytes: 0,
+            violated: None,
+            words: FIRST_WORDS.map(str::to_owned).into(),
+            recent_words: [0; RECENT_WORDS],
+            examples: HashMap::new(),
+        }
+    }
+
+    pub(super) fn accepts(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
+        self.validator.accepts(schema, value)
+    }
+
+    /// A short attempt to give the value this validity.
+    pub(super) fn repair(&mut self, schema: Node<'a>, value: &mut Value, is_valid: bool) -> Result<(), SchemaError> {
+        self.remaining = SHORTEST_ATTEMPT;
+        self.make(schema, value, is_valid)
+    }
+
     fn attempt(&mut self, reader: Node<'a>, writer: Node<'a>, route: &[Step]) -> Result<Option<Value>, SchemaError> {
         let mut document = self.any_value();
         if self.below(3) == 0 {
@@ -143,7 +173,7 @@ impl<'a> Search<'a> {
         self.validator.budget.reserve(weight * VALUE_BYTES)
     }
 
-    fn copy(&mut self, value: &Value) -> Result<Value, SchemaError> {
+    pub(super) fn copy(&mut self, value: &Value) -> Result<Value, SchemaError> {
         self.hold(weight(value)).map(|()| value.clone())
     }
 }

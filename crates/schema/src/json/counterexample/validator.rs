@@ -139,7 +139,7 @@ impl<'a> Validator<'a> {
         Ok(declared.filter(|(name, _)| value.get(name).is_some()).map(|(_, needed)| needed).collect())
     }
 
-    fn matches(&mut self, pattern: &'a str, text: &str) -> Result<bool, SchemaError> {
+    pub(super) fn matches(&mut self, pattern: &'a str, text: &str) -> Result<bool, SchemaError> {
         Ok(match self.patterns.matches(pattern, text)? {
             Match::Yes => true,
             Match::No => false,

@@ -1,16 +1,20 @@
 //! Values and names that are likely to tell schemas apart.
 
+use indexmap::IndexSet;
 use serde_json::{Value, json};
 
-use super::{RECENT_WORDS, Search};
+use super::{FIRST_WORDS, RECENT_WORDS, Search};
 use crate::SchemaError;
+use crate::json::by_keyword::all;
 use crate::json::node::{DEPENDENCIES, Node};
-use crate::json::scalars::listed_values;
+use crate::json::scalars::{Types, listed_values};
 
 /// Listed values that are tried at once.
 const MAX_LISTED: usize = 256;
 /// Longest text that is built (bytes).
 const MAX_TEXT_BYTES: usize = 1 << 16;
+/// Names that are tried for a combination of patterns.
+const MAX_TRIED_NAMES: usize = 512;
 /// Different texts for one pattern and length.
 const VARIANTS: usize = 4;
 
@@ -21,6 +25,10 @@ fn simple_values() -> Vec<Value> {
 
 fn number(float: f64) -> Value {
     if float.fract() == 0.0 && float.abs() < 1e18 { (float as i64).into() } else { float.into() }
+}
+
+fn words_of(pattern: &str) -> impl Iterator<Item = &str> {
+    pattern.split(|one: char| !one.is_alphanumeric() && !"-_".contains(one))
 }
 
 impl<'a> Search<'a> {
@@ -54,6 +62,54 @@ impl<'a> Search<'a> {
             self.violated = Some(schema);
         }
         Ok(())
+    }
+
+    /// Values of one type that the keywords without subschemas of these schemas may tell apart.
+    pub(in crate::json) fn candidates(&mut self, schemas: &[Node<'a>], only: Types) -> Result<Vec<Value>, SchemaError> {
+        let is_wanted = |value: &Value| only.has(Types::of_value(value));
+        let mut found: IndexSet<_> = simple_values().into_iter().filter(is_wanted).collect();
+        for schema in schemas {
+            let (listed, near) = (listed_values(*schema).unwrap_or_default(), self.near_limits(*schema, &Value::Null)?);
+            self.validator.budget.spend(listed.len() / 8 + 2 * near.len())?;
+            for value in listed.iter().filter(|value| is_wanted(value)).take(MAX_LISTED) {
+                found.insert(self.copy(value)?);
+            }
+            for value in near.iter().filter(|value| is_wanted(value)) {
+                found.insert(self.copy(value)?);
+            }
+        }
+        Ok(found.into_iter().collect())
+    }
+
+    /// Up to `count` names of up to three words, which match or fail each pattern as stated and are not declared.
+    pub(in crate::json) fn names_matching(
+        &mut self,
+        patterns: &[(&'a str, bool)],
+        declared: &IndexSet<&str>,
+        count: usize,
+    ) -> Result<Vec<String>, SchemaError> {
+        let mut words = IndexSet::from(FIRST_WORDS.map(str::to_owned));
+        for (pattern, _) in patterns.iter().filter(|(_, must_match)| *must_match) {
+            words.insert(self.text_for(pattern, 0)?);
+        }
+        for (pattern, _) in patterns {
+            self.validator.budget.spend(1 + pattern.len())?;
+            words.extend(words_of(pattern).map(str::to_owned));
+        }
+        let (base, mut found) = (words.len(), IndexSet::new());
+        for number in 0..base.saturating_pow(3).min(MAX_TRIED_NAMES) {
+            let digits = [number, number / base, number / base / base];
+            let name = digits.map(|digit| words[digit % base].as_str()).concat();
+            self.validator.budget.spend(3 + name.len() / 8)?;
+            if !declared.contains(name.as_str())
+                && all(patterns, |(pattern, must_match)| Ok(self.validator.matches(pattern, &name)? == *must_match))?
+                && found.insert(name)
+                && found.len() == count
+            {
+                break;
+            }
+        }
+        Ok(found.into_iter().collect())
     }
 
     /// Numbers and texts on both sides of the schema's limits, and near the current value.
@@ -92,10 +148,7 @@ impl<'a> Search<'a> {
         }
         let text = match self.examples[&key].clone() {
             Some(example) => example,
-            None => {
-                let words = pattern.split(|one: char| !one.is_alphanumeric() && !"-_".contains(one));
-                words.filter(|_| self.below(2) == 0).collect()
-            }
+            None => words_of(pattern).filter(|_| self.below(2) == 0).collect(),
         };
         self.remember(&text).map(|()| text)
     }

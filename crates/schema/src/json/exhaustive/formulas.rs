@@ -84,12 +84,13 @@ impl Formulas {
         !self.all(terms.into_iter().map(Term::not))
     }
 
-    /// Whether `goal` is true for some values of atoms that `is_consistent` accepts. It also gets partial lists.
+    /// Whether `goal` is true for some values of atoms that `is_consistent` accepts. It also gets partial lists, and
+    /// whether the list is enough to make `goal` true.
     pub(super) fn is_satisfiable(
         &self,
         goal: Term,
         budget: &Budget,
-        mut is_consistent: impl FnMut(&[(usize, bool)]) -> Result<bool, SchemaError>,
+        mut is_consistent: impl FnMut(&[(usize, bool)], bool) -> Result<bool, SchemaError>,
     ) -> Result<bool, SchemaError> {
         let mut pending = vec![vec![None; self.gates.len()]];
         goal.set(&mut pending[0], true);
@@ -101,10 +102,11 @@ impl Formulas {
                 Gate::Atom(number) => value.map(|value| (*number, value)),
                 Gate::All(_) => None,
             });
-            if !is_consistent(&atoms.collect::<Vec<_>>())? {
+            let undecided = self.undecided(&values);
+            if !is_consistent(&atoms.collect::<Vec<_>>(), undecided.is_none())? {
                 continue;
             }
-            let Some(input) = self.undecided(&values) else { return Ok(true) };
+            let Some(input) = undecided else { return Ok(true) };
             for value in [true, false] {
                 input.set(&mut values, value);
                 pending.push(values.clone());

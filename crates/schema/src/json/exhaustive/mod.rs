@@ -4,6 +4,7 @@
 //! Here, for each type, the schemas become one formula over statements such as "the property `a` fails this subschema". Statements
 //! about the same member have to fit together, which is the same question one level down. In doubt, a value counts as possible.
 
+mod examples;
 mod formulas;
 mod translation;
 
@@ -16,6 +17,7 @@ use super::documents::address;
 use super::node::Node;
 use super::scalars::{self, Types};
 use crate::{Budget, SchemaError};
+pub(super) use examples::counterexample;
 use translation::{Atom, Group, Translation};
 
 /// Work (steps) of the first attempt, which is enough for most schemas, and of the second.
@@ -27,9 +29,11 @@ const MAX_LEVELS: usize = 16;
 
 /// The number of a subschema, and whether a value satisfies it.
 type Literal = (usize, bool);
+/// Whether a group has at least this number of members with these literals.
+type Statement<'l> = (&'l [Literal], u64, bool);
 
 /// Describes a value.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
 struct Query {
     holding: Vec<Literal>,
     /// In each of these lists, at least one is wrong.
@@ -37,6 +41,17 @@ struct Query {
 }
 
 impl Query {
+    fn only_for_writer() -> Self {
+        Self { holding: vec![(0, true), (1, false)], excluded: Vec::new() }
+    }
+
+    fn normalize(&mut self, budget: &Budget) -> Result<(), SchemaError> {
+        budget.spend(10 + self.holding.len().pow(2) + self.excluded.len())?;
+        self.holding.sort_unstable();
+        self.holding.dedup();
+        Ok(())
+    }
+
     fn exclude(&mut self, literals: &[Literal]) {
         match literals {
             [(schema, is_satisfied)] => self.holding.push((*schema, !is_satisfied)),
@@ -52,14 +67,8 @@ pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget)
         budget.temporarily(|| budget.reserve(2 * BYTES_PER_STEP * steps))?;
         // The formulas take memory in proportion to the steps; the other half is for patterns and comparisons.
         let own = Budget::with_limits(steps, BYTES_PER_STEP * steps);
-        let mut search = Search {
-            comparison: Comparison::new(&own),
-            schemas: vec![writer, reader],
-            numbers: HashMap::new(),
-            by_text: HashMap::new(),
-            open: Vec::new(),
-        };
-        match search.is_possible(Query { holding: vec![(0, true), (1, false)], excluded: Vec::new() }) {
+        let mut search = Search::new(reader, writer, &own);
+        match search.is_possible(Query::only_for_writer()) {
             Ok(is_possible) => return Ok(!is_possible),
             Err(SchemaError::Invalid(_)) => break,
             Err(_) => {}
@@ -79,6 +88,11 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
+    fn new(reader: Node<'a>, writer: Node<'a>, budget: &'a Budget) -> Self {
+        let (comparison, schemas) = (Comparison::new(budget), vec![writer, reader]);
+        Self { comparison, schemas, numbers: HashMap::new(), by_text: HashMap::new(), open: Vec::new() }
+    }
+
     /// Unchanged subschemas get the same number on both sides, which makes most of the two formulas equal.
     fn number(&mut self, schema: Node<'a>) -> Result<usize, SchemaError> {
         if let Some(number) = self.numbers.get(&address(schema.value)) {
@@ -99,9 +113,7 @@ impl<'a> Search<'a> {
     }
 
     fn is_possible(&mut self, mut query: Query) -> Result<bool, SchemaError> {
-        self.comparison.budget.spend(10 + query.holding.len().pow(2) + query.excluded.len())?;
-        query.holding.sort_unstable();
-        query.holding.dedup();
+        query.normalize(self.comparison.budget)?;
         // The smallest value that fits a query has no member that fits it too.
         if self.open.contains(&query) || !self.open.is_empty() && self.has_implied_failure(&query)? {
             return Ok(false);
@@ -133,7 +145,7 @@ impl<'a> Search<'a> {
         let budget = self.comparison.budget;
         let (goal, Translation { formulas, atoms, own, .. }) = Translation::of(self, only, query)?;
         let mut known = HashMap::new();
-        formulas.is_satisfiable(goal, budget, |values| {
+        formulas.is_satisfiable(goal, budget, |values, _| {
             budget.spend(values.len())?;
             let (mut keywords, mut groups) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
             for (atom, value) in values {
@@ -160,8 +172,7 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// Each statement says whether a group has at least this number of members with these literals.
-    fn members_fit(&mut self, is_one: bool, statements: &[(&[Literal], u64, bool)]) -> Result<bool, SchemaError> {
+    fn members_fit(&mut self, is_one: bool, statements: &[Statement<'_>]) -> Result<bool, SchemaError> {
         let (present, absent): (Vec<&_>, Vec<_>) = statements.iter().partition(|(_, _, value)| *value);
         let mut each = Query::default();
         absent.iter().filter(|(_, count, _)| *count == 1).for_each(|(literals, ..)| each.exclude(literals));

@@ -44,16 +44,16 @@ pub(super) struct Translation<'a> {
     pub(super) formulas: Formulas,
     pub(super) atoms: IndexSet<Atom<'a>>,
     pub(super) own: Vec<Node<'a>>,
+    pub(super) names: IndexSet<&'a str>,
+    pub(super) patterns: IndexSet<&'a str>,
+    /// Which of the patterns a name can match together.
+    pub(super) combinations: Vec<Vec<bool>>,
 }
 
 struct Translator<'s, 'a> {
     search: &'s mut Search<'a>,
     only: Types,
     result: Translation<'a>,
-    names: IndexSet<&'a str>,
-    patterns: IndexSet<&'a str>,
-    /// Which of the patterns a name can match together.
-    combinations: Vec<Vec<bool>>,
     /// The number of items that have schemas of their own.
     prefix: usize,
     groups: Vec<Group>,
@@ -67,10 +67,14 @@ impl<'a> Translation<'a> {
         let mut translator = Translator {
             search,
             only,
-            result: Self { formulas: Formulas::new(), atoms: IndexSet::new(), own: Vec::new() },
-            names: IndexSet::new(),
-            patterns: IndexSet::new(),
-            combinations: Vec::new(),
+            result: Self {
+                formulas: Formulas::new(),
+                atoms: IndexSet::new(),
+                own: Vec::new(),
+                names: IndexSet::new(),
+                patterns: IndexSet::new(),
+                combinations: Vec::new(),
+            },
             prefix: 0,
             groups: Vec::new(),
             terms: HashMap::new(),
@@ -148,17 +152,18 @@ impl<'a> Translator<'_, 'a> {
             let declared = schema.entries("properties").chain(dependencies()).map(|(name, _)| name);
             for name in declared.chain(required_names(schema)) {
                 self.spend(2 + name.len() / 16)?;
-                self.names.insert(name);
+                self.result.names.insert(name);
             }
             for (pattern, _) in schema.entries("patternProperties") {
                 self.spend(2 + pattern.len() / 16)?;
-                self.patterns.insert(pattern);
+                self.result.patterns.insert(pattern);
             }
         }
         self.spend(self.prefix)?;
-        self.combinations = self.search.comparison.patterns.combinations(&Vec::from_iter(self.patterns.clone()))?;
-        let first = (0..self.names.len().max(self.prefix)).map(Group::One);
-        self.groups = first.chain((0..self.combinations.len()).map(Group::Others)).collect();
+        self.result.combinations =
+            self.search.comparison.patterns.combinations(&Vec::from_iter(self.result.patterns.clone()))?;
+        let first = (0..self.result.names.len().max(self.prefix)).map(Group::One);
+        self.groups = first.chain((0..self.result.combinations.len()).map(Group::Others)).collect();
         Ok(())
     }
 
@@ -275,7 +280,7 @@ impl<'a> Translator<'_, 'a> {
             let own = index.and_then(|index| schema.items_of(first).get(index)).map(|value| schema.with(value));
             return Ok(Vec::from_iter(own.or(schema.child(rest)).map(|item| (Term::TRUE, item))));
         }
-        let name = index.map(|index| self.names[index]);
+        let name = index.map(|index| self.result.names[index]);
         self.spend(name.unwrap_or_default().len() / 16)?;
         let declared = name.and_then(|name| schema.keyword("properties").get(name));
         let mut found = Vec::from_iter(declared.map(|value| (Term::TRUE, schema.with(value))));
@@ -291,10 +296,10 @@ impl<'a> Translator<'_, 'a> {
     fn matches(&mut self, pattern: &'a str, group: Group) -> Result<Term, SchemaError> {
         self.spend(2 + pattern.len() / 16)?;
         let name = match group {
-            Group::One(index) => self.names[index],
+            Group::One(index) => self.result.names[index],
             Group::Others(index) => {
-                let position = self.patterns.get_index_of(pattern).expect("all patterns were collected");
-                return Ok(Term::constant(self.combinations[index][position]));
+                let position = self.result.patterns.get_index_of(pattern).expect("all patterns were collected");
+                return Ok(Term::constant(self.result.combinations[index][position]));
             }
             Group::Names => unreachable!("no schema has subschemas for this group"),
         };
@@ -307,7 +312,7 @@ impl<'a> Translator<'_, 'a> {
 
     fn has_property(&mut self, name: &str) -> Result<Term, SchemaError> {
         self.spend(name.len() / 16)?;
-        self.members(Group::One(self.names.get_index_of(name).expect("all names were collected")), &[], 1)
+        self.members(Group::One(self.result.names.get_index_of(name).expect("all names were collected")), &[], 1)
     }
 
     fn object(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {

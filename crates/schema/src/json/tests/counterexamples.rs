@@ -5,14 +5,18 @@ use serde_json::{Value, json};
 use super::{DRAFT_7, DRAFT_2020, breaks, in_draft, of_type, parse, passes};
 use crate::json::dialect::Dialect;
 use crate::json::{JsonSchema, counterexample};
+use crate::limits::MAX_COUNTEREXAMPLE_STEPS;
 use crate::{Budget, Incompatibility, SchemaError};
 
-/// Without the help of a comparison.
-pub(super) fn searched_document(writer: &Value, reader: &Value) -> Option<Value> {
+/// Without the help of a comparison: that of the whole search, and that of random changes alone.
+pub(super) fn searched_documents(writer: &Value, reader: &Value) -> [Option<Value>; 2] {
     let budget = Budget::for_request();
     let schemas = [writer, reader].map(|text| JsonSchema::parse(&text.to_string(), &[], &budget).expect("valid"));
     let [writer, reader] = schemas.each_ref().map(|schema| schema.documents.root(Dialect::Draft7));
-    counterexample::find(reader, writer, &[Incompatibility::new("#", "")], &budget).expect("within the budget")
+    let problems = [Incompatibility::new("#", "")];
+    let by_changes = counterexample::by_changes(reader, writer, &problems, &budget, MAX_COUNTEREXAMPLE_STEPS);
+    [counterexample::find(reader, writer, &problems, &budget), by_changes]
+        .map(|found| found.expect("within the budget"))
 }
 
 #[test]
@@ -48,6 +52,41 @@ fn counterexample_may_need_a_name_that_only_the_writer_mentions() {
         let [writer, reader] = schemas.map(|schema| parse(&in_draft(DRAFT_2020, schema), &[]));
         assert_ne!(super::problems(&reader, &writer), [], "{part}");
     }
+}
+
+#[test]
+fn counterexample_may_need_one_member_for_the_condition_and_another_for_its_consequence() {
+    let conditional = |selected: Value| {
+        let branch = json!({
+            "patternProperties": {"b$": of_type("string")},
+            "if": {"patternProperties": {"^b": selected}, "properties": {"ab": {"$ref": "#"}}, "unevaluatedProperties": false},
+            "then": {"patternProperties": {"b$": of_type("null")}},
+            "else": {"patternProperties": {"^b": {"$ref": "#"}}},
+            "unevaluatedProperties": false,
+        });
+        json!({"anyOf": [{"additionalProperties": false}, branch], "unevaluatedProperties": false,
+               "definitions": {"shared": {"$ref": "#/$defs/shared"}}, "$defs": {"shared": {"title": "shared"}}})
+    };
+    let [writer, reader] = [json!({"type": ["integer", "string"]}), json!({"const": {"a": 1}})].map(conditional);
+    breaks(DRAFT_7, writer, reader, json!({"ab": "a", "bc": {"a": 1}}), "#/anyOf/1/if");
+}
+
+#[test]
+fn counterexample_may_need_many_members_at_once() {
+    // The conditions differ only if `kind` is 2, and a document has to pass each of the other conditions to reach them.
+    let guarded = |kinds: Value| {
+        let last = json!({"if": {"$ref": "#/definitions/paid"}, "then": {"required": ["price"]}});
+        let mut schema = (0..12).fold(last, |inner, number| {
+            let name = format!("flag{number}");
+            json!({"if": {"properties": {&name: {"const": number}}, "required": [name]}, "then": inner})
+        });
+        schema["definitions"] = json!({"paid": {"properties": {"kind": {"enum": kinds}}}});
+        schema
+    };
+    let mut document: Value = (0..12).map(|number| (format!("flag{number}"), number)).collect();
+    document["kind"] = 2.into();
+    let path = format!("#{}/if", "/then".repeat(12));
+    breaks(DRAFT_7, guarded(json!([1])), guarded(json!([1, 2])), document, &path);
 }
 
 /// Orders within orders. Each level has many required properties, and the last one a choice.

@@ -1,9 +1,12 @@
-//! Generated pairs of schemas, judged by a validator. `LOCKGATE_SCHEMA_PAIRS` sets their number.
+//! Generated pairs of schemas, judged by a validator. `LOCKGATE_SCHEMA_PAIRS` sets their number, and
+//! `LOCKGATE_SCHEMA_SEED` the seed of the first.
+
+use std::ops::Range;
 
 use rand::prelude::*;
 use serde_json::{Value, json};
 
-use super::counterexamples::searched_document;
+use super::counterexamples::searched_documents;
 use super::search::counterexample;
 use super::{DRAFT_7, DRAFT_2019, DRAFT_2020, in_draft, parse, problems};
 
@@ -156,6 +159,11 @@ fn pairs() -> u64 {
     std::env::var("LOCKGATE_SCHEMA_PAIRS").map_or(300, |number| number.parse().expect("a number"))
 }
 
+fn seeds(count: u64) -> Range<u64> {
+    let first = std::env::var("LOCKGATE_SCHEMA_SEED").map_or(0, |number| number.parse().expect("a number"));
+    first..first + count
+}
+
 fn validator(text: &Value) -> jsonschema::Validator {
     let options = jsonschema::options();
     let options = if text.get("$schema").is_some() { options } else { options.with_draft(jsonschema::Draft::Draft7) };
@@ -172,7 +180,7 @@ fn refused_document(texts: &[Value; 2], writer: usize, documents: &[Value]) -> O
 #[test]
 fn validator_accepts_the_writers_documents_if_the_reader_is_compatible() {
     let (pairs, documents, mut verdicts) = (pairs(), [documents(false), documents(true)], [0, 0]);
-    for (texts, for_arrays) in (0..pairs).map(pair).filter(|([first, second], _)| first != second) {
+    for (texts, for_arrays) in seeds(pairs).map(pair).filter(|([first, second], _)| first != second) {
         let schemas = texts.each_ref().map(|text| parse(text, &[]));
         for (reader, writer) in [(0, 1), (1, 0)] {
             assert_eq!(problems(&schemas[reader], &schemas[reader]), [], "{}", texts[reader]);
@@ -190,13 +198,14 @@ fn validator_accepts_the_writers_documents_if_the_reader_is_compatible() {
 #[test]
 fn validator_confirms_the_counterexamples_of_the_search() {
     let (pairs, documents, mut confirmed) = (pairs() / 3, [documents(false), documents(true)], 0);
-    for (texts, for_arrays) in (0..pairs).map(pair) {
+    for (texts, for_arrays) in seeds(pairs).map(pair) {
         let Some(known) = refused_document(&texts, 0, &documents[usize::from(for_arrays)]) else { continue };
         let [writer, reader] = &texts;
-        let found = searched_document(writer, reader);
-        let found = found.unwrap_or_else(|| panic!("{known} is not found: writer {writer}, reader {reader}"));
-        let verdicts = [writer, reader].map(|text| validator(text).is_valid(&found));
-        assert_eq!(verdicts, [true, false], "{found}: writer {writer}, reader {reader}");
+        for found in searched_documents(writer, reader) {
+            let found = found.unwrap_or_else(|| panic!("{known} is not found: writer {writer}, reader {reader}"));
+            let verdicts = [writer, reader].map(|text| validator(text).is_valid(&found));
+            assert_eq!(verdicts, [true, false], "{found}: writer {writer}, reader {reader}");
+        }
         confirmed += 1;
     }
     assert!(confirmed > pairs / 8, "only {confirmed} pairs have a counterexample");

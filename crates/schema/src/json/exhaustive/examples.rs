@@ -1,0 +1,214 @@
+//! Builds a document from a solution of the formulas, for a pair whose proof has failed.
+//!
+//! A solution names all members that a counterexample needs at once, which random changes rarely bring together. The formulas count
+//! a value as possible in doubt, so each value that is built is validated.
+
+use std::collections::{BTreeMap, HashMap};
+
+use indexmap::IndexMap;
+use serde_json::Value;
+
+use super::formulas::Term;
+use super::translation::{Atom, Group, Translation};
+use super::{BYTES_PER_STEP, Literal, MAX_LEVELS, Query, Search, Statement};
+use crate::json::counterexample;
+use crate::json::node::Node;
+use crate::json::scalars::{self, Types};
+use crate::limits::MAX_CONSTRUCTION_STEPS;
+use crate::{Budget, Cost, SchemaError};
+
+/// Solutions that are tried for one object or array.
+const MAX_SOLUTIONS: usize = 16;
+
+type Built<T> = Result<Option<T>, SchemaError>;
+
+/// A document that only the writer accepts. `None` proves nothing.
+pub(in crate::json) fn counterexample(reader: Node<'_>, writer: Node<'_>, budget: &Budget) -> Built<Value> {
+    let memory_bytes = BYTES_PER_STEP * MAX_CONSTRUCTION_STEPS;
+    // As in the proof, half of it is for the formulas. Random changes need less, so the request goes on.
+    if budget.temporarily(|| budget.reserve(2 * memory_bytes)).is_err() {
+        return Ok(None);
+    }
+    let own = budget.without_limits();
+    own.set_limits(Cost { steps: MAX_CONSTRUCTION_STEPS, memory_bytes });
+    let (search, values) = (Search::new(reader, writer, &own), counterexample::Search::new(&own));
+    let built = Builder { search, values, known: IndexMap::new(), levels: 0 }.value(Query::only_for_writer());
+    budget.spend(own.cost().steps.min(MAX_CONSTRUCTION_STEPS))?;
+    Ok(built.ok().flatten())
+}
+
+struct Builder<'a> {
+    search: Search<'a>,
+    values: counterexample::Search<'a>,
+    /// A query has no value while it is open, which ends recursion.
+    known: IndexMap<Query, Option<Value>>,
+    levels: usize,
+}
+
+impl<'a> Builder<'a> {
+    fn value(&mut self, mut query: Query) -> Built<Value> {
+        query.normalize(self.search.comparison.budget)?;
+        if let Some(known) = self.known.get(&query) {
+            return known.as_ref().map(|value| self.values.copy(value)).transpose();
+        }
+        if self.levels == MAX_LEVELS {
+            return Ok(None);
+        }
+        let (index, _) = self.known.insert_full(query.clone(), None);
+        if self.levels > 0 && self.search.has_implied_failure(&query)? {
+            return Ok(None);
+        }
+        self.levels += 1;
+        let found = Types::ALL.each().find_map(|only| self.value_as(only, &query).transpose()).transpose()?;
+        self.levels -= 1;
+        if let Some(value) = &found {
+            // Later queries may have failed because this one was open.
+            let later = self.known.split_off(index);
+            self.search.comparison.budget.spend(5 * later.len())?;
+            self.known.extend(later.into_iter().filter(|(_, value)| value.is_some()));
+            self.known.insert(query, Some(self.values.copy(value)?));
+        }
+        Ok(found)
+    }
+
+    fn value_as(&mut self, only: Types, query: &Query) -> Built<Value> {
+        let (goal, translation) = Translation::of(&mut self.search, only, query)?;
+        if goal == Term::FALSE {
+            return Ok(None);
+        }
+        for candidate in self.values.candidates(&translation.own, only)? {
+            if self.fits(&candidate, query)? {
+                return Ok(Some(candidate));
+            }
+        }
+        if only == Types::OBJECT || only == Types::ARRAY {
+            self.container(only, query, goal, &translation)
+        } else {
+            Ok(None)
+        }
+    }
+
+    fn container(&mut self, only: Types, query: &Query, goal: Term, translation: &Translation<'a>) -> Built<Value> {
+        let budget = self.search.comparison.budget;
+        let (mut found, mut solutions, mut known_names) = (None, 0, HashMap::new());
+        translation.formulas.is_satisfiable(goal, budget, |values, is_complete| {
+            budget.spend(values.len())?;
+            let mut groups = BTreeMap::<_, Vec<_>>::new();
+            for (atom, value) in values {
+                match &translation.atoms[*atom] {
+                    // The listed values were among the candidates.
+                    Atom::Keywords(own) if *value && scalars::listed_values(translation.own[*own]).is_some() => {
+                        return Ok(false);
+                    }
+                    Atom::Members(group, literals, count) if *group != Group::Names => {
+                        groups.entry(*group).or_default().push((literals.as_slice(), *count, *value));
+                    }
+                    _ => {}
+                }
+            }
+            let (mut names, mut members) = (Vec::new(), Vec::new());
+            for (group, statements) in groups.into_iter().filter(|(_, all)| all.iter().any(|(_, _, value)| *value)) {
+                let Some(built) = self.members(group, &statements)? else { return Ok(false) };
+                if only == Types::OBJECT {
+                    let key = (group, built.len());
+                    let own = match known_names.remove(&key) {
+                        Some(own) => own,
+                        None => self.names(translation, group, built.len())?,
+                    };
+                    names.extend(own.iter().cloned());
+                    known_names.insert(key, own);
+                    if names.len() < members.len() + built.len() {
+                        return Ok(false);
+                    }
+                }
+                members.extend(built);
+            }
+            if is_complete {
+                let value = match only {
+                    Types::OBJECT => names.into_iter().zip(members).collect(),
+                    _ => Value::Array(members),
+                };
+                (found, solutions) = (self.repaired(value, query)?, solutions + 1);
+            }
+            Ok(!is_complete || found.is_some() || solutions == MAX_SOLUTIONS)
+        })?;
+        Ok(found)
+    }
+
+    /// As few members as the statements about their group allow.
+    fn members(&mut self, group: Group, statements: &[Statement<'_>]) -> Built<Vec<Value>> {
+        let (mut present, absent): (Vec<Statement<'_>>, Vec<_>) = statements.iter().partition(|(_, _, value)| *value);
+        let mut each = Query::default();
+        absent.iter().filter(|(_, count, _)| *count == 1).for_each(|(literals, ..)| each.exclude(literals));
+        let mut together = each.clone();
+        together.holding.extend(present.iter().flat_map(|(literals, ..)| *literals));
+        if matches!(group, Group::One(_)) {
+            return Ok(self.value(together)?.map(|value| vec![value]));
+        }
+        let limited: Vec<_> = absent.iter().filter(|(_, count, _)| *count > 1).collect();
+        let mut members = Vec::new();
+        if !limited.is_empty() && present.len() > 1 {
+            members.extend(self.value(together)?);
+        }
+        present.sort_by_key(|(literals, ..)| std::cmp::Reverse(literals.len()));
+        for (literals, count, _) in present {
+            let mut missing = count;
+            for member in &members {
+                missing = missing.saturating_sub(self.holds(member, literals)?.into());
+            }
+            for _ in 0..missing {
+                let mut query = each.clone();
+                query.holding.extend(literals);
+                // If it can, the member is of no kind whose number is limited.
+                let mut uncounted = query.clone();
+                limited.iter().filter(|(other, ..)| !other.is_empty()).for_each(|(other, ..)| uncounted.exclude(other));
+                let member = self.value(uncounted)?.map_or_else(|| self.value(query), |member| Ok(Some(member)))?;
+                let Some(member) = member else { return Ok(None) };
+                members.push(member);
+            }
+        }
+        Ok(Some(members))
+    }
+
+    /// Fewer than `count` if no more are found.
+    fn names(&mut self, translation: &Translation<'a>, group: Group, count: usize) -> Result<Vec<String>, SchemaError> {
+        match group {
+            Group::One(index) => Ok(vec![translation.names[index].to_owned()]),
+            Group::Others(index) => {
+                let patterns = translation.patterns.iter().copied().zip(translation.combinations[index].clone());
+                self.values.names_matching(&Vec::from_iter(patterns), &translation.names, count)
+            }
+            Group::Names => unreachable!("it has no members of its own"),
+        }
+    }
+
+    /// The members alone may not satisfy `propertyNames`, `minProperties` and `uniqueItems`.
+    fn repaired(&mut self, mut value: Value, query: &Query) -> Built<Value> {
+        if self.fits(&value, query)? {
+            return Ok(Some(value));
+        }
+        for (number, is_satisfied) in &query.holding {
+            self.values.repair(self.search.schemas[*number], &mut value, *is_satisfied)?;
+        }
+        Ok(self.fits(&value, query)?.then_some(value))
+    }
+
+    fn fits(&mut self, value: &Value, query: &Query) -> Result<bool, SchemaError> {
+        for literals in &query.excluded {
+            if self.holds(value, literals)? {
+                return Ok(false);
+            }
+        }
+        self.holds(value, &query.holding)
+    }
+
+    fn holds(&mut self, value: &Value, literals: &[Literal]) -> Result<bool, SchemaError> {
+        self.search.comparison.budget.spend(1)?;
+        for (number, is_satisfied) in literals {
+            if self.values.accepts(self.search.schemas[*number], value)? != *is_satisfied {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
