@@ -1,5 +1,5 @@
-//! The audit log: denied operations, failed authentications and changes over HTTP, under the log target
-//! `lockgate::audit`.
+//! The audit log: denied operations, failed authentications, changes over HTTP and moves of partitions, under the
+//! log target `lockgate::audit`.
 //!
 //! A client can cause millions of entries, so they are limited per principal and host, and in total. The next entry
 //! says how many were suppressed.
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_catalog::moves::FinishedMove;
 use lockgate_common::clock::Clock;
 use parking_lot::Mutex;
 
@@ -109,6 +110,23 @@ impl AuditLog {
             operation,
             resource = %printable(resource, REASON_CHARACTERS),
             "changed"
+        );
+    }
+
+    /// Logs a move of a partition. These entries are never suppressed. The reason of a reassignment names its principal.
+    pub fn log_move(&self, finished: &FinishedMove) {
+        let moved = &finished.moved;
+        tracing::info!(
+            target: "lockgate::audit",
+            topic = finished.topic.as_str(),
+            partition = moved.index,
+            from_shard = moved.from,
+            to_shard = moved.to,
+            from_broker = finished.from_broker,
+            to_broker = finished.to_broker,
+            cause = moved.cause.as_str(),
+            reason = %printable(&moved.reason, REASON_CHARACTERS),
+            "partition moved"
         );
     }
 

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
+use lockgate_storage::store::PartitionId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::TopicName;
 use super::acl::AclBinding;
+use super::moves::Moves;
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue, QuotaValues};
 use super::record::CatalogRecord;
 use super::schema_ids::{self, SchemaIds};
@@ -23,7 +25,7 @@ pub struct Topic {
     pub replication_factor: i16,
     /// Configs that were set for this topic, under Kafka's names.
     pub configs: BTreeMap<String, String>,
-    /// The shard of each partition, which never changes. Empty with a single broker.
+    /// The shard of each partition, which only a [move](crate::moves) changes. Empty with a single broker.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shards: Vec<u32>,
 }
@@ -90,6 +92,9 @@ pub struct CatalogImage {
     pub schema_ids: SchemaIds,
     /// Whether shards may write data objects, and topics may choose what acknowledges their records.
     pub has_format_5: bool,
+    /// Whether the catalog and the shards may have records of moves.
+    pub has_format_6: bool,
+    pub moves: Moves,
 }
 
 impl CatalogImage {
@@ -141,21 +146,29 @@ impl CatalogImage {
             CatalogRecord::ClientQuota { entity, key, value } => self.set_quota(entity, *key, *value),
             CatalogRecord::DataShards { count } => self.data_shards = self.data_shards.max(*count),
             CatalogRecord::Format5 => self.has_format_5 = true,
+            CatalogRecord::Format6 => (self.has_format_5, self.has_format_6) = (true, true),
+            CatalogRecord::MoveStarted(started) => self.start_move(started),
+            CatalogRecord::PartitionPlaced { topic, index, placement } => {
+                self.place(PartitionId { topic: *topic, index: *index }, *placement);
+            }
+            CatalogRecord::MoveFinished(finished) => self.moves.add_to_history(finished),
             CatalogRecord::ProducerIds { next } => self.next_producer_id = self.next_producer_id.max(*next),
         }
     }
 
     fn insert_topic(&mut self, topic: &Topic) {
         Arc::make_mut(&mut self.topic_names).insert(topic.id, topic.name.clone());
-        let before = Arc::make_mut(&mut self.topics).insert(topic.name.clone(), Arc::new(topic.clone()));
-        self.count_shards(before.as_deref(), Some(topic));
+        let topic = Arc::new(self.moves.with_current_shards(topic));
+        let before = Arc::make_mut(&mut self.topics).insert(topic.name.clone(), topic.clone());
+        self.count_shards(before.as_ref().map_or(&[], |before| &before.shards), &topic.shards);
         self.partitions += i64::from(topic.partitions) - before.map_or(0, |topic| i64::from(topic.partitions));
     }
 
     fn delete_topic(&mut self, id: Uuid) {
         let name = Arc::make_mut(&mut self.topic_names).remove(&id);
         let deleted = name.and_then(|name| Arc::make_mut(&mut self.topics).remove(&name));
-        self.count_shards(deleted.as_deref(), None);
+        self.count_shards(deleted.as_ref().map_or(&[], |topic| &topic.shards), &[]);
+        self.moves.forget_topic(id);
         self.partitions -= deleted.as_ref().map_or(0, |topic| i64::from(topic.partitions));
         // A single broker deletes the records together with the topic. An unknown topic comes from a snapshot.
         if deleted.is_none_or(|topic| !topic.shards.is_empty()) {
@@ -199,11 +212,13 @@ impl CatalogImage {
     pub fn snapshot(&self) -> Vec<CatalogRecord> {
         let mut records = vec![CatalogRecord::SnapshotStart];
         records.extend(self.has_format_5.then_some(CatalogRecord::Format5));
+        records.extend(self.has_format_6.then_some(CatalogRecord::Format6));
         records.push(CatalogRecord::ProducerIds { next: self.next_producer_id });
         records.extend((self.data_shards > 0).then_some(CatalogRecord::DataShards { count: self.data_shards }));
         records.extend((self.schema_ids != SchemaIds::default()).then(|| self.schema_ids.record()));
         records.extend(self.deleted_topics.iter().map(|id| CatalogRecord::TopicDeleted { id: *id }));
         records.extend(self.topics.values().map(|topic| CatalogRecord::Topic(Topic::clone(topic))));
+        records.extend(self.moves.snapshot());
         records.extend(self.acls.iter().map(|binding| CatalogRecord::Acl(AclBinding::clone(binding))));
         for (user, credentials) in self.users.iter() {
             records.extend(credentials.iter().map(|(mechanism, credential)| CatalogRecord::UserCredential {

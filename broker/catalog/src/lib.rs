@@ -8,6 +8,7 @@
 //! changes to it. A version of the image is an offset of the log, so it means the same on every broker.
 
 pub mod acl;
+mod assign;
 mod batch;
 mod change;
 mod feed;
@@ -17,6 +18,7 @@ mod leader;
 pub mod limits;
 #[cfg(any(test, feature = "testing"))]
 pub mod memory_log;
+pub mod moves;
 mod partition_log;
 pub mod quota;
 pub mod record;

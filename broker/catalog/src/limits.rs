@@ -1,5 +1,7 @@
 //! Bounds of the catalog that are not settings, each with its reason.
 
+use std::time::Duration;
+
 /// Deleted topics that the catalog of a cluster remembers. A shard without an owner still has their records, until a
 /// new owner deletes them some seconds later.
 pub const DELETED_TOPICS: usize = 10_000;
@@ -7,3 +9,17 @@ pub const DELETED_TOPICS: usize = 10_000;
 /// Maximum length of a config value (bytes), because the catalog is in memory. Only lists of throttled replicas get
 /// long.
 pub const CONFIG_VALUE: usize = 32 << 10;
+
+/// Finished moves that the catalog remembers for status and console, with about 200 bytes each. The log has all.
+pub const MOVE_HISTORY: usize = 200;
+
+/// How long balancing leaves a partition where a person has placed it.
+pub const PIN_TIME: Duration = Duration::from_secs(3_600);
+
+/// By how much a move raises the leader epoch. The source may be opened again while the move finishes, and brokers show
+/// its epoch until their catalog has the new placement.
+pub const EPOCH_MARGIN: i32 = 1_000;
+
+/// A partition with a larger epoch offset is not moved again, so that its leader epoch fits into 31 bits. It takes about
+/// a million moves.
+pub const EPOCH_OFFSET: i32 = 1 << 30;

@@ -5,6 +5,7 @@ use uuid::Uuid;
 
 use super::acl::AclBinding;
 use super::image::{ScramCredential, ScramMechanism, Topic};
+use super::moves::{FinishedMove, PartitionMove, Placement};
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue};
 
 /// A change of the catalog. A later record of the same object replaces the earlier one.
@@ -57,6 +58,19 @@ pub enum CatalogRecord {
     /// The cluster has switched to format 5, for good. Earlier releases stop at this record.
     #[serde(rename = "format-5")]
     Format5,
+    /// The cluster has switched to format 6, for good: partitions can move. It includes format 5.
+    #[serde(rename = "format-6")]
+    Format6,
+    /// The intent to move a partition, or a change of what follows that move.
+    MoveStarted(PartitionMove),
+    /// Where a partition is. It completes the move with the placement's number.
+    PartitionPlaced {
+        topic: Uuid,
+        index: i32,
+        placement: Placement,
+    },
+    /// An entry of the history of moves.
+    MoveFinished(FinishedMove),
 }
 
 /// Binary fields as base64 text.

@@ -1,16 +1,31 @@
 //! The assignment of partitions to the shards of a cluster. With a single broker there are no shards.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use lockgate_storage::store::PartitionId;
 
-use super::{CatalogImage, Topic};
+use super::{Catalog, CatalogError, CatalogImage, CatalogRecord, ChangeError, Topic};
 
 impl Topic {
     /// The shard of a partition.
     pub fn shard(&self, index: i32) -> Option<u32> {
         self.shards.get(usize::try_from(index).ok()?).copied()
+    }
+}
+
+impl Catalog {
+    /// Adds data shards until there are `count`. Shards are never removed.
+    pub async fn add_data_shards(&self, count: u32) -> Result<(), CatalogError> {
+        let changed = self.change(|image| {
+            let record = (image.data_shards < count).then_some(CatalogRecord::DataShards { count });
+            let is_added = record.is_some();
+            Ok::<_, Infallible>((record.into_iter().collect(), is_added))
+        });
+        if changed.await.map_err(|ChangeError::Catalog(error)| error)? {
+            tracing::info!(count, "data shards added");
+        }
+        Ok(())
     }
 }
 
@@ -32,29 +47,8 @@ impl CatalogImage {
         self.topics.values().flat_map(|topic| of(topic).into_iter().map(move |id| (id, topic))).collect()
     }
 
-    /// Chooses shards for `count` new partitions of a topic, whose existing ones are in `existing`. It prefers shards
-    /// with the fewest partitions of the topic, then those with the fewest of all topics. Empty with a single broker.
-    pub fn assign_shards(&self, existing: &[u32], count: i32) -> Vec<u32> {
-        let mut own: BTreeMap<u32, usize> = BTreeMap::new();
-        existing.iter().for_each(|shard| *own.entry(*shard).or_default() += 1);
-        let of = |shard: u32| {
-            let load = self.shard_loads.get(&shard).copied().unwrap_or(0);
-            (own.get(&shard).copied().unwrap_or(0), load, shard)
-        };
-        // Ordered by preference: the first one gets the next partition.
-        let mut shards: BTreeSet<(usize, i64, u32)> = (1..=self.data_shards).map(of).collect();
-        let mut next = || {
-            let (own, load, shard) = shards.pop_first()?;
-            shards.insert((own + 1, load + 1, shard));
-            Some(shard)
-        };
-        (0..count).map_while(|_| next()).collect()
-    }
-
-    /// Updates the number of partitions of each shard after a topic was created, changed or deleted.
-    pub(super) fn count_shards(&mut self, before: Option<&Topic>, after: Option<&Topic>) {
-        let before = before.map_or(&[][..], |topic| &topic.shards);
-        let after = after.map_or(&[][..], |topic| &topic.shards);
+    /// Updates the number of partitions of each shard, with the shards of some partitions before and after a change.
+    pub(super) fn count_shards(&mut self, before: &[u32], after: &[u32]) {
         if before == after {
             return;
         }
@@ -72,15 +66,15 @@ impl CatalogImage {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::collections::BTreeMap;
 
     use uuid::Uuid;
 
     use super::*;
-    use crate::{CatalogRecord, TopicName};
+    use crate::TopicName;
 
-    fn topic(id: u128, shards: &[u32]) -> Topic {
+    pub(crate) fn topic(id: u128, shards: &[u32]) -> Topic {
         Topic {
             id: Uuid::from_u128(id),
             name: TopicName::parse(&format!("topic-{id}")).expect("a name"),
@@ -116,22 +110,6 @@ mod tests {
         let mut copy = CatalogImage::default();
         image.snapshot().iter().for_each(|record| copy.apply(record));
         assert_eq!(copy, image);
-    }
-
-    #[test]
-    fn assign_shards_spreads_partitions() {
-        let mut image = CatalogImage::default();
-        assert!(image.assign_shards(&[], 3).is_empty());
-        image.apply(&CatalogRecord::DataShards { count: 4 });
-        image.apply(&CatalogRecord::DataShards { count: 2 });
-        assert_eq!(image.assign_shards(&[], 6), [1, 2, 3, 4, 1, 2], "the number of shards never decreases");
-        image.apply(&CatalogRecord::Topic(topic(1, &[1, 2])));
-        assert_eq!(image.assign_shards(&[], 3), [3, 4, 1], "shards with the fewest partitions come first");
-        assert_eq!(image.assign_shards(&[1, 2], 3), [3, 4, 1], "new partitions of a topic go to shards without it");
-        image.apply(&CatalogRecord::Topic(topic(2, &[3, 4, 1])));
-        assert_eq!(image.assign_shards(&[3, 4, 1], 2), [2, 3]);
-        image.apply(&CatalogRecord::DataShards { count: 5 });
-        assert_eq!(image.assign_shards(&[], 1), [5], "a new shard comes first");
     }
 
     #[test]

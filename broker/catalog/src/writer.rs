@@ -49,7 +49,7 @@ impl CatalogLogWriter {
         let objects = image.topics.len() + image.acls.len() + image.users.len() + image.broker_configs.len();
         let objects = objects + image.group_configs.values().map(|configs| configs.len()).sum::<usize>();
         let needed = objects + image.quotas.values().map(|values| values.len()).sum::<usize>();
-        self.records_in_log >= needed * 2 + SNAPSHOT_SLACK
+        self.records_in_log >= (needed + image.moves.record_count()) * 2 + SNAPSHOT_SLACK
     }
 
     /// Appends a snapshot of the image. Returns its version, and its first offset, where the log may begin.

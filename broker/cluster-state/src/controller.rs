@@ -32,7 +32,7 @@ pub(super) struct ControllerState {
     /// From then on, features can be activated: all running brokers have had time to register.
     activate_features_at: ActiveTime,
     /// The same for the features that no setting asks for. They wait for brokers that are rolled back.
-    delayed_features: [(Feature, ActiveTime); 2],
+    delayed_features: [(Feature, ActiveTime); 3],
     /// The active features, which the next view shows.
     features: FeatureSet,
     /// The first controller of a cluster does not have to wait for brokers.
@@ -78,7 +78,8 @@ impl ControllerState {
             all_registered_at,
             place_shards_at,
             activate_features_at,
-            delayed_features: [Feature::BucketCheck, Feature::DataObjects].map(|feature| (feature, delayed_until)),
+            delayed_features: [Feature::BucketCheck, Feature::DataObjects, Feature::PartitionMoves]
+                .map(|feature| (feature, delayed_until)),
             features: view.features,
             is_first,
             registry: BrokerRegistry::default(),

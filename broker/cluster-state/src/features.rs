@@ -49,6 +49,8 @@ features! {
     BucketCheck = 2, "bucket-check";
     /// Format 5: shards write data objects, and each topic chooses what acknowledges its records.
     DataObjects = 3, "data-objects";
+    /// Format 6: partitions move between shards.
+    PartitionMoves = 4, "partition-moves";
 }
 
 /// The features that are sent as versions: [`Feature::Journal`] of the protocol, [`Feature::SubjectAcls`] of the catalog.

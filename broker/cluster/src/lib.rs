@@ -3,5 +3,6 @@
 //! * [`runtime`] carries the decisions out, with timers, the bucket, and the shards.
 //! * [`rpc`] connects the brokers.
 
+mod limits;
 pub mod rpc;
 pub mod runtime;

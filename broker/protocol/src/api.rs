@@ -56,6 +56,7 @@ macro_rules! for_each_api {
         [DescribeLogDirs               1..=4   Service         SinceV0     Sequential  Cancel  Refused  DescribeLogDirsRequest]
         [ElectLeaders                  0..=2   Service         SinceV0     Sequential  Finish  Refused  ElectLeadersRequest]
         [ListConfigResources           0..=1   Service         SinceV0     Sequential  Cancel  Refused  ListConfigResourcesRequest]
+        [AlterPartitionReassignments   0..=1   Service         SinceV0     Sequential  Finish  Refused  AlterPartitionReassignmentsRequest]
         [ListPartitionReassignments    0..=0   Service         SinceV0     Sequential  Cancel  Refused  ListPartitionReassignmentsRequest]
         [AddPartitionsToTxn            0..=5   Service         SinceV0     Sequential  Cancel  Refused  AddPartitionsToTxnRequest]
         [AddOffsetsToTxn               0..=4   Service         SinceV0     Sequential  Cancel  Refused  AddOffsetsToTxnRequest]

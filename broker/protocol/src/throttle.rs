@@ -107,6 +107,7 @@ mod tests {
             ConsumerGroupDescribe => ConsumerGroupDescribeResponse,
             DescribeTopicPartitions => DescribeTopicPartitionsResponse, DescribeLogDirs => DescribeLogDirsResponse,
             ElectLeaders => ElectLeadersResponse, ListConfigResources => ListConfigResourcesResponse,
+            AlterPartitionReassignments => AlterPartitionReassignmentsResponse,
             ListPartitionReassignments => ListPartitionReassignmentsResponse,
         );
         for api in APIS.iter().filter(|api| position_in_frame(api, api.max).is_some()) {

@@ -70,11 +70,14 @@ impl ClusterServices {
         }
         match self.logs.get(PartitionId { topic: topic.id, index }) {
             Err(LogError::UnknownPartition) if !self.membership.is_single_broker() => Err(LogError::NotLeader),
+            // A move has come between the caller's catalog and the partition: the wrong lease would be checked.
+            Ok(partition) if is_in_other_shard(&partition, topic, index) => Err(LogError::NotLeader),
             found => found,
         }
     }
 
     /// Whether this broker still leads a partition, so that clients may be told what was read from it, errors included.
+    /// `topic` has to be the one that was passed to [`Self::partition`]: it names the shard that was read.
     pub fn check_lease(&self, topic: &Topic, index: i32) -> Result<(), LogError> {
         if self.membership.is_single_broker() {
             return Ok(());
@@ -83,9 +86,24 @@ impl ClusterServices {
         if leased { Ok(()) } else { Err(LogError::NotLeader) }
     }
 
+    /// Whether a coordinator may answer from the state of this partition of its topic.
+    pub(super) fn has_state_lease(&self, topic: &Topic, index: i32) -> bool {
+        let open = self.logs.get(PartitionId { topic: topic.id, index });
+        !open.is_ok_and(|partition| is_in_other_shard(&partition, topic, index))
+            && self.check_lease(topic, index).is_ok()
+    }
+
+    /// By the newest catalog, because `topic` may be from before a move.
     pub fn leader_of(&self, topic: &Topic, index: i32) -> Option<Leader> {
-        let epoch = self.partition(topic, index).ok().map(|partition| partition.leader_epoch());
-        self.membership.leader_of(topic.shard(index), epoch)
+        let id = PartitionId { topic: topic.id, index };
+        let Some(placed) = self.catalog.image().moves.placed(id) else {
+            let epoch = self.partition(topic, index).ok().map(|partition| partition.leader_epoch());
+            return self.membership.leader_of(topic.shard(index), epoch);
+        };
+        let open = self.logs.get(id).ok().filter(|partition| partition.shard() == Some(placed.shard));
+        let writer_epoch = open.map(|partition| partition.leader_epoch() - placed.epoch_offset);
+        let owner = self.membership.leader_of(Some(placed.shard), writer_epoch)?;
+        Some(Leader { epoch: owner.epoch.checked_add(placed.epoch_offset)?, ..owner })
     }
 
     pub fn leader_location(&self, topic: &Topic, index: i32) -> LeaderLocation {
@@ -140,8 +158,8 @@ impl ClusterServices {
         Some((topic, index))
     }
 
-    /// Whether partitions of a coordinator's topic are moving between brokers: they have no leader, or this broker is still
-    /// opening them. No broker lists their groups or transactions now.
+    /// Whether partitions of a coordinator's topic are moving between brokers or shards: they have no leader, or this broker
+    /// is still opening them. No broker lists their groups or transactions now.
     pub(super) fn has_moving_partitions(&self, kind: CoordinatorKind) -> bool {
         if self.membership.is_single_broker() {
             return false;
@@ -150,16 +168,24 @@ impl ClusterServices {
         let Some(topic) = image.topic(kind.topic().name) else { return false };
         let leader = |index| topic.shard(index).and_then(|shard| self.membership.leader(shard));
         let is_led_by_peer = |index| leader(index).is_some_and(|leader| leader.id != self.membership.id());
-        (0..topic.partitions).any(|index| !is_led_by_peer(index) && self.partition(topic, index).is_err())
+        image.moves.has_running(topic.id)
+            || (0..topic.partitions).any(|index| !is_led_by_peer(index) && self.partition(topic, index).is_err())
     }
 
-    /// Whether this broker is the coordinator, under a lease.
-    pub(super) fn check_coordinator(&self, key: CoordinatorKey<'_>) -> Result<(), ResponseError> {
-        if self.membership.is_single_broker() {
-            return Ok(());
-        }
-        let (topic, index) = self.state_partition(key).ok_or(ResponseError::CoordinatorNotAvailable)?;
-        self.check_lease(&topic, index).map_err(|_| ResponseError::NotCoordinator)
+    /// Whether this broker is the coordinator, under a lease. Returns a check of the same shard's lease, for after a read.
+    pub(super) fn check_coordinator(
+        &self,
+        key: CoordinatorKey<'_>,
+    ) -> Result<impl Fn() -> Result<(), ResponseError> + use<'_>, ResponseError> {
+        let state = match self.membership.is_single_broker() {
+            true => None,
+            false => Some(self.state_partition(key).ok_or(ResponseError::CoordinatorNotAvailable)?),
+        };
+        let check = move || match &state {
+            Some((topic, index)) if !self.has_state_lease(topic, *index) => Err(ResponseError::NotCoordinator),
+            _ => Ok(()),
+        };
+        check().map(|()| check)
     }
 
     /// The result of a coordinator of this broker, if this broker is the coordinator before and after.
@@ -168,9 +194,9 @@ impl ClusterServices {
         key: CoordinatorKey<'_>,
         result: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        self.check_coordinator(key)?;
+        let check_again = self.check_coordinator(key)?;
         let result = result.await;
-        self.check_coordinator(key)?;
+        check_again()?;
         result
     }
 
@@ -180,9 +206,13 @@ impl ClusterServices {
         key: CoordinatorKey<'_>,
         result: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
-        self.check_coordinator(key)?;
+        let check_again = self.check_coordinator(key)?;
         let result = result();
-        self.check_coordinator(key)?;
+        check_again()?;
         result
     }
+}
+
+fn is_in_other_shard(partition: &Partition, topic: &Topic, index: i32) -> bool {
+    partition.shard().is_some_and(|shard| topic.shard(index) != Some(shard))
 }

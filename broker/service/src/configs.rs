@@ -20,6 +20,14 @@ pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 pub(super) const GROUP: i8 = 32;
 
+/// `kafka-reassign-partitions` deletes these after every reassignment, also where they cannot have been set.
+const BROKER_THROTTLES: [&str; 3] = [
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+const TOPIC_THROTTLES: [&str; 2] = ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+
 /// Why configs are not described or changed.
 pub(super) type ConfigsError = (ResponseError, String);
 
@@ -158,6 +166,16 @@ fn decide_change(
         return Err((ResponseError::InvalidRequest, "Default topic resources are not allowed.".to_owned()));
     }
     match find_resource(image, node_id, alteration.resource_type, &alteration.resource_name)? {
+        Resource::Broker if only_deletes(alteration, &BROKER_THROTTLES) => Ok(Vec::new()),
+        Resource::Topic(topic)
+            if topics::is_internal(topic.name.as_str()) && only_deletes(alteration, &TOPIC_THROTTLES) =>
+        {
+            Ok(Vec::new())
+        }
+        Resource::Broker if edits.iter().any(|(name, _)| BROKER_THROTTLES.contains(&name.as_str())) => {
+            let message = "replication cannot be throttled, because a reassignment copies no records; omit --throttle";
+            Err((ResponseError::InvalidRequest, message.to_owned()))
+        }
         Resource::Topic(topic) if topics::is_internal(topic.name.as_str()) => {
             let message = format!("cannot change the configs of internal topic '{}'", topic.name);
             Err((ResponseError::InvalidRequest, message))
@@ -210,6 +228,13 @@ fn decide_change(
             Ok(changed_records(own, &configs, record))
         }
     }
+}
+
+fn only_deletes(alteration: &ConfigAlteration, names: &[&str]) -> bool {
+    let is_deletion =
+        |(name, edit): &(String, ConfigEdit)| *edit == ConfigEdit::Delete && names.contains(&name.as_str());
+    !alteration.replace
+        && alteration.edits.as_ref().is_ok_and(|edits| !edits.is_empty() && edits.iter().all(is_deletion))
 }
 
 fn invalid(message: String) -> ConfigsError {

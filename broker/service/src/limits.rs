@@ -11,3 +11,9 @@ pub(crate) const MISSING_TOPICS_LOGGED: usize = 100;
 pub(crate) const MEASURED_TOPICS: usize = 10_000;
 /// Connections of a topic that are measured. Its producers are usually alike.
 pub(crate) const MEASURED_CONNECTIONS: usize = 4;
+
+/// Time after the start of a move in which produce requests for its partition wait for the new leader. Clients that are refused
+/// pause twice as long each time, and would return long after the move has finished.
+pub(crate) const MOVE_WAIT: Duration = Duration::from_secs(2);
+/// How long a reassignment waits for its brokers to get a data shard. Clients wait for 30 s.
+pub(crate) const SHARD_WAIT: Duration = Duration::from_secs(20);

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, Either};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::{
@@ -25,6 +26,7 @@ use uuid::Uuid;
 
 use super::advice::ProduceSample;
 use super::back_pressure::BackPressure;
+use super::move_wait::MoveWait;
 use super::schemas::{SchemaBatch, SchemaRefusals};
 use super::verification::{TransactionVerification, VerifiedPartitions};
 use super::{RequestContext, Services};
@@ -80,8 +82,16 @@ impl PendingProduce {
 /// How far a produce request has come.
 pub enum ProduceProgress {
     Appended(PendingProduce),
-    /// Before the append, schema ids are validated, the coordinator of a new transaction is asked, or a shard has to make room.
+    /// Before the append, schema ids are validated, the coordinator of a new transaction is asked, a shard has to make room,
+    /// or a partition finishes its move.
     Waiting(AbortOnDropHandle<PendingProduce>),
+}
+
+impl ProduceProgress {
+    /// A task of its own: requests take turns, and the connection's task may wait for a client that does not read.
+    fn waiting_for(appending: impl Future<Output = PendingProduce> + Send + 'static) -> Self {
+        Self::Waiting(AbortOnDropHandle::new(tokio::spawn(appending)))
+    }
 }
 
 /// Appends all batches of a request, at once unless it has to wait for something.
@@ -89,37 +99,24 @@ pub fn produce(services: &Arc<Services>, context: &RequestContext, request: Prod
     let options = ProduceOptions::of(&request);
     match authorize(request, services.access(&context.session)) {
         Ok(authorized) => {
-            let authorized = authorized.into_parts();
-            let image = authorized.2.image();
-            let verification = TransactionVerification::needed_for(services, image, &authorized.0, context.version);
-            let validation = batches_to_validate(services, image, &authorized.0, context.version);
-            let has_checks = verification.is_some() || !validation.is_empty();
-            let back_pressure = match has_checks {
-                true => None,
-                false => BackPressure::of(services, image, &authorized.0, context.version),
+            let mut authorized = authorized.into_parts();
+            let Some(moves) = MoveWait::of(services, authorized.2.image(), &authorized.0, context.version) else {
+                return match check_and_append(services, context, authorized, options) {
+                    Either::Left(appended) => ProduceProgress::Appended(appended),
+                    Either::Right(appending) => ProduceProgress::waiting_for(appending),
+                };
             };
-            if !has_checks && back_pressure.is_none() {
-                return ProduceProgress::Appended(append(services, context, authorized, options, &Checks::default()));
-            }
-            let services = Arc::clone(services);
-            let mut context = context.clone();
+            let (services, mut context) = (Arc::clone(services), context.clone());
             context.detach();
-            // A task of its own: requests take turns, and the connection's task may wait for a client that does not read.
-            ProduceProgress::Waiting(AbortOnDropHandle::new(tokio::spawn(async move {
-                let mut checks = Checks::default();
-                let mut back_pressure = back_pressure;
-                if has_checks {
-                    checks.schemas = services.schemas.validate(&services, validation).await;
-                    if let Some(verification) = verification {
-                        checks.transactions = verification.ask_coordinator(&services).await;
-                    }
-                    back_pressure = BackPressure::of(&services, authorized.2.image(), &authorized.0, context.version);
+            ProduceProgress::waiting_for(async move {
+                moves.wait(&services).await;
+                // The newest catalog has the partitions in their new shards.
+                authorized.2 = services.access(&context.session);
+                match check_and_append(&services, &context, authorized, options) {
+                    Either::Left(appended) => appended,
+                    Either::Right(appending) => appending.await,
                 }
-                if let Some(back_pressure) = back_pressure {
-                    checks.full_shards = back_pressure.wait(options.deadline).await;
-                }
-                append(&services, &context, authorized, options, &checks)
-            })))
+            })
         }
         Err((refusal, request)) => {
             let responses = request.topic_data.iter().map(|topic| refuse(topic, refusal.0)).collect();
@@ -129,6 +126,42 @@ pub fn produce(services: &Arc<Services>, context: &RequestContext, request: Prod
             ProduceProgress::Appended(PendingProduce { response, undurable: Vec::new(), acks, deadline, _sample: None })
         }
     }
+}
+
+/// The result at once, or a future if the request has to wait for checks or for room.
+fn check_and_append(
+    services: &Arc<Services>,
+    context: &RequestContext,
+    authorized: AuthorizedProduce,
+    options: ProduceOptions,
+) -> Either<PendingProduce, BoxFuture<'static, PendingProduce>> {
+    let image = authorized.2.image();
+    let verification = TransactionVerification::needed_for(services, image, &authorized.0, context.version);
+    let validation = batches_to_validate(services, image, &authorized.0, context.version);
+    let has_checks = verification.is_some() || !validation.is_empty();
+    let mut back_pressure = match has_checks {
+        true => None,
+        false => BackPressure::of(services, image, &authorized.0, context.version),
+    };
+    if !has_checks && back_pressure.is_none() {
+        return Either::Left(append(services, context, authorized, options, &Checks::default()));
+    }
+    let (services, mut context) = (Arc::clone(services), context.clone());
+    context.detach();
+    Either::Right(Box::pin(async move {
+        let mut checks = Checks::default();
+        if has_checks {
+            checks.schemas = services.schemas.validate(&services, validation).await;
+            if let Some(verification) = verification {
+                checks.transactions = verification.ask_coordinator(&services).await;
+            }
+            back_pressure = BackPressure::of(&services, authorized.2.image(), &authorized.0, context.version);
+        }
+        if let Some(back_pressure) = back_pressure {
+            checks.full_shards = back_pressure.wait(options.deadline).await;
+        }
+        append(&services, &context, authorized, options, &checks)
+    }))
 }
 
 fn batches_to_validate(

@@ -73,7 +73,11 @@ impl Services {
     /// The transactions of these producers that this broker coordinates.
     pub async fn find_transactions(&self, producer_ids: Vec<i64>) -> FoundTransactions {
         let topic = self.cluster.catalog.image().topic(CoordinatorKind::Transaction.topic().name).cloned();
-        let has_lease = |index| topic.as_ref().is_some_and(|topic| self.cluster.check_lease(topic, index).is_ok());
+        let Some(topic) = topic else { return FoundTransactions::default() };
+        // Also before the search: a state may be from the shard that its partition has just left.
+        let leased: Vec<_> =
+            (0..topic.partitions).filter(|index| self.cluster.has_state_lease(&topic, *index)).collect();
+        let has_lease = |index| leased.contains(&index) && self.cluster.has_state_lease(&topic, index);
         self.transactions.find_by_producers(&producer_ids.into_iter().collect(), has_lease).await
     }
 

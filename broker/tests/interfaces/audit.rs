@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex};
 use lockgate_auth::audit::AuditLog;
 use lockgate_auth::{Principal, Session};
 use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_catalog::moves::FinishedMove;
 use lockgate_common::clock::ManualClock;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 #[derive(Clone, Default)]
 struct Written(Arc<Mutex<Vec<u8>>>);
@@ -35,6 +36,10 @@ pub(crate) fn entries() -> Vec<String> {
         audit.log_denied(&session, Operation::Read, ResourceType::Topic, "orders");
         audit.log_change(&session, "POST", "/subjects/orders-value/versions");
         audit.log_authentication_failure(Some("alice"), host, "clients", "the password is wrong");
+        let moved = json!({"topic": "00000000-0000-0000-0000-000000000001", "index": 0, "number": 1, "from": 1, "to": 2,
+            "cause": "balancer", "reason": "load", "started_ms": 0});
+        let finished = json!({"topic": "orders", "moved": moved, "from_broker": 1, "to_broker": 2, "finished_ms": 1});
+        audit.log_move(&serde_json::from_value::<FinishedMove>(finished).expect("a move"));
     });
     let text = written.0.lock().expect("no writer panicked").clone();
     let mut found = Vec::new();

@@ -96,6 +96,12 @@ pub fn samples(key: i16, version: i16) -> Vec<BytesMut> {
         ApiKey::ListConfigResources => {
             both(&ListConfigResourcesRequest::default().with_resource_types(vec![2, 4]), version)
         }
+        ApiKey::AlterPartitionReassignments => {
+            use alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+            let partitions = vec![ReassignablePartition::default().with_replicas(Some(vec![BrokerId(1)]))];
+            let topic = ReassignableTopic::default().with_name(topic_name(TOPIC)).with_partitions(partitions);
+            both(&AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]), version)
+        }
         ApiKey::ListPartitionReassignments => {
             use list_partition_reassignments_request::ListPartitionReassignmentsTopics as Topic;
             let topic = Topic::default().with_name(topic_name(TOPIC)).with_partition_indexes(vec![0, 1]);

@@ -1,7 +1,8 @@
 //! Requests about the cluster: its brokers, log directories, partition leaders and reassignments.
 
 use kafka_protocol::messages::{
-    DescribeClusterRequest, DescribeLogDirsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsRequest, DescribeClusterRequest, DescribeLogDirsRequest, ElectLeadersRequest,
+    ListPartitionReassignmentsRequest,
 };
 use lockgate_catalog::acl::Operation;
 use lockgate_common::extensions::LOCKGATE_TAG;
@@ -32,6 +33,14 @@ impl AuthorizeRequest for DescribeLogDirsRequest {
 }
 
 impl AuthorizeRequest for ElectLeadersRequest {
+    type Denied = ();
+
+    fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
+        require_on_cluster(access, Operation::Alter)
+    }
+}
+
+impl AuthorizeRequest for AlterPartitionReassignmentsRequest {
     type Denied = ();
 
     fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {

@@ -27,6 +27,7 @@ use tonic::codegen::Service;
 use super::bucket_check::BucketCheckError;
 use super::tls::{ConnectionTls, PeerTls, checked_peer};
 use super::wire::proto::cluster_client::ClusterClient;
+use super::wire::proto::moves_client::MovesClient;
 use super::{PING_INTERVAL, PING_TIMEOUT, PeerError};
 
 /// HTTP/2 and TLS require a name, but neither side checks it.
@@ -111,6 +112,11 @@ impl PeerConnection {
         ClusterClient::with_origin(self.clone(), Uri::from_static(ORIGIN))
             .max_encoding_message_size(limits::PEER_REQUEST_BYTES)
             .max_decoding_message_size(limits::PEER_PART_BYTES_CEILING)
+    }
+
+    /// A client for moves. A response may have a batch of any size that a topic allows.
+    pub(super) fn moves_client(&self) -> MovesClient<Self> {
+        MovesClient::with_origin(self.clone(), Uri::from_static(ORIGIN)).max_decoding_message_size(i32::MAX as usize)
     }
 }
 

@@ -92,6 +92,8 @@ pub(super) struct RemoteBroker {
     proposals: PeerLink,
     pub(super) requests: PeerLink,
     pub(super) journals: PeerLink,
+    /// For requests of one shard to another, whose responses are large.
+    pub(super) shards: PeerLink,
     used: Mutex<Instant>,
 }
 
@@ -256,6 +258,7 @@ impl Shared {
             proposals: link(),
             requests: link(),
             journals: link(),
+            shards: link(),
             used: Mutex::new(Instant::now()),
         });
         peers.insert(address.clone(), peer.clone());

@@ -41,6 +41,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::bucket_check::BucketCheck;
 use super::journal::JournalKeeper;
+use super::moves::{MOVES_PATH, MoveHandler, MoveService};
 use super::tls::{ConnectionTls, PeerTls, checked_peer};
 use super::wire::proto::cluster_server::{Cluster, ClusterServer};
 use super::wire::{self, WireFormat, proto};
@@ -95,6 +96,8 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     fn readable(&self, partition: PartitionId) -> Option<Range<Offset>>;
     /// The writes that this broker keeps for the owners of shards.
     fn journal_keeper(&self) -> Arc<JournalKeeper>;
+    /// Answers requests about moves of partitions.
+    fn moves(&self) -> Arc<dyn MoveHandler>;
     /// The processes at this address except the running one are lost, with the writes in their memory. Must not block.
     fn forget_broker(&self, address: Address, running: Option<Incarnation>);
     /// Takes a report and returns its journal member, or else all that shards wait for. Must not block.
@@ -203,12 +206,14 @@ async fn serve_connection(
     _permit: OwnedSemaphorePermit,
 ) {
     let heartbeats_only = service.heartbeats_only;
+    let moves = TowerToHyperService::new(MoveService::server(service.handler.moves(), stop.clone()));
     let service = ClusterServer::new(service).max_decoding_message_size(limits::PEER_REQUEST_BYTES);
     let service = TowerToHyperService::new(service);
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         match heartbeats_only && request.uri().path() != TELL_PATH {
             true => Either::Left(ready(Ok(Status::failed_precondition(UNCHECKED_REFUSAL).into_http()))),
-            false => Either::Right(service.call(request)),
+            false if request.uri().path().starts_with(MOVES_PATH) => Either::Right(Either::Left(moves.call(request))),
+            false => Either::Right(Either::Right(service.call(request))),
         }
     });
     let connection = http2::Builder::new(TokioExecutor::new())

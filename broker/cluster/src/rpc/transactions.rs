@@ -11,8 +11,8 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Response, Status};
 
 use super::PeerError;
-use super::connection::{PeerConnection, was_not_sent};
-use super::mesh::{PeerMesh, failed, late};
+use super::connection::{PeerConnection, PeerLink, was_not_sent};
+use super::mesh::{PeerMesh, RemoteBroker, failed, late};
 use super::wire::proto::cluster_client::ClusterClient;
 use super::wire::{self, WireFormat};
 
@@ -70,22 +70,32 @@ impl PeerMesh {
         self.ask_within(self.timeouts().ask, to, call).await
     }
 
-    /// Sends a request over the existing connection, and once more over a new one if that was closed before.
     async fn ask_within<T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         time_limit: Duration,
         to: &Address,
         call: impl Fn(ClusterClient<PeerConnection>) -> F,
     ) -> Result<T, PeerError> {
+        self.ask_over(|peer| &peer.requests, time_limit, to, |connection| call(connection.client())).await
+    }
+
+    /// Sends a request over the existing connection, and once more over a new one if that was closed before.
+    pub(super) async fn ask_over<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        link: fn(&RemoteBroker) -> &PeerLink,
+        time_limit: Duration,
+        to: &Address,
+        call: impl Fn(PeerConnection) -> F,
+    ) -> Result<T, PeerError> {
         let broken = |reason: String| PeerError::Broken { address: to.clone(), reason };
         let deadline = Instant::now() + time_limit;
         let peer = self.peer(to).ok_or_else(|| broken("broker limit reached".to_owned()))?;
-        let link = &peer.requests;
+        let link = link(&peer);
         let mut again = true;
         loop {
             let connected = timeout_at(deadline, link.connection()).await;
             let connection = connected.map_err(|_| broken(late(to)))??;
-            match timeout_at(deadline, call(connection.client())).await {
+            match timeout_at(deadline, call(connection.clone())).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => {
                     let error = failed(to, &status);

@@ -195,7 +195,7 @@ fn features(config: &Config) -> BrokerFeatures {
     let is_wanted = |feature: &Feature| match feature {
         Feature::Journal => allows_journals(config),
         Feature::SubjectAcls => config.schema_registry.enabled,
-        Feature::BucketCheck | Feature::DataObjects => true,
+        Feature::BucketCheck | Feature::DataObjects | Feature::PartitionMoves => true,
     };
     let all = Feature::ALL.iter().copied();
     BrokerFeatures { supported: all.clone().collect(), wanted: all.filter(is_wanted).collect() }

@@ -50,8 +50,11 @@ impl CatalogFollower {
             let version = *versions.borrow_and_update();
             if self.catalog.is_usable() {
                 let image = self.catalog.image();
-                let stored = image.has_format_5.then_some(Feature::DataObjects);
-                self.handle.send_event(Event::FeaturesStored(stored.into_iter().collect()));
+                let stored = [
+                    image.has_format_5.then_some(Feature::DataObjects),
+                    image.has_format_6.then_some(Feature::PartitionMoves),
+                ];
+                self.handle.send_event(Event::FeaturesStored(stored.into_iter().flatten().collect()));
                 self.handle.send_event(Event::DataShards { count: image.data_shards });
                 self.handle.send_event(Event::CatalogApplied { version });
             }

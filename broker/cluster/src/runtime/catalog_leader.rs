@@ -1,9 +1,8 @@
-//! The controller's work on the catalog: opens it from shard 0, publishes the bootstrap addresses, and adds data
-//! shards.
+//! The controller's work on the catalog: opens it from shard 0, publishes the bootstrap addresses, adds data shards,
+//! and finishes moves of partitions.
 
 mod format;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,7 +10,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lockgate_catalog::replication::VersionBarrier;
 use lockgate_catalog::topic_config::min_insync::mask_in_new_catalog;
-use lockgate_catalog::{CATALOG_PARTITION, Catalog, CatalogRecord, PartitionCatalogLog};
+use lockgate_catalog::{CATALOG_PARTITION, Catalog, PartitionCatalogLog};
 use lockgate_cluster_state::{Event, Feature};
 use lockgate_common::clock::Clock;
 use lockgate_storage::log::LogManager;
@@ -20,7 +19,8 @@ use lockgate_trust::ClusterTrust;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use self::format::switch_format;
+use self::format::{mark_format_6, switch_format};
+use super::moves::Mover;
 use crate::runtime::driver::{DriverHandle, DriverStatus};
 
 /// Published addresses are written again after this time, in case their object was deleted.
@@ -39,6 +39,7 @@ pub(super) struct CatalogLeader {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) trust: Arc<ClusterTrust>,
     pub(super) replication: Arc<ReplicationWaiter>,
+    pub(super) mover: Mover,
     /// Configured addresses for the first connection of clients.
     pub(super) bootstrap_servers: Vec<String>,
     /// Without configured addresses, the brokers' listeners with these names are published.
@@ -69,7 +70,15 @@ impl CatalogLeader {
             tracing::warn!(%error, "catalog not opened by the new controller, retrying");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        tokio::join!(self.switch_format_when_active(shard), self.publish_addresses());
+        tokio::join!(self.switch_format_when_active(shard), self.publish_addresses(), self.move_partitions(shard));
+    }
+
+    async fn move_partitions(&self, shard: &Shard) {
+        while let Err(error) = mark_format_6(&self.catalog, shard).await {
+            tracing::warn!(%error, "format not switched, retrying");
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        self.mover.run().await;
     }
 
     async fn switch_format_when_active(&self, shard: &Shard) {
@@ -115,19 +124,7 @@ impl CatalogLeader {
         // Brokers accept clients as soon as there are data shards, so the format and the first users come before.
         switch_format(&self.catalog, shard, false).await?;
         self.trust.install_users(&self.catalog).await?;
-        self.add_data_shards().await?;
-        Ok(())
-    }
-
-    /// Adds shards up to the configured number. Shards are never removed.
-    async fn add_data_shards(&self) -> anyhow::Result<()> {
-        let changed = self.catalog.change(|image| {
-            let wanted = (image.data_shards < self.data_shards).then_some(self.data_shards);
-            Ok::<_, Infallible>((wanted.map(|count| CatalogRecord::DataShards { count }).into_iter().collect(), wanted))
-        });
-        if let Some(count) = changed.await.map_err(|error| anyhow::anyhow!("{error}"))? {
-            tracing::info!(count, "data shards added");
-        }
+        self.catalog.add_data_shards(self.data_shards).await?;
         Ok(())
     }
 

@@ -24,11 +24,12 @@ use super::catalog_leader::{CatalogLeader, ReplicationWaiter};
 use super::driver::{DriverHandle, DriverNotice};
 use super::hanging_transactions::HangingTransactionCheck;
 use super::journal_reader::PeerJournalReader;
+use super::moves::{Mover, OwnerSteps, ShardOwners};
 use super::peers::{BrokerRequestHandler, PeerClient};
 use super::quotas::SharedQuotas;
 use super::shard_journal::JournalSettings;
 use super::shard_manager::ShardManager;
-use super::shard_server::ShardServer;
+use super::shard_server::{CoordinatorClaims, ShardServer};
 use super::{ClusterObserver, ClusterRuntime, StartupCheck};
 use crate::rpc;
 use crate::rpc::{JournalKeeper, PeerMesh, PeerTls};
@@ -83,6 +84,10 @@ impl JoinedCluster {
         let observer = self.observer();
         let bucket_check = self.tls.bucket_check.clone();
         let quotas = Arc::new(self.shared_quotas(services));
+        let shard_server = Arc::new(self.shard_server(services));
+        let owners = ShardOwners { membership: self.membership.clone(), mesh: self.mesh.clone() };
+        self.store.set_remote_shards(Arc::new(owners.clone()));
+        let mover = self.mover(services, OwnerSteps { owners, own: shard_server.clone() });
         let request_handler = Arc::new(BrokerRequestHandler {
             handle: self.handle.clone(),
             services: services.clone(),
@@ -90,14 +95,15 @@ impl JoinedCluster {
             quotas: quotas.clone(),
             journal_keeper: self.journal_keeper.clone(),
             journal_reader: self.journal_reader.clone(),
+            moves: shard_server.clone(),
         });
         let follower =
             CatalogFollower { handle: self.handle.clone(), catalog: self.catalog.clone(), mesh: self.mesh.clone() };
         let shards = ShardManager {
             handle: self.handle.clone(),
             membership: self.membership.clone(),
-            catalog_leader: Arc::new(self.catalog_leader(services, replicated_version)),
-            shard_server: Arc::new(self.shard_server(services)),
+            catalog_leader: Arc::new(self.catalog_leader(services, replicated_version, mover)),
+            shard_server,
             metrics: services.metrics.clone(),
             journal_keeper: self.journal_keeper.clone(),
             bucket_check: bucket_check.clone(),
@@ -167,8 +173,19 @@ impl JoinedCluster {
         }
     }
 
-    fn catalog_leader(&self, services: &Services, replicated: watch::Receiver<u64>) -> CatalogLeader {
+    fn mover(&self, services: &Services, steps: OwnerSteps) -> Mover {
+        Mover {
+            catalog: self.catalog.clone(),
+            membership: self.membership.clone(),
+            steps: Arc::new(steps),
+            clock: services.clock.clone(),
+            audit: services.clients.authorizer.audit().clone(),
+        }
+    }
+
+    fn catalog_leader(&self, services: &Services, replicated: watch::Receiver<u64>, mover: Mover) -> CatalogLeader {
         CatalogLeader {
+            mover,
             handle: self.handle.clone(),
             store: self.store.clone(),
             catalog: self.catalog.clone(),
@@ -193,6 +210,7 @@ impl JoinedCluster {
             logs: self.logs.clone(),
             groups: services.groups.clone(),
             transactions: services.transactions.clone(),
+            coordinators: CoordinatorClaims::default(),
         }
     }
 }

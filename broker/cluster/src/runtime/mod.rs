@@ -12,6 +12,7 @@ mod hanging_transactions;
 mod joined;
 mod journal_reader;
 mod journal_waits;
+mod moves;
 mod observer;
 mod peers;
 mod quotas;

@@ -23,7 +23,7 @@ use super::admin::ClusterAdmin;
 use super::driver::{DriverHandle, PeerSender};
 use super::journal_reader::PeerJournalReader;
 use super::quotas::SharedQuotas;
-use crate::rpc::{JournalKeeper, PeerMesh, PeerRequestHandler};
+use crate::rpc::{JournalKeeper, MoveHandler, PeerMesh, PeerRequestHandler};
 
 /// Sends the driver's messages and the services' requests to other brokers.
 pub(super) struct PeerClient(pub(super) Arc<PeerMesh>);
@@ -72,6 +72,7 @@ pub(super) struct BrokerRequestHandler {
     pub(super) quotas: Arc<SharedQuotas>,
     pub(super) journal_keeper: Arc<JournalKeeper>,
     pub(super) journal_reader: Arc<PeerJournalReader>,
+    pub(super) moves: Arc<dyn MoveHandler>,
 }
 
 impl PeerRequestHandler for BrokerRequestHandler {
@@ -132,6 +133,10 @@ impl PeerRequestHandler for BrokerRequestHandler {
 
     fn journal_keeper(&self) -> Arc<JournalKeeper> {
         self.journal_keeper.clone()
+    }
+
+    fn moves(&self) -> Arc<dyn MoveHandler> {
+        self.moves.clone()
     }
 
     fn forget_broker(&self, address: Address, running: Option<Incarnation>) {

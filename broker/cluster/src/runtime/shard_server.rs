@@ -1,4 +1,10 @@
 //! Serves one data shard: keeps the open partitions equal to those that the catalog assigns to the shard.
+//!
+//! Invariants: only the deletion of its topic deletes a partition; one that the catalog has in another shard is released, and
+//! its batches stay as a loan. A partition that has moved is never created.
+
+mod coordinators;
+mod move_steps;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::pin::pin;
@@ -6,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use lockgate_catalog::moves::{PartitionMove, Placement};
 use lockgate_catalog::topic_config::{TopicDefaults, log_config};
 use lockgate_catalog::{Catalog, CatalogImage, Topic, TopicName};
 use lockgate_config::Config;
@@ -14,11 +21,12 @@ use lockgate_coordinator::group;
 use lockgate_coordinator::runtime::DynCoordinator;
 use lockgate_coordinator::txn;
 use lockgate_service::acknowledgement::is_journaled;
-use lockgate_storage::log::{LogConfig, LogManager};
-use lockgate_storage::store::bucket::{BucketStore, Shard};
-use lockgate_storage::store::{PartitionId, Store, StoreError};
+use lockgate_storage::log::{LogConfig, LogError, LogManager};
+use lockgate_storage::store::PartitionId;
+use lockgate_storage::store::bucket::{BucketStore, PartitionPlacement, Shard};
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::coordinators::CoordinatorClaims;
 use super::shard_journal::{JournalSettings, OwnedJournal};
 use crate::runtime::driver::DriverHandle;
 
@@ -37,12 +45,14 @@ pub(super) struct ShardServer {
     pub(super) logs: Arc<LogManager>,
     pub(super) groups: Arc<group::GroupCoordinator>,
     pub(super) transactions: Arc<txn::TransactionCoordinator>,
+    pub(super) coordinators: CoordinatorClaims,
 }
 
 /// The parts of the catalog that partitions depend on. Unchanged parts are shared between images, so comparing
 /// pointers is enough.
 type Topics = Arc<BTreeMap<TopicName, Arc<Topic>>>;
 type Defaults = Arc<BTreeMap<String, String>>;
+type Moves = Arc<BTreeMap<PartitionId, PartitionMove>>;
 
 /// The partitions that a shard's task has opened, with the topic and the defaults at that time.
 #[derive(Default)]
@@ -52,13 +62,17 @@ struct OpenPartitions {
     /// well.
     started: HashSet<PartitionId>,
     /// The catalog's state for which all partitions are up to date.
-    up_to_date_with: Option<(Topics, Defaults)>,
+    up_to_date_with: Option<(Topics, Defaults, Moves)>,
+    /// Whether the catalog is newer than the opening of the shard.
+    has_current_catalog: bool,
 }
 
 impl OpenPartitions {
     fn is_up_to_date(&self, image: &CatalogImage) -> bool {
-        self.up_to_date_with.as_ref().is_some_and(|(topics, defaults)| {
-            Arc::ptr_eq(topics, &image.topics) && Arc::ptr_eq(defaults, &image.broker_configs)
+        self.up_to_date_with.as_ref().is_some_and(|(topics, defaults, moves)| {
+            Arc::ptr_eq(topics, &image.topics)
+                && Arc::ptr_eq(defaults, &image.broker_configs)
+                && Arc::ptr_eq(moves, &image.moves.running)
         })
     }
 }
@@ -77,8 +91,7 @@ impl ShardServer {
         let mut open_partitions = OpenPartitions::default();
         let mut changes = self.catalog.watch();
         let mut failed = shard.failed();
-        let mut stray_deletion = pin!(self.delete_strays(&shard));
-        let mut has_strays = true;
+        let mut current_catalog = pin!(self.handle.wait_for_current_catalog());
         loop {
             changes.mark_unchanged();
             let done = stop.run_until_cancelled(self.sync(&shard, journal.as_deref(), &mut open_partitions)).await;
@@ -91,7 +104,10 @@ impl ShardServer {
             tokio::select! {
                 () = stop.cancelled() => break,
                 _ = failed.wait_for(Option::is_some) => break,
-                () = &mut stray_deletion, if has_strays => has_strays = false,
+                () = &mut current_catalog, if !open_partitions.has_current_catalog => {
+                    open_partitions.has_current_catalog = true;
+                    self.warn_of_unknown_partitions(&shard);
+                }
                 () = next_change => {}
             }
         }
@@ -100,20 +116,26 @@ impl ShardServer {
 
     fn release_partitions(&self, shard: &Arc<Shard>, open_partitions: OpenPartitions) {
         let ids: Vec<_> = open_partitions.started.into_iter().collect();
-        for (id, (topic, _)) in &open_partitions.partitions {
-            if let Some(coordinator) = self.coordinator_of(topic) {
-                coordinator.unload_partition(id.index);
-            }
-        }
-        self.logs.release(&ids);
+        self.release(shard, &ids);
         if self.store.shard(shard.number()).is_some_and(|current| Arc::ptr_eq(&current, shard)) {
             self.store.remove(shard.number());
         }
     }
 
+    /// Leaves alone what another shard of this broker has opened since.
+    fn release(&self, shard: &Shard, ids: &[PartitionId]) {
+        ids.iter().for_each(|id| self.coordinators.release(*id, shard.number(), u32::MAX));
+        self.logs.release_from(shard, ids);
+    }
+
     /// Makes the shard's format, journal and partitions match the catalog. Returns false if something has to be
     /// repeated.
-    async fn sync(&self, shard: &Shard, journal: Option<&OwnedJournal>, open_partitions: &mut OpenPartitions) -> bool {
+    async fn sync(
+        &self,
+        shard: &Arc<Shard>,
+        journal: Option<&OwnedJournal>,
+        open_partitions: &mut OpenPartitions,
+    ) -> bool {
         let image = self.catalog.image();
         if image.has_format_5
             && let Err(error) = shard.enable_data_objects().await
@@ -126,98 +148,145 @@ impl ShardServer {
         }
         let wanted = image.partitions_of_shard(shard.number());
         if let Some(journal) = journal {
-            journal.set_needed(wanted.iter().any(|(_, topic)| is_journaled(&self.config, topic)));
+            // The journal is ready when a partition arrives.
+            let arriving = image.moves.running.values().filter(|running| running.to == shard.number());
+            let arriving = arriving.filter_map(|running| image.topic_by_id(running.topic));
+            let mut topics = wanted.iter().map(|(_, topic)| *topic).chain(arriving);
+            journal.set_needed(topics.any(|topic| is_journaled(&self.config, topic)));
         }
-        self.sync_partitions(&image, wanted, open_partitions).await
+        let here: HashSet<_> = wanted.iter().map(|(id, _)| *id).collect();
+        let is_opened = self.open(shard, &image, wanted, open_partitions).await;
+        let is_removed = self.remove_others(shard, &image, &here, open_partitions).await;
+        let is_cleaned = self.delete_leftovers(shard, &image, shard.stored_partitions()).await;
+        let is_complete = is_opened && is_removed && is_cleaned;
+        open_partitions.up_to_date_with =
+            is_complete.then(|| (image.topics.clone(), image.broker_configs.clone(), image.moves.running.clone()));
+        is_complete
     }
 
-    /// Opens, reconfigures and deletes partitions. Returns false if something has to be repeated.
-    async fn sync_partitions(
+    /// Creates, opens and reconfigures partitions. Returns false if something has to be repeated.
+    async fn open(
         &self,
+        shard: &Arc<Shard>,
         image: &CatalogImage,
-        wanted: Vec<(PartitionId, &Arc<Topic>)>,
+        mut wanted: Vec<(PartitionId, &Arc<Topic>)>,
         open_partitions: &mut OpenPartitions,
     ) -> bool {
-        let is_new = |(id, topic): &(PartitionId, &Arc<Topic>)| {
+        wanted.retain(|(id, topic)| {
             let same = |(known, defaults): &(Arc<Topic>, Defaults)| {
                 Arc::ptr_eq(known, topic) && Arc::ptr_eq(defaults, &image.broker_configs)
             };
-            !open_partitions.partitions.get(id).is_some_and(same)
-        };
-        let gone: HashSet<_> = {
-            let here: HashSet<_> = wanted.iter().map(|(id, _)| *id).collect();
-            open_partitions.partitions.keys().copied().filter(|id| !here.contains(id)).collect()
-        };
-        let fresh: Vec<_> = wanted.into_iter().filter(is_new).collect();
-        open_partitions.started.extend(fresh.iter().map(|(id, _)| *id));
-        let mut complete = true;
+            !open_partitions.partitions.get(id).is_some_and(same) && !shard.has_moved_away(*id)
+        });
+        let stored: HashSet<_> = shard.partitions().into_iter().collect();
+        let mut is_complete = true;
+        if !open_partitions.has_current_catalog && !image.moves.is_empty() {
+            // An outdated catalog may name a partition that has left this shard.
+            is_complete = wanted.iter().all(|(id, _)| stored.contains(id));
+            wanted.retain(|(id, _)| stored.contains(id));
+        }
+        // Producers of a moved partition are waiting, and a creation waits for the bucket.
+        wanted.sort_by_key(|(id, _)| !stored.contains(id));
+        open_partitions.started.extend(wanted.iter().map(|(id, _)| *id));
         let mut configs: HashMap<_, Arc<LogConfig>> = HashMap::new();
-        let opening: Vec<_> = fresh
+        let opening: Vec<_> = wanted
             .into_iter()
-            .map(|(id, topic)| {
+            .filter_map(|(id, topic)| {
                 let config = configs.entry(id.topic).or_insert_with(|| self.log_config(image, topic)).clone();
-                let topic = topic.clone();
-                async move {
-                    let result = self.logs.open(id, config, true).await;
-                    (id, topic, result.map(drop))
-                }
+                let (topic, placement) = (topic.clone(), image.placement(id)?);
+                Some(async move { (id, self.open_one(shard, id, &topic, config, placement).await, topic) })
             })
             .collect();
         let mut opening = stream::iter(opening).buffer_unordered(MAX_CONCURRENT_OPENS);
-        while let Some((id, topic, result)) = opening.next().await {
+        while let Some((id, result, topic)) = opening.next().await {
             match result {
-                Ok(()) => {
-                    if let Some(coordinator) = self.coordinator_of(&topic) {
-                        coordinator.load_partition(id.index);
-                    }
-                    open_partitions.partitions.insert(id, (topic, image.broker_configs.clone()));
-                }
+                Ok(()) => _ = open_partitions.partitions.insert(id, (topic, image.broker_configs.clone())),
+                // It is being sealed, or the catalog has changed meanwhile.
+                Err(LogError::NotLeader) if self.has_left(id, image) => is_complete = false,
                 Err(error) => {
-                    complete = false;
+                    is_complete = false;
                     tracing::warn!(topic = %topic.name.as_str(), partition = id.index, %error, "partition not opened, retrying");
                 }
             }
         }
-        drop(opening);
-        for id in gone {
-            match self.logs.delete(&[id]).await {
-                Ok(()) => {
-                    open_partitions.partitions.remove(&id);
-                    open_partitions.started.remove(&id);
-                }
-                Err(error) => {
-                    complete = false;
-                    tracing::warn!(topic = %id.topic, partition = id.index, %error, "partition not deleted, retrying");
-                }
-            }
-        }
-        if complete {
-            open_partitions.up_to_date_with = Some((image.topics.clone(), image.broker_configs.clone()));
-        }
-        complete
+        is_complete
     }
 
-    /// Deletes partitions of topics that were deleted while no broker had the shard. This needs a catalog that is
-    /// newer than the opening of the shard: in an older one, new topics are missing too.
-    async fn delete_strays(&self, shard: &Shard) {
-        self.handle.wait_for_current_catalog().await;
-        let partitions = shard.partitions();
+    async fn open_one(
+        &self,
+        shard: &Arc<Shard>,
+        id: PartitionId,
+        topic: &Topic,
+        config: Arc<LogConfig>,
+        Placement { move_number, epoch_offset, .. }: Placement,
+    ) -> Result<(), LogError> {
+        if let Some(coordinator) = self.coordinator_of(topic) {
+            self.coordinators.claim(id, shard.number(), move_number, coordinator);
+        }
+        let placement = PartitionPlacement { last_move: move_number, epoch_offset };
+        self.logs.open_in(shard, id, config, placement, move_number == 0).await?;
+        self.coordinators.load(id, move_number);
+        Ok(())
+    }
+
+    /// Whether a partition is leaving the place that it has in `image`, or has left it.
+    fn has_left(&self, id: PartitionId, image: &CatalogImage) -> bool {
+        let newest = self.catalog.image();
+        newest.moves.running.contains_key(&id) || newest.placement(id) != image.placement(id)
+    }
+
+    /// Releases the partitions that have moved, and deletes those of deleted topics. Returns false if something has to be
+    /// repeated.
+    async fn remove_others(
+        &self,
+        shard: &Shard,
+        image: &CatalogImage,
+        here: &HashSet<PartitionId>,
+        open_partitions: &mut OpenPartitions,
+    ) -> bool {
+        let others = open_partitions.started.difference(here).copied();
+        let (mut removed, deleted): (Vec<_>, Vec<_>) = others.partition(|id| image.topic_by_id(id.topic).is_some());
+        self.release(shard, &removed);
+        let is_deleted = self.delete(shard, &deleted).await;
+        if is_deleted {
+            removed.extend(deleted);
+        }
+        for id in removed {
+            open_partitions.partitions.remove(&id);
+            open_partitions.started.remove(&id);
+        }
+        is_deleted
+    }
+
+    /// Deletes what the shard has of these partitions if their topics are known to be deleted: loans, imports, and partitions
+    /// whose topic was deleted while the shard had no owner. Returns false if that has to be repeated.
+    async fn delete_leftovers(&self, shard: &Shard, image: &CatalogImage, mut ids: Vec<PartitionId>) -> bool {
+        ids.retain(|id| image.topic_by_id(id.topic).is_none() && image.deleted_topics.contains(&id.topic));
+        let is_deleted = self.delete(shard, &ids).await;
+        for id in ids.iter().filter(|_| is_deleted) {
+            tracing::info!(topic = %id.topic, partition = id.index, "leftover partition of a deleted topic deleted");
+        }
+        is_deleted
+    }
+
+    async fn delete(&self, shard: &Shard, ids: &[PartitionId]) -> bool {
+        let Some(first) = ids.first() else { return true };
+        let deleted = self.logs.delete_from(shard, ids).await;
+        if let Err(error) = &deleted {
+            let (topic, partition, partitions) = (first.topic, first.index, ids.len());
+            tracing::warn!(%topic, partition, partitions, %error, "partition not deleted, retrying");
+        }
+        deleted.is_ok()
+    }
+
+    /// Needs a catalog that is newer than the opening of the shard: in an older one, new topics are missing too.
+    fn warn_of_unknown_partitions(&self, shard: &Shard) {
+        let partitions = shard.stored_partitions();
         // The list is read before the image, so a partition created in between is in the image.
         let image = self.catalog.image();
-        for id in partitions.into_iter().filter(|id| image.shard_of(*id) != Some(shard.number())) {
-            if !image.deleted_topics.contains(&id.topic) {
-                tracing::warn!(topic = %id.topic, partition = id.index, "unknown partition kept: it is not in the catalog");
-                continue;
-            }
-            match self.store.delete(id).await {
-                Ok(()) => {
-                    tracing::info!(topic = %id.topic, partition = id.index, "leftover partition of a deleted topic deleted")
-                }
-                Err(StoreError::NotFound) => {}
-                Err(error) => {
-                    tracing::warn!(topic = %id.topic, partition = id.index, %error, "leftover partition of a deleted topic not deleted");
-                }
-            }
+        let is_unknown = |id: &PartitionId| image.shard_of(*id).is_none() && !image.deleted_topics.contains(&id.topic);
+        for id in partitions.into_iter().filter(is_unknown) {
+            tracing::warn!(topic = %id.topic, partition = id.index, "unknown partition kept: it is not in the catalog");
         }
     }
 

@@ -61,8 +61,10 @@ impl StartupCheck {
                 }
             }
         }
-        let is_closed =
-            |shard: &u32| image.partitions_of_shard(*shard).iter().any(|(id, _)| self.logs.get(*id).is_err());
+        let is_closed = |shard: &u32| {
+            let mut ids = image.partitions_of_shard(*shard).into_iter().map(|(id, _)| id);
+            ids.any(|id| self.logs.get(id).is_err() && !image.moves.running.contains_key(&id))
+        };
         if own.iter().any(is_closed) {
             return Some("partitions are being opened");
         }

@@ -167,12 +167,11 @@ impl StateLog for StateTopicLog {
     }
 
     fn has_lease(&self, partition: i32) -> bool {
-        let image = self.catalog.image();
-        let shard = image.topic(self.topic.name).and_then(|topic| topic.shard(partition));
-        match (shard, &self.lease) {
-            (Some(shard), Some(has_lease)) => has_lease(shard),
-            _ => true,
-        }
+        let Some(has_lease) = &self.lease else { return true };
+        // The state is from the shard that has the partition open, even if the catalog names another one by now.
+        let open = self.partition(partition).ok().and_then(|partition| partition.shard());
+        let shard = open.or_else(|| self.catalog.image().topic(self.topic.name)?.shard(partition));
+        shard.is_none_or(|shard| has_lease(shard))
     }
 
     fn is_outlived_by(&self, topic: &str) -> bool {

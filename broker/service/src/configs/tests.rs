@@ -158,3 +158,17 @@ fn replacement_of_broker_defaults_keeps_what_the_broker_stores_for_itself() {
     let records = decide_change(&image, &Config::default(), 1, &alteration(BROKER, "", &[], true));
     assert_eq!(records, Ok(vec![CatalogRecord::BrokerConfig { name: "log.retention.ms".to_owned(), value: None }]));
 }
+
+#[test]
+fn throttles_of_a_reassignment_can_be_deleted_where_nothing_can_be_set() {
+    let mut image = CatalogImage::default();
+    let name = TopicName::parse("__consumer_offsets").expect("a valid name");
+    image.apply(&CatalogRecord::Topic(Topic { name, ..topic(&[]) }));
+    for (kind, name, config) in [(BROKER, "1", BROKER_THROTTLES[0]), (TOPIC, "__consumer_offsets", TOPIC_THROTTLES[0])]
+    {
+        let decide = |edits: &[_]| decide_change(&image, &Config::default(), 1, &alteration(kind, name, edits, false));
+        assert_eq!(decide(&[(config, ConfigEdit::Delete)]), Ok(vec![]));
+        assert!(decide(&[(config, set("1"))]).is_err());
+        assert!(decide(&[(config, ConfigEdit::Delete), ("retention.ms", ConfigEdit::Delete)]).is_err());
+    }
+}

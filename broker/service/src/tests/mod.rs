@@ -3,6 +3,7 @@
 mod acknowledgement;
 mod catch_up;
 mod coordinators;
+mod moves;
 mod partitions;
 mod relay;
 mod test_broker;

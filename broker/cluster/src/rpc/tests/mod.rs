@@ -4,6 +4,7 @@ mod bucket_check;
 mod catalog;
 mod journal;
 mod messages;
+mod moves;
 mod transactions;
 
 use std::ops::Range;
@@ -180,6 +181,10 @@ impl PeerRequestHandler for TestHandler {
 
     fn journal_keeper(&self) -> Arc<JournalKeeper> {
         self.journal.clone()
+    }
+
+    fn moves(&self) -> Arc<dyn MoveHandler> {
+        Arc::new(moves::OwnerOfShard1)
     }
 
     fn forget_broker(&self, address: Address, running: Option<Incarnation>) {

@@ -6,6 +6,7 @@
 mod catalog;
 mod journal;
 mod message;
+mod moves;
 mod quotas;
 mod relayed;
 mod schemas;

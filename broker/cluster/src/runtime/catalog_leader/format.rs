@@ -1,7 +1,9 @@
-//! The switch of a cluster to format 5, which the controller stores in the catalog.
+//! The switch of a cluster to formats 5 and 6, which the controller stores in the catalog.
 //!
 //! The record comes first, and then the header of each shard. Active features are forgotten when all brokers stop: the
 //! record activates the feature again, and the header of shard 0 keeps an earlier release from becoming controller.
+//!
+//! A new cluster begins with format 6. An existing one switches to it with its first move of a partition.
 
 use std::convert::Infallible;
 
@@ -11,14 +13,30 @@ use lockgate_storage::store::bucket::Shard;
 /// Switches the catalog and its shard if that is due. `is_active`: all brokers support format 5.
 pub(super) async fn switch_format(catalog: &Catalog, shard: &Shard, is_active: bool) -> anyhow::Result<()> {
     if is_due(&catalog.image(), is_active) {
-        let switched = catalog.change(|_| Ok::<_, Infallible>((vec![CatalogRecord::Format5], ())));
-        switched.await.map_err(|error| anyhow::anyhow!("{error}"))?;
-        tracing::info!(format = 5, "cluster switched format");
+        let switched = catalog.change(|image| {
+            let (record, format) = next_format(image);
+            Ok::<_, Infallible>((vec![record], format))
+        });
+        let format = switched.await.map_err(|error| anyhow::anyhow!("{error}"))?;
+        tracing::info!(format, "cluster switched format");
     }
     if catalog.image().has_format_5 {
         shard.enable_data_objects().await?;
     }
     Ok(())
+}
+
+/// Waits until the catalog has format 6, and switches its shard.
+pub(super) async fn mark_format_6(catalog: &Catalog, shard: &Shard) -> anyhow::Result<()> {
+    let mut versions = catalog.watch();
+    while !catalog.image().has_format_6 {
+        versions.changed().await?;
+    }
+    Ok(shard.enable_format_6().await?)
+}
+
+fn next_format(image: &CatalogImage) -> (CatalogRecord, u32) {
+    if image.data_shards == 0 { (CatalogRecord::Format6, 6) } else { (CatalogRecord::Format5, 5) }
 }
 
 /// A cluster without data shards is new: no broker has served a client, so there is nothing to roll back to.
@@ -34,8 +52,10 @@ mod tests {
     fn new_cluster_switches_at_once_and_an_existing_one_with_the_feature() {
         let mut image = CatalogImage::default();
         assert!(is_due(&image, false));
+        assert_eq!(next_format(&image), (CatalogRecord::Format6, 6));
         image.apply(&CatalogRecord::DataShards { count: 4 });
         assert!(!is_due(&image, false) && is_due(&image, true));
+        assert_eq!(next_format(&image), (CatalogRecord::Format5, 5), "format 6 waits for the first move");
         image.apply(&CatalogRecord::Format5);
         assert!(!is_due(&image, true));
     }

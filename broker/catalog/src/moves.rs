@@ -1,0 +1,238 @@
+//! Moves of partitions between shards: where moved partitions are, which moves are in progress, and the last ones that
+//! have finished.
+//!
+//! Invariants: a partition has at most one move in progress, whose number is one above that of its placement. A stored
+//! move only goes forward. The records are not fields of [`Topic`], because earlier releases drop fields that they do not
+//! know, but stop at an unknown record.
+
+mod decide;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use lockgate_storage::store::PartitionId;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+pub use self::decide::{MoveOutcome, MovePlan, MoveRefusal, MoveRequest};
+use crate::{CatalogImage, CatalogRecord, Topic, TopicName, limits};
+
+/// Who asked for a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MoveCause {
+    /// A client, with AlterPartitionReassignments.
+    Reassignment,
+    /// The way back after a client has cancelled a move.
+    Cancellation,
+    /// `lockgate cluster rebalance`.
+    Rebalance,
+    /// The controller.
+    Balancer,
+}
+
+impl MoveCause {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Reassignment => "reassignment",
+            Self::Cancellation => "cancellation",
+            Self::Rebalance => "rebalance",
+            Self::Balancer => "balancer",
+        }
+    }
+
+    /// Whether a person chose the target, so that balancing has to leave the partition there.
+    fn pins(self) -> bool {
+        match self {
+            Self::Reassignment | Self::Cancellation => true,
+            Self::Rebalance | Self::Balancer => false,
+        }
+    }
+}
+
+/// A move of a partition from one shard to another.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionMove {
+    pub topic: Uuid,
+    pub index: i32,
+    /// 1 for the partition's first move.
+    pub number: u32,
+    pub from: u32,
+    pub to: u32,
+    pub cause: MoveCause,
+    /// A phrase for operators; may be empty.
+    pub reason: String,
+    pub started_ms: i64,
+    /// Starts when this move has finished.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<NextMove>,
+}
+
+impl PartitionMove {
+    pub fn partition(&self) -> PartitionId {
+        PartitionId { topic: self.topic, index: self.index }
+    }
+
+    /// The shard in which the partition will stay.
+    pub fn destination(&self) -> u32 {
+        self.next.as_ref().map_or(self.to, |next| next.to)
+    }
+}
+
+/// A move that was requested while another one was in progress.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NextMove {
+    pub to: u32,
+    pub cause: MoveCause,
+    pub reason: String,
+}
+
+/// An entry of the history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FinishedMove {
+    pub topic: TopicName,
+    pub moved: PartitionMove,
+    /// The owners of the two shards at the end of the move.
+    pub from_broker: Option<i32>,
+    pub to_broker: Option<i32>,
+    pub finished_ms: i64,
+}
+
+/// Where a partition is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Placement {
+    pub shard: u32,
+    /// The move that brought it there; 0 if it was created there.
+    pub move_number: u32,
+    /// The leader epoch is the shard's writer epoch plus this.
+    pub epoch_offset: i32,
+    /// End of the last move; 0 without one.
+    pub moved_ms: i64,
+    /// Until then, only a person moves the partition.
+    pub pinned_until_ms: i64,
+}
+
+impl Placement {
+    fn created_in(shard: u32) -> Self {
+        Self { shard, move_number: 0, epoch_offset: 0, moved_ms: 0, pinned_until_ms: 0 }
+    }
+}
+
+/// The part of the image that is about moves.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Moves {
+    pub running: Arc<BTreeMap<PartitionId, PartitionMove>>,
+    /// Oldest first.
+    pub history: Arc<VecDeque<FinishedMove>>,
+    /// Partitions that were ever moved or pinned.
+    placed: Arc<BTreeMap<PartitionId, Placement>>,
+}
+
+fn partitions_of(topic: Uuid) -> RangeInclusive<PartitionId> {
+    PartitionId { topic, index: 0 }..=PartitionId { topic, index: i32::MAX }
+}
+
+fn remove_topic<T: Clone>(map: &mut Arc<BTreeMap<PartitionId, T>>, topic: Uuid) {
+    if map.range(partitions_of(topic)).next().is_some() {
+        Arc::make_mut(map).retain(|id, _| id.topic != topic);
+    }
+}
+
+impl Moves {
+    /// The placement of a partition that was ever moved or pinned. Cheaper than [`CatalogImage::placement`].
+    pub fn placed(&self, id: PartitionId) -> Option<Placement> {
+        self.placed.get(&id).copied()
+    }
+
+    /// Whether no partition is moving, or was ever moved or pinned.
+    pub fn is_empty(&self) -> bool {
+        self.record_count() == 0
+    }
+
+    /// Whether a partition of the topic is being moved.
+    pub fn has_running(&self, topic: Uuid) -> bool {
+        self.running.range(partitions_of(topic)).next().is_some()
+    }
+
+    /// The topic with its moved partitions in their current shards, in case its record names earlier ones.
+    pub(crate) fn with_current_shards(&self, topic: &Topic) -> Topic {
+        let mut topic = topic.clone();
+        for (id, placement) in self.placed.range(partitions_of(topic.id)) {
+            if let Some(shard) = topic.shards.get_mut(id.index as usize) {
+                *shard = placement.shard;
+            }
+        }
+        topic
+    }
+
+    pub(crate) fn forget_topic(&mut self, topic: Uuid) {
+        remove_topic(&mut self.running, topic);
+        remove_topic(&mut self.placed, topic);
+    }
+
+    pub(crate) fn add_to_history(&mut self, finished: &FinishedMove) {
+        // An interrupted snapshot repeats the entries.
+        if self.history.contains(finished) {
+            return;
+        }
+        let history = Arc::make_mut(&mut self.history);
+        history.push_back(finished.clone());
+        if history.len() > limits::MOVE_HISTORY {
+            history.pop_front();
+        }
+    }
+
+    pub(crate) fn record_count(&self) -> usize {
+        self.placed.len() + self.running.len() + self.history.len()
+    }
+
+    /// The records that rebuild this part, after those of the topics.
+    pub(crate) fn snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
+        let placed = self.placed.iter().map(|(id, placement)| placed_record(*id, *placement));
+        let running = self.running.values().cloned().map(CatalogRecord::MoveStarted);
+        placed.chain(running).chain(self.history.iter().cloned().map(CatalogRecord::MoveFinished))
+    }
+}
+
+fn placed_record(id: PartitionId, placement: Placement) -> CatalogRecord {
+    CatalogRecord::PartitionPlaced { topic: id.topic, index: id.index, placement }
+}
+
+impl CatalogImage {
+    /// `None` if the partition does not exist or there are no shards. During a move it is the source.
+    pub fn placement(&self, id: PartitionId) -> Option<Placement> {
+        self.moves.placed(id).or_else(|| self.shard_of(id).map(Placement::created_in))
+    }
+
+    /// Whether a person has placed the partition within [`limits::PIN_TIME`].
+    pub fn is_pinned(&self, id: PartitionId, now_ms: i64) -> bool {
+        self.moves.placed(id).is_some_and(|placement| now_ms < placement.pinned_until_ms)
+    }
+
+    pub(crate) fn start_move(&mut self, started: &PartitionMove) {
+        let id = started.partition();
+        if self.placement(id).is_some_and(|placement| placement.move_number < started.number) {
+            Arc::make_mut(&mut self.moves.running).insert(id, started.clone());
+        }
+    }
+
+    pub(crate) fn place(&mut self, id: PartitionId, placement: Placement) {
+        let Some(before) = self.placement(id).filter(|before| before.move_number <= placement.move_number) else {
+            return;
+        };
+        Arc::make_mut(&mut self.moves.placed).insert(id, placement);
+        if self.moves.running.get(&id).is_some_and(|running| running.number <= placement.move_number) {
+            Arc::make_mut(&mut self.moves.running).remove(&id);
+        }
+        if before.move_number < placement.move_number
+            && let Some(name) = self.topic_names.get(&id.topic)
+            && let Some(topic) = Arc::make_mut(&mut self.topics).get_mut(name)
+        {
+            Arc::make_mut(topic).shards[id.index as usize] = placement.shard;
+            self.count_shards(&[before.shard], &[placement.shard]);
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! Fixed limits of moves of partitions, with their reasons.
+
+use std::time::Duration;
+
+/// Partitions that move together from one shard to another, with one write in each. Their producers wait for all of them.
+pub(crate) const MOVES_PER_BATCH: usize = 256;
+
+/// Batches of moves that the controller runs at the same time. The partitions of further ones are still served.
+pub(crate) const MOVE_BATCHES: usize = 64;
+
+/// Limit for a seal or an import, which wait for the bucket. Afterwards the controller repeats the step.
+pub(crate) const MOVE_STEP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Limit for a request of one shard to another. The storage layer gives up earlier.
+pub(crate) const SHARD_CALL_TIMEOUT: Duration = Duration::from_secs(60);

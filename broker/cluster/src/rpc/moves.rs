@@ -1,0 +1,149 @@
+//! Requests between brokers about moves of partitions and their loans, as defined in `proto/moves.proto`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use lockgate_cluster_state::{Address, ShardId};
+use lockgate_storage::store::{PartitionId, StoreError};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+
+use super::connection::PeerConnection;
+use super::wire::proto::moves_server::{Moves, MovesServer};
+use super::wire::{self, PROTOCOL, WireFormat, proto};
+use super::{PeerError, PeerMesh};
+use crate::limits;
+
+/// The beginning of the paths of this service's requests.
+pub(super) const MOVES_PATH: &str = "/lockgate.cluster.v1.Moves/";
+
+/// Partitions that move together.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MoveBatch {
+    /// A version of the catalog that has these moves.
+    pub catalog_version: u64,
+    pub source: ShardId,
+    pub target: ShardId,
+    /// Each partition with the number of its move.
+    pub moves: Vec<(PartitionId, u32)>,
+}
+
+/// What the controller asks of the owner of a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MoveStep {
+    Seal,
+    Import,
+}
+
+impl MoveStep {
+    /// The shard that does the step.
+    pub fn shard(self, batch: &MoveBatch) -> ShardId {
+        match self {
+            Self::Seal => batch.source,
+            Self::Import => batch.target,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StepResults {
+    /// The writer epoch of the shard that did the step.
+    pub epoch: i32,
+    /// For each move, whether the bucket has the step.
+    pub results: Vec<Result<(), String>>,
+}
+
+/// Answers for the shards that this broker serves, under their leases.
+pub trait MoveHandler: Send + Sync + 'static {
+    /// The step goes on if the future is dropped.
+    fn step(self: Arc<Self>, step: MoveStep, batch: MoveBatch) -> BoxFuture<'static, Result<StepResults, StoreError>>;
+    /// Answers a request of another shard's storage layer.
+    fn call_shard(&self, shard: ShardId, request: Bytes) -> BoxFuture<'_, Result<Bytes, StoreError>>;
+}
+
+impl PeerMesh {
+    /// Asks the owner of a shard for a step of moves.
+    pub async fn move_step(&self, to: &Address, step: MoveStep, batch: &MoveBatch) -> Result<StepResults, PeerError> {
+        let request = batch.encode();
+        let call = |connection: PeerConnection| {
+            let (mut client, request) = (connection.moves_client(), request.clone());
+            async move {
+                match step {
+                    MoveStep::Seal => client.seal(request).await,
+                    MoveStep::Import => client.import(request).await,
+                }
+            }
+        };
+        let response = self.ask_over(|peer| &peer.requests, limits::MOVE_STEP_TIMEOUT, to, call).await?;
+        let broken = |reason| PeerError::Broken { address: to.clone(), reason };
+        let answer = StepResults::decode(response).map_err(|malformed| broken(malformed.to_string()))?;
+        match answer.results.len() == batch.moves.len() {
+            true => Ok(answer),
+            false => Err(broken("the response does not have one result for each move".to_owned())),
+        }
+    }
+
+    /// Sends a request of the storage layer to the owner of a shard.
+    pub async fn call_shard(&self, to: &Address, shard: ShardId, body: Bytes) -> Result<Bytes, PeerError> {
+        let call = |connection: PeerConnection| {
+            let request = proto::CallShardRequest { version: PROTOCOL, shard, body: body.clone() };
+            async move { connection.moves_client().call_shard(request).await }
+        };
+        Ok(self.ask_over(|peer| &peer.shards, limits::SHARD_CALL_TIMEOUT, to, call).await?.body)
+    }
+}
+
+pub(super) struct MoveService {
+    handler: Arc<dyn MoveHandler>,
+    stop: CancellationToken,
+}
+
+impl MoveService {
+    pub(super) fn server(handler: Arc<dyn MoveHandler>, stop: CancellationToken) -> MovesServer<Self> {
+        MovesServer::new(Self { handler, stop })
+    }
+
+    async fn step(&self, step: MoveStep, request: proto::MoveStepRequest) -> Result<proto::MoveStepResponse, Status> {
+        wire::check_version(request.version)?;
+        let batch = MoveBatch::decode(request).map_err(wire::refusal)?;
+        Ok(self.within(limits::MOVE_STEP_TIMEOUT, self.handler.clone().step(step, batch)).await?.encode())
+    }
+
+    async fn within<T>(&self, limit: Duration, answer: BoxFuture<'_, Result<T, StoreError>>) -> Result<T, Status> {
+        match self.stop.run_until_cancelled(timeout(limit, answer)).await {
+            Some(Ok(answer)) => answer.map_err(|error| Status::failed_precondition(error.to_string())),
+            Some(Err(_)) => Err(Status::deadline_exceeded("the request timed out")),
+            None => Err(Status::unavailable("the broker is stopping")),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Moves for MoveService {
+    async fn seal(
+        &self,
+        request: Request<proto::MoveStepRequest>,
+    ) -> Result<Response<proto::MoveStepResponse>, Status> {
+        self.step(MoveStep::Seal, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn import(
+        &self,
+        request: Request<proto::MoveStepRequest>,
+    ) -> Result<Response<proto::MoveStepResponse>, Status> {
+        self.step(MoveStep::Import, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn call_shard(
+        &self,
+        request: Request<proto::CallShardRequest>,
+    ) -> Result<Response<proto::CallShardResponse>, Status> {
+        let proto::CallShardRequest { version, shard, body } = request.into_inner();
+        wire::check_version(version)?;
+        let body = self.within(limits::SHARD_CALL_TIMEOUT, self.handler.call_shard(shard, body)).await?;
+        Ok(Response::new(proto::CallShardResponse { body }))
+    }
+}

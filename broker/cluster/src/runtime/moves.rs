@@ -1,0 +1,196 @@
+//! The controller's part in moves of partitions: it takes each move of the catalog through seal and import, and stores the
+//! new placement. `docs/partition-moves.md` follows one move.
+//!
+//! Invariant: only the catalog and the shards have state. Every step can be repeated, so a new controller starts each move
+//! from its beginning, and a late request of an earlier controller changes nothing.
+
+mod owners;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use lockgate_auth::audit::AuditLog;
+use lockgate_catalog::moves::{FinishedMove, MoveOutcome, MovePlan};
+use lockgate_catalog::{Catalog, CatalogImage};
+use lockgate_cluster_state::ShardId;
+use lockgate_cluster_state::view::Membership;
+use lockgate_common::clock::Clock;
+use lockgate_storage::store::PartitionId;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+
+pub(super) use self::owners::{OwnerSteps, ShardOwners};
+use crate::limits;
+use crate::rpc::{MoveBatch, MoveStep, StepResults};
+
+/// First and longest pause before a failed move is tried again. The partition may be sealed, and producers wait.
+const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
+/// A failover is over within this time. A move that fails for longer gets a warning, which is repeated at this interval.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A partition and the number of its move.
+type MoveId = (PartitionId, u32);
+
+/// Has the owners of shards do the steps of moves.
+pub(super) trait MoveSteps: Send + Sync + 'static {
+    fn run(&self, step: MoveStep, batch: MoveBatch) -> BoxFuture<'_, anyhow::Result<StepResults>>;
+}
+
+/// Finishes the moves that the catalog has.
+pub(super) struct Mover {
+    pub(super) catalog: Arc<Catalog>,
+    pub(super) membership: Arc<Membership>,
+    pub(super) steps: Arc<dyn MoveSteps>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) audit: Arc<AuditLog>,
+}
+
+/// What the batches of one controller share.
+struct Shared {
+    turns: Semaphore,
+    /// Imported partitions whose placement is not stored yet. One catalog change takes those of all batches.
+    imported: Mutex<Vec<(MoveId, MoveOutcome)>>,
+}
+
+fn is_running(image: &CatalogImage, (id, number): &MoveId) -> bool {
+    image.moves.running.get(id).is_some_and(|running| running.number == *number)
+}
+
+impl Mover {
+    /// Runs while this broker leads the catalog, and is dropped when it stops.
+    pub(super) async fn run(&self) {
+        let shared = Shared { turns: Semaphore::new(limits::MOVE_BATCHES), imported: Mutex::default() };
+        let mut changes = self.catalog.watch();
+        let mut taken = HashSet::new();
+        let mut batches = FuturesUnordered::new();
+        changes.mark_changed();
+        loop {
+            tokio::select! {
+                changed = changes.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    let new = new_batches(&self.catalog.image(), &mut taken);
+                    batches.extend(new.into_iter().map(|batch| self.finish_batch(batch, &shared)));
+                }
+                Some(()) = batches.next() => {}
+            }
+        }
+    }
+
+    /// Returns when none of the moves is in progress: they have finished, or their topics were deleted.
+    async fn finish_batch(&self, mut batch: MoveBatch, shared: &Shared) {
+        let (mut pause, mut warn_at) = (RETRY_PAUSES.0, Instant::now() + WARNING_INTERVAL);
+        loop {
+            let result = self.attempt(&batch, shared).await;
+            let image = self.catalog.image();
+            batch.moves.retain(|one| is_running(&image, one));
+            let Some((first, _)) = batch.moves.first() else { return };
+            if let Err(error) = result {
+                let (from, to, partitions) = (batch.source, batch.target, batch.moves.len());
+                if Instant::now() >= warn_at {
+                    warn_at = Instant::now() + WARNING_INTERVAL;
+                    let topic = image.topic_by_id(first.topic).map(|topic| topic.name.as_str());
+                    let partition = first.index;
+                    tracing::warn!(topic, partition, partitions, from, to, %error, "partition move delayed, retrying");
+                } else {
+                    tracing::debug!(partitions, from, to, %error, "partition move failed, retrying");
+                }
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(RETRY_PAUSES.1);
+        }
+    }
+
+    /// Finishes as many moves as possible. The error is that of one of the others.
+    async fn attempt(&self, batch: &MoveBatch, shared: &Shared) -> anyhow::Result<()> {
+        let turn = shared.turns.acquire().await?;
+        // The source keeps serving while the target could not take over.
+        self.steps.run(MoveStep::Import, MoveBatch { moves: Vec::new(), ..*batch }).await?;
+        let (mut batch, mut failure) = (batch.clone(), None);
+        let source_epoch = self.step(MoveStep::Seal, &mut batch, &mut failure).await?;
+        let target_epoch = self.step(MoveStep::Import, &mut batch, &mut failure).await?;
+        drop(turn);
+        let (source, target) = (self.membership.leader(batch.source), self.membership.leader(batch.target));
+        let outcome = MoveOutcome {
+            // The source may have been opened again since the seal, and clients may have seen that epoch.
+            source_epoch: source.map_or(source_epoch, |leader| leader.epoch.max(source_epoch)),
+            target_epoch,
+            from_broker: source.map(|leader| leader.id),
+            to_broker: target.map(|leader| leader.id),
+        };
+        shared.imported.lock().extend(batch.moves.iter().map(|one| (*one, outcome)));
+        self.store_placements(shared).await?;
+        failure.map_or(Ok(()), |reason| Err(anyhow::anyhow!(reason)))
+    }
+
+    /// Keeps the moves for which the step has succeeded, and returns the epoch of its shard.
+    async fn step(&self, step: MoveStep, batch: &mut MoveBatch, failure: &mut Option<String>) -> anyhow::Result<i32> {
+        let StepResults { epoch, results } = self.steps.run(step, batch.clone()).await?;
+        let mut results = results.into_iter();
+        batch.moves.retain(|_| match results.next() {
+            Some(Ok(())) => true,
+            failed => {
+                *failure = failure.take().or(failed.and_then(Result::err));
+                false
+            }
+        });
+        Ok(epoch)
+    }
+
+    async fn store_placements(&self, shared: &Shared) -> anyhow::Result<()> {
+        let changed = self.catalog.change(|image| {
+            let mut plan = MovePlan::new(image, self.clock.now_ms());
+            let imported = std::mem::take(&mut *shared.imported.lock());
+            let finish = |((id, number), outcome)| plan.finish(id, number, outcome);
+            let finished: Vec<_> = imported.into_iter().filter_map(finish).collect();
+            Ok::<_, Infallible>((plan.into_records(), finished))
+        });
+        let finished = changed.await.map_err(|error| anyhow::anyhow!("{error}"))?;
+        finished.iter().for_each(|finished| self.log(finished));
+        Ok(())
+    }
+
+    fn log(&self, finished: &FinishedMove) {
+        let FinishedMove { topic, moved, from_broker, to_broker, finished_ms } = finished;
+        tracing::info!(
+            topic = topic.as_str(),
+            partition = moved.index,
+            from = moved.from,
+            to = moved.to,
+            from_broker,
+            to_broker,
+            cause = moved.cause.as_str(),
+            reason = moved.reason.as_str(),
+            ms = finished_ms.saturating_sub(moved.started_ms),
+            "partition moved"
+        );
+        self.audit.log_move(finished);
+    }
+}
+
+/// Batches of the moves in progress that are not in `taken` yet.
+fn new_batches(image: &CatalogImage, taken: &mut HashSet<MoveId>) -> Vec<MoveBatch> {
+    taken.retain(|one| is_running(image, one));
+    let mut by_shards: BTreeMap<(ShardId, ShardId), Vec<MoveId>> = BTreeMap::new();
+    for (id, running) in image.moves.running.iter() {
+        if taken.insert((*id, running.number)) {
+            by_shards.entry((running.from, running.to)).or_default().push((*id, running.number));
+        }
+    }
+    let mut batches = Vec::new();
+    for ((source, target), moves) in by_shards {
+        let batch =
+            |moves: &[MoveId]| MoveBatch { catalog_version: image.version, source, target, moves: moves.to_vec() };
+        batches.extend(moves.chunks(limits::MOVES_PER_BATCH).map(batch));
+    }
+    batches
+}

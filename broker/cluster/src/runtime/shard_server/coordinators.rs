@@ -1,0 +1,119 @@
+//! Loads and unloads the coordinators of internal topics as their partitions open, move and close.
+//!
+//! Invariant: a coordinator's state is from one opening of its partition. When a partition moves between two shards of this
+//! broker, the target unloads the source's state before it opens the partition, and the source cannot unload the target's.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use lockgate_cluster_state::ShardId;
+use lockgate_coordinator::runtime::DynCoordinator;
+use lockgate_storage::store::PartitionId;
+use parking_lot::Mutex;
+
+struct Claim {
+    shard: ShardId,
+    move_number: u32,
+    coordinator: Arc<dyn DynCoordinator>,
+}
+
+/// For each partition of a coordinator on this broker, the shard that has it.
+#[derive(Default)]
+pub(in crate::runtime) struct CoordinatorClaims(Mutex<HashMap<PartitionId, Claim>>);
+
+impl CoordinatorClaims {
+    /// Comes before a shard opens the partition. A shard with an outdated catalog gets no claim.
+    pub(super) fn claim(
+        &self,
+        id: PartitionId,
+        shard: ShardId,
+        move_number: u32,
+        coordinator: Arc<dyn DynCoordinator>,
+    ) {
+        let mut claims = self.0.lock();
+        match claims.get(&id) {
+            Some(claim) if claim.move_number >= move_number => return,
+            Some(claim) => claim.coordinator.unload_partition(id.index),
+            None => {}
+        }
+        claims.insert(id, Claim { shard, move_number, coordinator });
+    }
+
+    /// Loads the partition if the claim is that of this move. Has no effect if it is loaded.
+    pub(super) fn load(&self, id: PartitionId, move_number: u32) {
+        if let Some(claim) = self.0.lock().get(&id).filter(|claim| claim.move_number == move_number) {
+            claim.coordinator.clone().load_partition(id.index);
+        }
+    }
+
+    /// Unloads the partition if the claim is that of this move, and keeps the claim.
+    pub(super) fn unload(&self, id: PartitionId, move_number: u32) {
+        if let Some(claim) = self.0.lock().get(&id).filter(|claim| claim.move_number == move_number) {
+            claim.coordinator.unload_partition(id.index);
+        }
+    }
+
+    /// Unloads the partition and ends the claim, if it is that of this shard and from before a move.
+    pub(super) fn release(&self, id: PartitionId, shard: ShardId, before_move: u32) {
+        let mut claims = self.0.lock();
+        if let Some(claim) = claims.get(&id).filter(|claim| claim.shard == shard && claim.move_number < before_move) {
+            claim.coordinator.unload_partition(id.index);
+            claims.remove(&id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::BoxFuture;
+    use lockgate_coordinator::runtime::PartitionOwnership;
+    use tokio_util::sync::CancellationToken;
+    use uuid::Uuid;
+
+    use super::*;
+
+    const ID: PartitionId = PartitionId { topic: Uuid::nil(), index: 3 };
+
+    #[derive(Default)]
+    struct Calls(Mutex<Vec<&'static str>>);
+
+    impl DynCoordinator for Calls {
+        fn run(self: Arc<Self>, _: PartitionOwnership, _: CancellationToken) -> BoxFuture<'static, ()> {
+            unreachable!("claims run no coordinator")
+        }
+
+        fn is_loading(&self) -> bool {
+            false
+        }
+
+        fn load_partition(self: Arc<Self>, _: i32) {
+            self.0.lock().push("load");
+        }
+
+        fn unload_partition(&self, _: i32) {
+            self.0.lock().push("unload");
+        }
+    }
+
+    #[test]
+    fn target_replaces_the_state_of_a_source_on_the_same_broker() {
+        let (claims, calls) = (CoordinatorClaims::default(), Arc::new(Calls::default()));
+        let taken = || std::mem::take(&mut *calls.0.lock());
+        claims.claim(ID, 1, 0, calls.clone());
+        claims.load(ID, 0);
+        claims.claim(ID, 1, 0, calls.clone());
+        assert_eq!(taken(), ["load"], "a change of the topic keeps the state");
+        claims.claim(ID, 2, 1, calls.clone());
+        claims.load(ID, 1);
+        assert_eq!(taken(), ["unload", "load"]);
+        claims.claim(ID, 1, 0, calls.clone());
+        claims.load(ID, 0);
+        claims.unload(ID, 0);
+        claims.release(ID, 1, u32::MAX);
+        claims.release(ID, 2, 1);
+        assert!(taken().is_empty(), "the source has no effect on the target's state");
+        claims.release(ID, 2, 2);
+        claims.load(ID, 1);
+        assert_eq!(taken(), ["unload"], "an opening that ends after the seal loads nothing");
+    }
+}

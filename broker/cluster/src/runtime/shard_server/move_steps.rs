@@ -1,0 +1,98 @@
+//! The part of a shard's owner in moves: it seals, imports, and answers other shards.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use lockgate_catalog::CatalogImage;
+use lockgate_cluster_state::ShardId;
+use lockgate_storage::store::bucket::{PartitionMove, Shard};
+use lockgate_storage::store::{PartitionId, StoreError};
+use tokio::time::timeout;
+
+use super::ShardServer;
+use crate::limits;
+use crate::rpc::{MoveBatch, MoveHandler, MoveStep, StepResults};
+
+impl MoveHandler for ShardServer {
+    fn step(self: Arc<Self>, step: MoveStep, batch: MoveBatch) -> BoxFuture<'static, Result<StepResults, StoreError>> {
+        // A task of its own, so that coordinators and partitions stay consistent if the controller disconnects.
+        let task = tokio::spawn(async move { self.run_step(step, batch).await });
+        task.map(|joined| joined.unwrap_or_else(|error| Err(StoreError::Unknown(error.to_string().into())))).boxed()
+    }
+
+    fn call_shard(&self, number: ShardId, request: Bytes) -> BoxFuture<'_, Result<Bytes, StoreError>> {
+        async move {
+            let shard = self.leased_shard(number)?;
+            let response = shard.serve(request).await;
+            // Another broker may have taken the shard over while it was read, and then given it back.
+            match Arc::ptr_eq(&self.leased_shard(number)?, &shard) {
+                true => response,
+                false => Err(not_served(number)),
+            }
+        }
+        .boxed()
+    }
+}
+
+fn not_served(shard: ShardId) -> StoreError {
+    StoreError::NotOwner(format!("shard {shard} is not served here").into())
+}
+
+/// The move of a batch as the storage layer knows it, if the catalog has it in progress.
+fn in_progress(image: &CatalogImage, batch: &MoveBatch, (id, number): (PartitionId, u32)) -> Option<PartitionMove> {
+    let (running, source, target) = (image.moves.running.get(&id)?, batch.source, batch.target);
+    let is_same = (running.number, running.from, running.to) == (number, source, target);
+    is_same.then_some(PartitionMove { id, number, source, target })
+}
+
+impl ShardServer {
+    fn leased_shard(&self, number: ShardId) -> Result<Arc<Shard>, StoreError> {
+        self.store.shard(number).filter(|_| self.handle.may_read(number)).ok_or_else(|| not_served(number))
+    }
+
+    /// The results are about the bucket, so they stay true if the lease ends meanwhile.
+    async fn run_step(&self, step: MoveStep, batch: MoveBatch) -> Result<StepResults, StoreError> {
+        let mut versions = self.catalog.watch();
+        let current = async { versions.wait_for(|version| *version >= batch.catalog_version).await.is_ok() };
+        if timeout(limits::MOVE_STEP_TIMEOUT, current).await != Ok(true) {
+            return Err(StoreError::Rejected("this broker's catalog does not have the move yet".into()));
+        }
+        let (shard, image) = (self.leased_shard(step.shard(&batch))?, self.catalog.image());
+        let known: Vec<_> = batch.moves.iter().map(|one| in_progress(&image, &batch, *one)).collect();
+        let moves: Vec<_> = known.iter().flatten().copied().collect();
+        let done = match step {
+            _ if moves.is_empty() => Vec::new(),
+            MoveStep::Seal => self.seal(&shard, &moves).await,
+            MoveStep::Import => self.import(&shard, &moves).await,
+        };
+        let mut done = done.into_iter();
+        let result = |known: &Option<PartitionMove>| match known.and_then(|_| done.next()) {
+            Some(result) => result.map_err(|error| error.to_string()),
+            None => Err("the move is not in progress".to_owned()),
+        };
+        Ok(StepResults { epoch: shard.epoch(), results: known.iter().map(result).collect() })
+    }
+
+    async fn seal(&self, shard: &Shard, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
+        // A coordinator whose appends are refused would take that for a failure, and load its partition again.
+        moves.iter().for_each(|one| self.coordinators.unload(one.id, one.number - 1));
+        let results = self.logs.seal(shard, moves).await;
+        for (one, result) in moves.iter().zip(&results) {
+            match result {
+                Ok(()) => self.coordinators.release(one.id, shard.number(), one.number),
+                Err(_) if self.logs.get(one.id).is_ok() => self.coordinators.load(one.id, one.number - 1),
+                Err(_) => {}
+            }
+        }
+        results
+    }
+
+    async fn import(&self, shard: &Shard, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
+        let results = shard.import(moves).await;
+        // The shard's task may have handled the deletion of a topic before its rows arrived.
+        self.delete_leftovers(shard, &self.catalog.image(), moves.iter().map(|one| one.id).collect()).await;
+        results
+    }
+}

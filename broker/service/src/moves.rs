@@ -1,0 +1,134 @@
+//! Starts moves of partitions. Any broker can store their intent in the catalog; the controller does the rest.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use lockgate_catalog::moves::{MovePlan, MoveRefusal, MoveRequest};
+use lockgate_catalog::{CatalogError, CatalogImage, ChangeError};
+use lockgate_cluster_state::{BrokerId, Feature, View};
+use thiserror::Error;
+use tokio::time::{Instant, sleep};
+
+use super::{ClusterServices, limits};
+
+/// Interval at which the owners of shards are checked.
+const VIEW_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Why no partition can be moved.
+#[derive(Clone, Debug, Error)]
+pub enum MoveError {
+    #[error("cannot move partitions: this is a single broker, not a cluster")]
+    SingleBroker,
+    #[error(
+        "partitions cannot be moved yet: all brokers need a release that supports it, and after an upgrade the cluster \
+         waits 15 minutes for a rollback; try again then"
+    )]
+    NotActive,
+    #[error(transparent)]
+    Catalog(#[from] CatalogError),
+}
+
+impl MoveError {
+    pub fn code(&self) -> ResponseError {
+        match self {
+            Self::SingleBroker | Self::NotActive => ResponseError::InvalidRequest,
+            Self::Catalog(error) => error.code(),
+        }
+    }
+}
+
+impl ClusterServices {
+    pub fn can_move_partitions(&self) -> Result<(), MoveError> {
+        if self.membership.is_single_broker() {
+            return Err(MoveError::SingleBroker);
+        }
+        let is_active = self.membership.is_active(Feature::PartitionMoves) || self.catalog.image().has_format_6;
+        if is_active { Ok(()) } else { Err(MoveError::NotActive) }
+    }
+
+    /// Stores the intents in one catalog change. Results are in the order of the requests.
+    pub async fn start_moves(
+        &self,
+        requests: &[MoveRequest],
+        now_ms: i64,
+    ) -> Result<Vec<Result<(), MoveRefusal>>, MoveError> {
+        self.plan_moves(now_ms, |_, plan| requests.iter().map(|request| plan.start(request)).collect()).await
+    }
+
+    /// Stores what `decide` adds to a plan. It is called again if another change came first.
+    pub(super) async fn plan_moves<T>(
+        &self,
+        now_ms: i64,
+        decide: impl Fn(&CatalogImage, &mut MovePlan) -> T,
+    ) -> Result<T, MoveError> {
+        self.can_move_partitions()?;
+        let changed = self.catalog.change(|image| {
+            let mut plan = MovePlan::new(image, now_ms);
+            let result = decide(image, &mut plan);
+            let records = plan.into_records();
+            let switches = !image.has_format_6 && !records.is_empty();
+            Ok::<_, Infallible>((records, (result, switches)))
+        });
+        let (result, switched) = changed.await.map_err(|ChangeError::Catalog(error)| error)?;
+        if switched {
+            tracing::info!(format = 6, "cluster switched format");
+        }
+        Ok(result)
+    }
+
+    /// Adds data shards until each of these brokers has one, or the time is up. Returns the last view.
+    pub(super) async fn provide_shards(&self, brokers: &BTreeSet<BrokerId>) -> Result<Arc<View>, MoveError> {
+        self.can_move_partitions()?;
+        let (deadline, mut is_first) = (Instant::now() + limits::SHARD_WAIT, true);
+        loop {
+            let (view, count) = (self.membership.view().unwrap_or_default(), self.catalog.image().data_shards);
+            let lacks_shard = |id: &&BrokerId| !view.shards.values().any(|shard| shard.owner == **id);
+            let lacking: Vec<_> = brokers.iter().filter(lacks_shard).copied().collect();
+            if lacking.is_empty() || Instant::now() >= deadline {
+                return Ok(view);
+            }
+            // A shard without an owner may be on its way to one of them.
+            if view.shards.len() >= count as usize {
+                let more = lacking.iter().map(|id| shards_to_add(&view, *id, is_first)).max().unwrap_or(0);
+                self.catalog.add_data_shards((count + more).min(lockgate_common::limits::SHARDS)).await?;
+                is_first = false;
+            }
+            sleep(VIEW_CHECK_INTERVAL).await;
+        }
+    }
+}
+
+/// How many new shards it takes for one to go to `broker`: the controller gives each to a broker with the fewest shards, its
+/// own shard 0 included. After the first attempt there are none if the existing ones suffice, because then the broker does not
+/// accept shards.
+fn shards_to_add(view: &View, broker: BrokerId, is_first: bool) -> u32 {
+    let accepting = view.brokers.iter().filter(|(_, broker)| !broker.draining);
+    let mut counts: BTreeMap<_, u32> = accepting.map(|(id, _)| (*id, 0)).collect();
+    for owner in view.shards.values().map(|shard| shard.owner).chain(view.controller_id) {
+        counts.entry(owner).and_modify(|count| *count += 1);
+    }
+    let Some(own) = counts.get(&broker).copied() else { return 0 };
+    if !is_first && counts.values().sum::<u32>() >= counts.len() as u32 * (own + 1) {
+        return 0;
+    }
+    counts.iter().map(|(id, count)| (own + u32::from(*id <= broker)).saturating_sub(*count)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_cluster_state::view::testing::view;
+
+    use super::*;
+
+    #[test]
+    fn enough_shards_are_added_for_a_broker_and_no_more() {
+        let mut view = View::clone(&view());
+        assert_eq!((shards_to_add(&view, 3, true), shards_to_add(&view, 3, false)), (1, 0));
+        view.shards.remove(&2);
+        assert_eq!(shards_to_add(&view, 2, false), 3, "for brokers 3 and 1, and then for the controller");
+        assert_eq!(shards_to_add(&view, 9, true), 0, "it has left");
+    }
+}
