@@ -195,9 +195,9 @@ TUNED = GLIBC_TUNABLES=$$(sed -n 's/^Environment=GLIBC_TUNABLES=//p' packaging/l
 ROW_OPTIONS = $(if $(ROWS),--rows "$(ROWS)") $(if $(MIB),--mib $(MIB)) $(if $(MINUTES),--minutes $(MINUTES))
 
 .PHONY: bench
-bench: $(TEST_CACHE)/venv.done $(if $(filter cluster,$(PART)),kafka-deps $(RDKAFKA_PERFORMANCE)) $(if $(filter sustained,$(PART)),kafka-deps tools-deps) ## Measure the broker and a minimal program; MIB=256 for a short run, PART=groups (or throughput, latency, transactions, partitions, bucket, failover) for one part, PART=cluster for three brokers beside Apache Kafka, PART=sustained or catch-up (with ROWS, MIB, MINUTES) for a cluster under long loads
+bench: $(TEST_CACHE)/venv.done $(if $(filter cluster,$(PART)),kafka-deps $(RDKAFKA_PERFORMANCE)) $(if $(filter sustained,$(PART)),kafka-deps tools-deps) $(if $(filter scaling,$(PART)),kafka-deps) ## Measure the broker and a minimal program; MIB=256 for a short run, PART=groups (or throughput, latency, transactions, partitions, bucket, failover) for one part, PART=cluster for three brokers beside Apache Kafka, PART=sustained or catch-up (with ROWS, MIB, MINUTES) for a cluster under long loads, PART=scaling for one that grows and shrinks
 	$(BUILD_RELEASE) --bin lockgate --bin bench --example slow_bucket
-	$(TUNED) target/release/bench $(PART) $(if $(filter sustained catch-up,$(PART)),$(ROW_OPTIONS),$(MIB))
+	$(TUNED) target/release/bench $(PART) $(if $(filter sustained catch-up scaling,$(PART)),$(ROW_OPTIONS),$(MIB))
 
 .PHONY: help
 help:

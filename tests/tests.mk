@@ -108,9 +108,10 @@ test-long: test-deps ## Test exactly-once, compaction and schema ids while broke
 	$(LONG_E2E) --run-ignored only cluster::bucket::
 
 .PHONY: test-cluster
-test-cluster: test-deps ## Test all clients with three brokers on an S3 emulator while brokers are killed
+test-cluster: test-deps ## Test all clients with three brokers on an S3 emulator while brokers are killed, and Kafka Streams while partitions move
 	$(BUILD)
 	LOCKGATE_BROKERS=3 LOCKGATE_ON_STORE=1 $(LONG_E2E) -E 'test(/^clients::(libraries|groups|java|streams|transactions)::/)'
+	LOCKGATE_ON_STORE=1 $(LONG_E2E) --run-ignored only clients::streams::
 
 # Azure Blob Storage, emulated on this machine.
 AZURITE := $(TEST_CACHE)/azurite
@@ -213,7 +214,7 @@ SEEDS ?= 1-20
 JOBS ?= $(or $(SIDE_BY_SIDE),4)
 
 .PHONY: faults
-faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load with random faults; SEEDS=1-200, or one; JOURNAL=1 for `cluster.acknowledge = "journal"` in all seeds, not only the even ones; WRITE=1 stores the results in tests/faults/tally
+faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load with random faults, moves and changing numbers of brokers; SEEDS=1-200, or one; JOURNAL=1 for `cluster.acknowledge = "journal"` in all seeds, not only the even ones; WRITE=1 stores the results in tests/faults/tally
 	$(BUILD)
 	target/debug/suite faults $(SEEDS) $(JOBS) $(if $(JOURNAL),--journal) $(if $(WRITE),--write)
 

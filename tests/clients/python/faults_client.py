@@ -1,7 +1,8 @@
 """Load for a cluster under faults. Everything that is sent, acknowledged, read and committed goes to standard output
 as JSON lines. When standard input closes, the load ends, and all topics are read from their start to their end.
 
-Lines on standard input: `configure` sets the topics' `acknowledge`, and `all_killed` is added to the history."""
+Lines on standard input: `configure` sets the topics' `acknowledge`, `stop` ends the load before the topics are read, and
+`all_killed` is added to the history."""
 
 import itertools
 import json
@@ -17,7 +18,11 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 BUCKET, JOURNAL, SWITCHING, TRIMMED = "bucket", "journal", "switching", "trimmed"
 TRANSACTIONAL_BUCKET, TRANSACTIONAL_JOURNAL = "transactional-bucket", "transactional-journal"
+COMPACTED, EXPIRING = "compacted", "expiring"
 PARTITIONS = {BUCKET: 4, JOURNAL: 2, SWITCHING: 2, TRIMMED: 1, TRANSACTIONAL_BUCKET: 3, TRANSACTIONAL_JOURNAL: 3}
+PARTITIONS |= {COMPACTED: 1, EXPIRING: 1}
+# What retention has to keep in EXPIRING: a small record takes at most 100 bytes, with the header of its batch.
+RETAINED_RECORDS = int(os.environ["LG_RETENTION_BYTES"]) // 100
 GROUP = "readers"
 # Sizes of the records of a burst. One batch of more than 1 MiB always goes into a data object; several batches do if they
 # are in the same flush.
@@ -94,8 +99,10 @@ class Sender:
 
     def send(self, place, value, size=0):
         topic, partition = place
-        note("sent", topic=topic, partition=partition, value=value)
-        self.producer.produce(topic, padded(value, size), partition=partition, on_delivery=self.delivered)
+        # Half of the keys are used once, so that compaction has to keep old records too.
+        key = random.choice([value, value, "a", "b"]) if topic == COMPACTED else None
+        note("sent", topic=topic, partition=partition, value=value, key=key)
+        self.producer.produce(topic, padded(value, size), key, partition=partition, on_delivery=self.delivered)
 
     def send_burst(self, place, values, sizes):
         self.undelivered_burst += len(sizes)
@@ -308,7 +315,7 @@ def read_all(isolation, log_ends):
         for message in consumer.consume(500, 0.2):
             place = message.topic(), message.partition()
             if message.error() is None:
-                note("found", isolation=isolation, **record_of(message))
+                note("found", isolation=isolation, leader_epoch=message.leader_epoch(), **record_of(message))
             elif message.error().code() == ck.KafkaError._PARTITION_EOF:
                 if message.offset() >= log_ends.setdefault(place, message.offset()):
                     left.discard(place)
@@ -317,7 +324,23 @@ def read_all(isolation, log_ends):
     if left:
         note("unread")
         note("stuck", what=f"cannot be read to the end ({isolation}): {sorted(left)}")
+    elif isolation == "read_committed":
+        note_log_start(consumer)
     consumer.close()
+
+
+def note_log_start(consumer):
+    """After the last reads, because retention goes on during them."""
+    end = time.monotonic() + RECOVERY_TIMEOUT
+    while time.monotonic() < end:
+        try:
+            start, log_end = consumer.get_watermark_offsets(ck.TopicPartition(EXPIRING, 0), timeout=5)
+        except ck.KafkaException as error:
+            print(error, file=sys.stderr)
+            time.sleep(0.2)
+        else:
+            return note("expired", topic=EXPIRING, partition=0, offset=start, required_from=log_end - RETAINED_RECORDS)
+    note("stuck", what=f"the log start of {EXPIRING} cannot be read")
 
 
 def noted_when_broken(job, name, *arguments):
@@ -332,7 +355,7 @@ def main():
         note("acknowledges", topic=topic, by=os.environ["LG_ACKNOWLEDGE"])
     work = [
         (write, "w1", places(BUCKET), [(BUCKET, 0)]),
-        (write, "w2", places(JOURNAL, SWITCHING), [(TRIMMED, 0), (JOURNAL, 0), (SWITCHING, 0)]),
+        (write, "w2", places(JOURNAL, SWITCHING, COMPACTED, EXPIRING), [(TRIMMED, 0), (JOURNAL, 0), (SWITCHING, 0)]),
         (transact, "t1", True),
         (transact, "t2", False),
         (consume, "m1"),
@@ -345,6 +368,8 @@ def main():
     for line in sys.stdin:
         if line.strip() == "configure":
             configuring.set()
+        elif line.strip() == "stop":
+            stopping.set()
         else:
             note(line.strip())
     note("healed")

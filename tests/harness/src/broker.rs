@@ -236,6 +236,11 @@ impl Broker {
         ended.with_context(|| self.log_tail())
     }
 
+    /// Sends SIGTERM without waiting. [`Broker::ended`] tells how the process ended.
+    pub fn terminate(&self) -> Result<()> {
+        self.signal(Signal::TERM)
+    }
+
     /// Sends SIGSTOP: the process is paused until [`Broker::resume`].
     pub fn pause(&self) -> Result<()> {
         self.signal(Signal::STOP)

@@ -216,6 +216,12 @@ impl Cluster {
         self.brokers.iter_mut().all(Broker::is_running)
     }
 
+    /// A connection of the administrator to the broker with this number.
+    pub fn connect(&self, number: usize) -> Result<Connection> {
+        let broker = &self.brokers[number];
+        Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(broker)?)
+    }
+
     /// All batches of a partition, read from its leader. Some brokers may have ended.
     pub fn batches(&self, topic: &str, partition: i32) -> Result<Vec<StoredBatch>> {
         let (login, tls) = (admin_login(&self.brokers[0])?, tls_config(&self.brokers[0].ca_path())?);

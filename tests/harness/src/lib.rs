@@ -21,6 +21,7 @@ pub mod keyed;
 pub mod lab;
 pub mod lab_cluster;
 pub mod mirror;
+pub mod moves;
 pub mod operator;
 pub mod packages;
 pub mod peer_network;

@@ -62,8 +62,14 @@ impl Connection {
     }
 
     pub fn tls(address: SocketAddr, config: Arc<ClientConfig>) -> Result<Self> {
+        Self::tls_with_timeout(address, config, TIMEOUT)
+    }
+
+    /// `timeout`: of every read, also in the handshake.
+    pub fn tls_with_timeout(address: SocketAddr, config: Arc<ClientConfig>, timeout: Duration) -> Result<Self> {
         let client = ClientConnection::new(config, ServerName::try_from("localhost")?)?;
         let mut stream = StreamOwned::new(client, tcp(address)?);
+        stream.sock.set_read_timeout(Some(timeout))?;
         while stream.conn.is_handshaking() {
             stream.conn.complete_io(&mut stream.sock)?;
         }

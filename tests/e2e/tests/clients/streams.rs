@@ -1,23 +1,32 @@
-//! Kafka Streams with exactly_once_v2: the application and the broker are killed repeatedly, and every record is
-//! counted once.
+//! Kafka Streams with exactly_once_v2: the application and the broker are killed repeatedly, or partitions move, and
+//! every record is counted once.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::{self, Cluster};
+use lockgate_harness::moves::{
+    INTERNAL_PARTITIONS, Mover, MoverSettings, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, coordinator_partition,
+};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{QUICK_JVM, installed};
 use lockgate_harness::{longer, until};
+use lockgate_tools::faults::checker::check_moves;
 
 const PREFIX: &str = "streams-";
 const USER: &str = "streams-app";
 const PASSWORD: &str = "correct horse battery staple";
 const TIMEOUT: Duration = Duration::from_secs(180);
+const PARTITIONS: i32 = 2;
+/// Each partition moves about every five seconds.
+const MOVE_INTERVAL: Duration = Duration::from_millis(1_500);
+/// Take ten seconds.
+const FEED_RECORDS: u32 = 5_000;
 
 /// A process that is killed when dropped.
 struct Process(Child);
@@ -61,16 +70,27 @@ impl Process {
 
 #[test]
 fn streams_application_counts_each_record_once_despite_crashes() -> Result<()> {
+    with_cluster(cluster::size(), count_with_crashes)
+}
+
+#[test]
+#[ignore = "two minutes: make test-cluster"]
+fn streams_application_counts_each_record_once_while_partitions_move() -> Result<()> {
+    with_cluster(3, count_with_moves)
+}
+
+/// `count` gets the application's state folder, and the file for the output of all Java processes.
+fn with_cluster(brokers: usize, count: fn(&mut Cluster, &str, &Path) -> Result<()>) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let output = folder.path().join("output");
-    let mut cluster = Cluster::start(cluster::size(), &Options::default())?;
-    count(&mut cluster, folder.path(), &output).with_context(|| {
+    let (state, output) = (folder.path().join("state").display().to_string(), folder.path().join("output"));
+    let mut cluster = Cluster::start(brokers, &Options::default())?;
+    prepare(&cluster).and_then(|()| count(&mut cluster, &state, &output)).with_context(|| {
         let text = std::fs::read_to_string(&output).unwrap_or_default();
         format!("{}\n{}", &text[text.ceil_char_boundary(text.len().saturating_sub(6000))..], cluster.log_tails())
     })
 }
 
-fn count(cluster: &mut Cluster, folder: &Path, output: &Path) -> Result<()> {
+fn prepare(cluster: &Cluster) -> Result<()> {
     let operator = Operator::of(&cluster.brokers[0])?;
     operator.user(USER, PASSWORD)?;
     let topics = [
@@ -86,13 +106,16 @@ fn count(cluster: &mut Cluster, folder: &Path, output: &Path) -> Result<()> {
     let transactions = [AclOperation::Write, AclOperation::Describe];
     operator.allow(USER, AclResourceType::TransactionalId, PREFIX, &transactions)?;
     for topic in ["counted-in", "counted-out"] {
-        operator.topic(&format!("{PREFIX}{topic}"), 2, &[])?;
+        operator.topic(&format!("{PREFIX}{topic}"), PARTITIONS, &[])?;
     }
+    Ok(())
+}
+
+fn count_with_crashes(cluster: &mut Cluster, state: &str, output: &Path) -> Result<()> {
     let records = longer::<u32>(5000).to_string();
-    let state = folder.join("state").display().to_string();
     let mut feeder = Process::start(cluster, &["feed", &records], output)?;
     for round in 0..longer::<usize>(4) {
-        let counting = Process::start(cluster, &["run", &state], output)?;
+        let counting = Process::start(cluster, &["run", state], output)?;
         thread::sleep(Duration::from_secs(5));
         // The broker and the application are killed in turns.
         if round % 2 == 0 {
@@ -104,6 +127,45 @@ fn count(cluster: &mut Cluster, folder: &Path, output: &Path) -> Result<()> {
         drop(counting);
     }
     feeder.succeeds("the records are written")?;
-    let _counting = Process::start(cluster, &["run", &state], output)?;
+    let _counting = Process::start(cluster, &["run", state], output)?;
     Process::start(cluster, &["check", &records], output)?.succeeds("each record is counted once")
+}
+
+fn count_with_moves(cluster: &mut Cluster, state: &str, output: &Path) -> Result<()> {
+    let mut counting = Process::start(cluster, &["run", state], output)?;
+    let topics = ["counted-in", "counted-out", "counting-counts-changelog"].map(|topic| format!("{PREFIX}{topic}"));
+    let mut groups: Vec<_> =
+        topics.iter().flat_map(|topic| (0..PARTITIONS).map(|index| vec![(topic.clone(), index)])).collect();
+    groups.push(vec![coordinator_partition(OFFSETS_TOPIC, &format!("{PREFIX}counting"))]);
+    // The application's transactional id is random.
+    groups.push((0..INTERNAL_PARTITIONS).map(|index| (TRANSACTIONS_TOPIC.to_owned(), index)).collect());
+    let mover = Mover::start(cluster, MoverSettings { groups, interval: MOVE_INTERVAL })?;
+    let mut records = 0;
+    // The application has to keep up while the moves go on, or it would meet none of them.
+    let mut count_more = |cluster: &Cluster| {
+        let (before, began) = (mover.finished(), Instant::now());
+        let has_moved = |topic: &str| mover.finished().get(topic) > before.get(topic);
+        while !topics.iter().map(String::as_str).chain([OFFSETS_TOPIC, TRANSACTIONS_TOPIC]).all(has_moved) {
+            ensure!(began.elapsed() < TIMEOUT, "not all topics have moved: {:?}", mover.finished());
+            Process::start(cluster, &["feed", &FEED_RECORDS.to_string()], output)?
+                .succeeds("the records are written")?;
+            records += FEED_RECORDS;
+        }
+        Process::start(cluster, &["check", &records.to_string()], output)?.succeeds("each record is counted once")
+    };
+    count_more(cluster)?;
+    cluster.join(&Options::default())?;
+    mover.use_brokers_of(cluster);
+    count_more(cluster)?;
+    // After SIGKILL it restores its state from the changelog, whose records are in several shards by now.
+    drop(counting);
+    counting = Process::start(cluster, &["run", state], output)?;
+    cluster.brokers[1].terminate()?;
+    count_more(cluster)?;
+    drop(counting);
+    until(TIMEOUT, "the broker stops", || (!cluster.brokers[1].is_running()).then_some(()))?;
+    println!("{records} records; moves: {:?}", mover.finished());
+    let violations = check_moves(&mover.finish(TIMEOUT)?);
+    ensure!(violations.is_empty(), "{violations:#?}");
+    Ok(())
 }

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use lockgate_client::admin::ConfigResource;
+use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::kcat::{Kcat, KcatRecord};
+use lockgate_harness::moves::move_and_wait;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::sequence::{SequenceProducer, each_once};
 use lockgate_harness::store_proxy::{Faults, StoreOutage};
@@ -20,6 +21,7 @@ const TOPIC: &str = "orders";
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// Far more than an idle cluster stores (bytes).
 const MAX_MEMORY: u64 = 256 << 20;
+const FILL_RECORDS: usize = 24_000;
 
 /// Waits until `/readyz` has this status and text.
 fn until_ready(broker: &Broker, wanted: u16, reason: &str) -> Result<()> {
@@ -145,6 +147,7 @@ fn space_of_deleted_topic_is_freed() -> Result<()> {
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     kcat.produce("kept", 0, "none", "key:what stays\n")?;
     let full = fill(&kcat, &shards)?;
+    move_half(&cluster, &kcat)?;
 
     // An orphaned file, which no manifest references.
     let written = until(TIMEOUT, "a file is written", || {
@@ -175,11 +178,16 @@ fn space_of_expired_records_is_freed() -> Result<()> {
         },
     )?;
     let operator = Operator::of(&cluster.brokers[0])?;
-    operator.topic(TOPIC, 4, &[("retention.ms", "15000")])?;
+    operator.topic(TOPIC, 4, &[("retention.ms", "3600000")])?;
     operator.topic("kept", 4, &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let shards = cluster.bucket().join("shards");
     let full = fill(&kcat, &shards)?;
+    move_half(&cluster, &kcat)?;
+    // Only now, so that the records expire after the moves on a slow machine too.
+    let changes = vec![("retention.ms".to_owned(), ConfigChange::Set("15000".to_owned()))];
+    let alteration = Alteration { resource: ConfigResource::Topic(TOPIC.to_owned()), changes };
+    operator.wait(operator.admin().alter_configs(&[alteration], false))?.remove(0).1?;
     until_empty(&kcat, &shards, full)?;
     let left = kcat.read(TOPIC)?;
     ensure!(left.is_empty(), "{} expired records were not deleted", left.len());
@@ -191,17 +199,28 @@ fn space_of_expired_records_is_freed() -> Result<()> {
 
 /// Writes some MB to the topic. Returns the size of all shards afterwards (bytes).
 fn fill(kcat: &Kcat, shards: &Path) -> Result<u64> {
-    const RECORDS: usize = 24_000;
     let mut lines = tempfile::NamedTempFile::new()?;
-    for _ in 0..RECORDS {
+    for _ in 0..FILL_RECORDS {
         writeln!(lines, "{}", random_line())?;
     }
     let file = lines.path().to_string_lossy();
     let written = kcat.command(&["-P", "-t", TOPIC, "-X", "partitioner=random", "-l", &file]).output()?;
     ensure!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
     let full = bytes_below(shards)?;
-    ensure!(full > RECORDS as u64 * 1_000, "{full} bytes are too few for what was written");
+    ensure!(full > FILL_RECORDS as u64 * 1_000, "{full} bytes are too few for what was written");
     Ok(full)
+}
+
+/// Moves one of the topic's four partitions, and another one away and back. Their records stay where they were written.
+fn move_half(cluster: &Cluster, kcat: &Kcat) -> Result<()> {
+    let mut connection = cluster.connect(0)?;
+    for index in [0, 1, 1] {
+        move_and_wait(&mut connection, &(TOPIC.to_owned(), index)).with_context(|| cluster.log_tails())?;
+    }
+    let offsets = kcat.command(&["-C", "-t", TOPIC, "-o", "beginning", "-e", "-q", "-f", "%o\\n"]).output()?;
+    let found = String::from_utf8(offsets.stdout)?.lines().count();
+    ensure!(found == FILL_RECORDS, "{found} records were read after the moves");
+    Ok(())
 }
 
 /// Waits until the shards take less than a tenth of this (bytes). Meanwhile it writes to other topics, because the last

@@ -105,17 +105,34 @@ pub fn run(mib_wanted: usize) -> Result<()> {
 
 /// Three nodes of Apache Kafka, with a topic that has three replicas.
 pub(super) fn start_kafka(folder: &Path, name: &str, partitions: i32) -> Result<Vec<Kafka>> {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
-    let certificate = folder.join("kafka.pem");
-    std::fs::write(&certificate, made.signing_key.serialize_pem() + &made.cert.pem())?;
-    let ([controller_port], cluster_id) = (free_ports(), new_cluster_id());
-    let node = |id| {
-        let (cluster_id, certificate) = (cluster_id.clone(), certificate.clone());
-        let node = KafkaNode { id, cluster_id, controller_port, certificate };
+    let settings = KafkaNodes::new(folder)?;
+    let nodes = (1..=REPLICAS).map(|id| settings.start(id)).collect::<Result<Vec<_>>>()?;
+    create_kafka_topic(&nodes[0], name, partitions)?;
+    Ok(nodes)
+}
+
+/// What the nodes of one cluster of Apache Kafka have in common.
+pub(super) struct KafkaNodes(KafkaNode);
+
+impl KafkaNodes {
+    pub(super) fn new(folder: &Path) -> Result<Self> {
+        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+        let certificate = folder.join("kafka.pem");
+        std::fs::write(&certificate, made.signing_key.serialize_pem() + &made.cert.pem())?;
+        let [controller_port] = free_ports();
+        Ok(Self(KafkaNode { id: 1, cluster_id: new_cluster_id(), controller_port, certificate }))
+    }
+
+    /// Node 1 has to be the first.
+    pub(super) fn start(&self, id: usize) -> Result<Kafka> {
+        let node = KafkaNode { id, ..self.0.clone() };
         Kafka::start(&KafkaOptions { heap: "1G", node: Some(node), ..KafkaOptions::default() })
-    };
-    let nodes = (1..=REPLICAS).map(node).collect::<Result<Vec<_>>>()?;
-    let operator = Operator::plain(nodes[0].plaintext_address())?;
+    }
+}
+
+/// With three replicas.
+pub(super) fn create_kafka_topic(node: &Kafka, name: &str, partitions: i32) -> Result<()> {
+    let operator = Operator::plain(node.plaintext_address())?;
     let topic = [NewTopic {
         name: name.to_owned(),
         partitions: Some(partitions),
@@ -125,7 +142,7 @@ pub(super) fn start_kafka(folder: &Path, name: &str, partitions: i32) -> Result<
     until(TIMEOUT, "the topic is created", || {
         operator.wait(operator.admin().create_topics(&topic, false)).ok()?.remove(name)?.ok()
     })?;
-    Ok(nodes)
+    Ok(())
 }
 
 impl Side {

@@ -24,6 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 #[derive(Clone, Copy)]
 pub(super) struct Setup<'a> {
     pub(super) brokers: usize,
+    /// The brokers take the zones in turn.
+    pub(super) zones: usize,
     /// Lines for the `[cluster]` table.
     pub(super) settings: &'a [&'a str],
     pub(super) delays: Delays,
@@ -34,7 +36,14 @@ pub(super) struct Setup<'a> {
 
 impl Default for Setup<'_> {
     fn default() -> Self {
-        Self { brokers: 1, settings: &[], delays: Delays::S3, data_objects: DataObjects::Keep, real_timing: true }
+        Self {
+            brokers: 1,
+            zones: 3,
+            settings: &[],
+            delays: Delays::S3,
+            data_objects: DataObjects::Keep,
+            real_timing: true,
+        }
     }
 }
 
@@ -47,12 +56,20 @@ pub(super) struct MeteredCluster {
 impl MeteredCluster {
     pub(super) fn start(setup: Setup) -> Result<Self> {
         let store = MeteredStore::start(setup.delays, setup.data_objects)?;
-        let (url, settings) = (store.url(), setup.settings.join("\n"));
-        let brokers = in_parallel(0..setup.brokers, |index| {
-            let [port] = free_ports();
+        let mut cluster = Self { brokers: Vec::new(), store };
+        cluster.add_brokers(setup, setup.brokers)?;
+        cluster.wait_until_balanced()?;
+        Ok(cluster)
+    }
+
+    /// Starts them at once, and waits until they are ready.
+    pub(super) fn add_brokers(&mut self, setup: Setup, count: usize) -> Result<()> {
+        let (url, settings) = (self.store.url(), setup.settings.join("\n"));
+        let brokers = in_parallel(self.brokers.len()..self.brokers.len() + count, |index| {
+            let ([port], zone) = (free_ports(), index % setup.zones);
             let table = format!(
                 "\n[cluster]\nurl = {url:?}\nbind = \"127.0.0.1:{port}\"\nadvertised = \"127.0.0.1:{port}\"\n\
-                 zone = \"zone-{index}\"\n{settings}\n"
+                 zone = \"zone-{zone}\"\n{settings}\n"
             );
             Broker::start(&Options {
                 plaintext: true,
@@ -62,9 +79,8 @@ impl MeteredCluster {
                 ..Options::default()
             })
         })?;
-        let cluster = Self { brokers, store };
-        cluster.wait_until_balanced()?;
-        Ok(cluster)
+        self.brokers.extend(brokers);
+        Ok(())
     }
 
     /// The clients of the benchmark do not follow a shard that moves.

@@ -16,6 +16,7 @@ mod metered;
 pub mod partitions;
 mod rows;
 pub mod scaled_down;
+mod scaling;
 pub(crate) mod store;
 mod sustained;
 mod throughput;
@@ -47,6 +48,7 @@ pub fn run(args: &[String]) -> Result<()> {
         Some(("upload-floor", [url])) => upload_floor::serve(url),
         Some(("sustained", rest)) => sustained::run(rest),
         Some(("catch-up", rest)) => catch_up::run(rest),
+        Some(("scaling", rest)) => scaling::run(rest),
         Some(("throughput", rest)) => throughput::run(number(MIB, rest)?),
         Some(("latency" | "lone", [])) => latency::run(),
         Some(("transactions", rest)) => in_filled_memory(|| transactions::run(number(transactions::COUNT, rest)?)),
@@ -76,7 +78,7 @@ fn in_filled_memory(part: impl FnOnce() -> Result<()>) -> Result<()> {
 
 const USAGE: &str = "usage: bench [MIB] | throughput [MIB] | latency | transactions [TRANSACTIONS] | groups [MEMBERS] | \
                      partitions [PARTITIONS] | bucket [MIB] | failover | cluster [MIB] | \
-                     (sustained | catch-up) [--rows NAME,...] [--mib MIB] [--minutes MINUTES]";
+                     (sustained | catch-up | scaling) [--rows NAME,...] [--mib MIB] [--minutes MINUTES]";
 
 /// A thousand connections and more are open at the same time, on either side.
 fn raise_open_files() -> Result<()> {

@@ -1,4 +1,4 @@
-//! The rows of `sustained` and `catch-up`: their selection, and their figures beside the goals.
+//! The rows of `sustained`, `catch-up` and `scaling`: their selection, and their figures beside the goals.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -9,11 +9,12 @@ use anyhow::Result;
 
 use super::checker::{Kind, Violation};
 use super::clocks::WallClock;
-use super::load::{Load, LoadSettings, create_topics};
-use super::plan::{BROKERS, Blackout, Fault, FaultPlan, FaultStep};
+use super::load::{Load, LoadSettings, create_topics, finish_mover, start_mover};
+use super::plan::{BROKERS, Blackout, Fault, FaultPlan, FaultStep, Resize};
 use crate::bench::store::{DataObjects, Delays, MeteredStore, ObjectKind, Traffic};
 use lockgate_harness::broker::{Options, free_ports};
 use lockgate_harness::cluster::Cluster;
+use lockgate_harness::moves::{MoveEvent, Mover};
 use lockgate_harness::peer_network::PeerLink;
 use lockgate_harness::store_proxy::Faults;
 use lockgate_harness::until;
@@ -26,6 +27,8 @@ const RESTART: Duration = Duration::from_secs(1);
 /// records of a partition, so some are read from the bucket.
 const CLUSTER: [&str; 4] =
     ["garbage_age_ms = 4000", "replay_bytes = 16384", "flush_interval_ms = 300", "buffer_bytes = 16777216"];
+/// Compaction and retention run several times during the faults.
+const MAINTENANCE: &str = "maintenance_interval_ms = 1000";
 /// `cluster.journal_wait_ms` of the first brokers. It is longer than all faults, so members that are only paused or cut off
 /// never count as lost.
 const JOURNAL_WAIT: Duration = Duration::from_secs(120);
@@ -48,6 +51,15 @@ pub(super) struct FaultFixture {
     later_ports: Vec<u16>,
     /// The brokers that are kept running, and when to start one again that ended by itself.
     restarts: BTreeMap<usize, Option<Instant>>,
+    /// The brokers that were told to stop.
+    leavers: Vec<usize>,
+}
+
+/// What the clients of a run have recorded.
+pub(super) struct Played {
+    /// The path of the load's history.
+    pub(super) history: PathBuf,
+    pub(super) moves: Vec<(Duration, MoveEvent)>,
 }
 
 fn options(plan: &FaultPlan, journal_wait: Duration, clock: Option<&WallClock>) -> Result<Options> {
@@ -57,7 +69,7 @@ fn options(plan: &FaultPlan, journal_wait: Duration, clock: Option<&WallClock>) 
     let mut environment = MeteredStore::environment();
     environment.extend(clock.map(WallClock::environment).transpose()?.unwrap_or_default());
     // The durations of the faults are chosen around the real failover time.
-    Ok(Options { cluster, environment, real_timing: true, ..Options::default() })
+    Ok(Options { top: vec![MAINTENANCE.to_owned()], cluster, environment, real_timing: true, ..Options::default() })
 }
 
 impl FaultFixture {
@@ -77,11 +89,11 @@ impl FaultFixture {
             newcomer: plan.newcomer.clone(),
             later_ports: later_ports.map(Vec::from).unwrap_or_default(),
             restarts: (0..BROKERS).map(|broker| (broker, None)).collect(),
+            leavers: Vec::new(),
         })
     }
 
-    /// Runs the plan. Returns the path of the load's history.
-    pub(super) fn play(&mut self, plan: &FaultPlan, folder: &Path) -> Result<PathBuf> {
+    pub(super) fn play(&mut self, plan: &FaultPlan, folder: &Path) -> Result<Played> {
         let settings = LoadSettings {
             journal_is_default: plan.journal,
             later_ports: &self.later_ports,
@@ -93,6 +105,7 @@ impl FaultFixture {
         let mut load = Load::start(&self.cluster, folder, &settings)?;
         load.configure_topics()?;
         load.wait_until_running()?;
+        let mover = start_mover(&self.cluster)?;
         if !plan.newcomer.is_empty() {
             self.add_newcomer(plan)?;
         }
@@ -100,8 +113,13 @@ impl FaultFixture {
         let began = Instant::now();
         let mut under_way = vec![false; plan.steps.len()];
         let end = plan.steps.iter().map(|step| step.ends).max().unwrap_or_default();
-        while began.elapsed() <= end || under_way.contains(&true) {
+        let mut resizes = plan.resizes.iter().peekable();
+        while began.elapsed() <= end || under_way.contains(&true) || resizes.peek().is_some() {
             let (now, before) = (began.elapsed(), under_way.clone());
+            // The last ones are early rather than after the faults, which would make the run longer.
+            while let Some((_, resize)) = resizes.next_if(|(at, _)| *at.min(&end) <= now) {
+                self.resize(plan, *resize, &mover)?;
+            }
             for (step, was) in plan.steps.iter().zip(&mut under_way) {
                 let is = (step.begins..step.ends).contains(&now);
                 if is != *was {
@@ -125,21 +143,56 @@ impl FaultFixture {
                 }
             }
             load.note_all_killed()?;
+            // A broker that was leaving may still be a journal member, so it starts again with the others.
+            self.restarts.extend(self.leavers.drain(..).map(|broker| (broker, None)));
             match blackout {
                 Blackout::SamePorts => self.restarts.values_mut().for_each(|restart| *restart = Some(Instant::now())),
                 Blackout::OtherPorts => self.replace_brokers(plan)?,
             }
+            mover.use_brokers_of(&self.cluster);
             self.wait_for_return(&load, plan.recovery_timeout)?;
         }
         let calm = Instant::now();
         // A deletion that takes too much has to precede the last reads.
-        let awaits_deletion =
-            |fixture: &Self| fixture.data_objects().deleted_objects == 0 && calm.elapsed() < plan.recovery_timeout;
-        while calm.elapsed() < FAULT_FREE_TIME || self.restarts.values().any(Option::is_some) || awaits_deletion(self) {
+        let is_early = |fixture: &Self| {
+            let is_exercised = fixture.data_objects().deleted_objects > 0 && !mover.finished().is_empty();
+            calm.elapsed() < if is_exercised { FAULT_FREE_TIME } else { plan.recovery_timeout }
+        };
+        while is_early(self) || self.restarts.values().any(Option::is_some) {
             self.restart_exited()?;
             thread::sleep(Duration::from_millis(50));
         }
-        load.finish()
+        // The last moves finish while the clients end, and the topics are read after both.
+        load.stop()?;
+        let moves = finish_mover(mover, folder, plan.recovery_timeout)?;
+        Ok(Played { history: load.finish()?, moves })
+    }
+
+    fn resize(&mut self, plan: &FaultPlan, resize: Resize, mover: &Mover) -> Result<()> {
+        match resize {
+            Resize::Join => {
+                self.restarts.insert(self.cluster.brokers.len(), None);
+                self.cluster.launch_another(&options(plan, JOURNAL_WAIT, None)?)?;
+                mover.use_brokers_of(&self.cluster);
+            }
+            Resize::Leave { broker } => {
+                self.restarts.remove(&broker);
+                self.leavers.push(broker);
+                if self.cluster.brokers[broker].is_running() {
+                    self.cluster.brokers[broker].terminate()?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the brokers that were told to stop, and reports those that do not.
+    pub(super) fn wait_for_leavers(&mut self, timeout: Duration) -> Vec<Violation> {
+        let stuck = self.leavers.iter().filter_map(|number| {
+            let broker = &mut self.cluster.brokers[*number];
+            until(timeout, &format!("broker {number} stops"), || (!broker.is_running()).then_some(())).err()
+        });
+        stuck.map(|error| Violation { kind: Kind::Stuck, what: error.to_string() }).collect()
     }
 
     /// Keeps the load running until a transaction is committed, so that the clients meet what the blackout has left. If none is

@@ -51,6 +51,8 @@ pub enum Event {
         #[serde(flatten)]
         place: Place,
         value: String,
+        /// Only in the compacted topic.
+        key: Option<String>,
     },
     /// Without an offset when a retry finds that the broker already has the record.
     Acknowledged {
@@ -126,6 +128,13 @@ pub enum Event {
         place: Place,
         offset: i64,
     },
+    /// The log start of the topic with retention, after the last reads. Retention has to keep the records from `required_from`.
+    Expired {
+        #[serde(flatten)]
+        place: Place,
+        offset: i64,
+        required_from: i64,
+    },
     /// `Journal` from the moment at which a topic may have that config, `Bucket` when it certainly has that one. Topics begin
     /// with `Bucket`.
     Acknowledges {
@@ -147,6 +156,7 @@ pub enum Event {
         isolation: Isolation,
         offset: i64,
         value: String,
+        leader_epoch: Option<i32>,
     },
     /// The end of a partition was not reached, so records that were not found may exist.
     Unread,

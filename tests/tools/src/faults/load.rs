@@ -9,27 +9,45 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use lockgate_harness::cluster::Cluster;
+use lockgate_harness::moves::{
+    MoveEvent, Mover, MoverSettings, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, coordinator_partition,
+};
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::{installed, workspace};
 use lockgate_harness::until;
 
 /// Names and partitions. The load gives each the `acknowledge` that its name says, and changes that of `switching`.
-const TOPICS: [(&str, i32); 6] = [
+const TOPICS: [(&str, i32); 8] = [
     ("bucket", 4),
     ("journal", 2),
     ("switching", 2),
     ("trimmed", 1),
+    ("compacted", 1),
+    ("expiring", 1),
     ("transactional-bucket", 3),
     ("transactional-journal", 3),
 ];
+/// With the two internal topics.
+pub(super) const MOVED_TOPICS: usize = TOPICS.len() + 2;
+const SHORT_SEGMENTS: (&str, &str) = ("segment.ms", "1000");
+/// Retention is by size, which does not depend on the brokers' clocks.
+const RETENTION_BYTES: &str = "2000";
+const MOVE_INTERVAL: Duration = Duration::from_millis(500);
 const COMMITTED: &str = r#""event": "committed""#;
 
 pub(super) fn create_topics(cluster: &Cluster, timeout: Duration) -> Result<()> {
     let operator = Operator::of(&cluster.brokers[0])?;
     for (topic, partitions) in TOPICS {
         let mut configs = vec![("max.message.bytes", "2000000")];
-        // Another retention class, so that its data objects contain no records that stay.
-        configs.extend((topic == "trimmed").then_some(("retention.ms", "-1")));
+        match topic {
+            // Another retention class, so that its data objects contain no records that stay.
+            "trimmed" => configs.push(("retention.ms", "-1")),
+            "compacted" => {
+                configs.extend([("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.01"), SHORT_SEGMENTS])
+            }
+            "expiring" => configs.extend([("retention.bytes", RETENTION_BYTES), SHORT_SEGMENTS]),
+            _ => {}
+        }
         // On a busy machine a new cluster may still be electing its controller. A second attempt finds the topics of the first.
         let mut last = None;
         let made = until(timeout, "a topic is created", || match operator.topic(topic, partitions, &configs) {
@@ -43,6 +61,23 @@ pub(super) fn create_topics(cluster: &Cluster, timeout: Duration) -> Result<()> 
         made.with_context(|| format!("{topic}: {last:?}"))?;
     }
     Ok(())
+}
+
+/// Keeps moving the partitions of the load's topics, and those of its group's and transactions' coordinators.
+pub(super) fn start_mover(cluster: &Cluster) -> Result<Mover> {
+    let topics = TOPICS.iter().flat_map(|(topic, count)| (0..*count).map(|index| ((*topic).to_owned(), index)));
+    let internal = [(OFFSETS_TOPIC, "readers"), (TRANSACTIONS_TOPIC, "t1"), (TRANSACTIONS_TOPIC, "t2")];
+    let partitions = topics.chain(internal.map(|(topic, id)| coordinator_partition(topic, id)));
+    let groups = partitions.map(|partition| vec![partition]).collect();
+    Mover::start(cluster, MoverSettings { groups, interval: MOVE_INTERVAL })
+}
+
+/// Lets the moves finish, and stores their events in the run's folder.
+pub(super) fn finish_mover(mover: Mover, folder: &Path, timeout: Duration) -> Result<Vec<(Duration, MoveEvent)>> {
+    let events = mover.finish(timeout)?;
+    let lines: String = events.iter().map(|(at, event)| format!("{:.2} {event:?}\n", at.as_secs_f64())).collect();
+    std::fs::write(folder.join("moves"), lines)?;
+    Ok(events)
 }
 
 pub(super) struct LoadSettings<'a> {
@@ -78,6 +113,7 @@ impl Load {
             .env("LG_ACKNOWLEDGE", if settings.journal_is_default { "journal" } else { "bucket" })
             .env("LG_BURST_INTERVAL", settings.burst_interval.as_secs_f64().to_string())
             .env("LG_MAX_BURSTS", settings.max_bursts.to_string())
+            .env("LG_RETENTION_BYTES", RETENTION_BYTES)
             .env("LG_CA", broker.ca_path())
             .env("LG_USER", login.user)
             .env("LG_PASSWORD", login.password)
@@ -103,6 +139,11 @@ impl Load {
     /// Tells the load, for its history, that no journal member is left.
     pub(super) fn note_all_killed(&mut self) -> Result<()> {
         self.send("all_killed")
+    }
+
+    /// Tells the clients to end, without waiting for them.
+    pub(super) fn stop(&mut self) -> Result<()> {
+        self.send("stop")
     }
 
     fn send(&mut self, command: &str) -> Result<()> {

@@ -15,15 +15,16 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use self::checker::{Kind, Violation, check};
+use self::checker::{Kind, Violation, check, check_moves, removed_records};
 use self::fixture::{FaultFixture, keep_logs};
 use self::history::{Entry, Event};
 use self::plan::FaultPlan;
 use crate::bench::store::Traffic;
+use lockgate_harness::moves::MoveEvent;
 use lockgate_harness::program::workspace;
 
 /// The result of one run.
@@ -33,10 +34,15 @@ pub struct Outcome {
     pub seconds: f64,
     pub acknowledged: usize,
     pub transactions: usize,
+    /// Moves of partitions that have finished.
+    pub moves: usize,
+    /// Records that compaction has removed, and those that retention has.
+    pub compacted: usize,
+    pub expired: usize,
     /// The requests for data objects.
     pub objects: Traffic,
     pub violations: Vec<Violation>,
-    /// Contains the history, the brokers' logs and the plan. Removed after a run without violations.
+    /// Contains the history, the moves, the brokers' logs and the plan. Removed after a run without violations.
     pub folder: PathBuf,
 }
 
@@ -68,12 +74,15 @@ pub fn play(name: &str, plan: FaultPlan) -> Result<Outcome> {
     std::fs::write(folder.join("plan"), format!("{plan}\n"))?;
     let mut fixture = FaultFixture::start(&plan, &folder).with_context(|| format!("{plan}"))?;
     let played = fixture.play(&plan, &folder);
-    let mut violations = keep_logs(&fixture.cluster, &folder)?;
+    let mut violations = fixture.wait_for_leavers(plan.recovery_timeout);
+    violations.extend(keep_logs(&fixture.cluster, &folder)?);
     let objects = fixture.data_objects();
     drop(fixture);
-    let history =
-        played.and_then(|path| history::read(&path)).with_context(|| format!("{plan}: {}", folder.display()))?;
+    let read = played.and_then(|played| Ok((history::read(&played.history)?, played.moves)));
+    let (history, moves) = read.with_context(|| format!("{plan}: {}", folder.display()))?;
+    let (compacted, expired) = removed_records(&history);
     violations.extend(check(&history));
+    violations.extend(check_moves(&moves));
     violations.extend(not_exercised(objects));
     if violations.is_empty() {
         std::fs::remove_dir_all(&folder)?;
@@ -84,6 +93,9 @@ pub fn play(name: &str, plan: FaultPlan) -> Result<Outcome> {
         seconds: began.elapsed().as_secs_f64(),
         acknowledged: count(&history, |event| matches!(event, Event::Acknowledged { .. })),
         transactions: count(&history, |event| matches!(event, Event::Committed { .. })),
+        moves: finished_moves(&moves),
+        compacted,
+        expired,
         objects,
         violations,
         folder,
@@ -102,6 +114,10 @@ fn count(history: &[Entry], is_counted: fn(&Event) -> bool) -> usize {
     history.iter().filter(|entry| is_counted(&entry.event)).count()
 }
 
+fn finished_moves(events: &[(Duration, MoveEvent)]) -> usize {
+    events.iter().filter(|(_, event)| matches!(event, MoveEvent::Finished { .. })).count()
+}
+
 fn not_exercised(objects: Traffic) -> Option<Violation> {
     let counts = [(objects.puts, "written"), (objects.read_bytes, "read"), (objects.deleted_objects, "deleted")];
     let (_, action) = counts.into_iter().find(|(count, _)| *count == 0)?;
@@ -113,11 +129,15 @@ impl fmt::Display for Outcome {
         let verdict = if self.violations.is_empty() { "clean" } else { "WRONG" };
         write!(
             f,
-            "{:>4} {verdict} {:.0} s, {} records, {} transactions, {} data objects ({} deleted): {}",
+            "{:>4} {verdict} {:.0} s, {} records ({} compacted, {} expired), {} transactions, {} moves, \
+             {} data objects ({} deleted): {}",
             self.name,
             self.seconds,
             self.acknowledged,
+            self.compacted,
+            self.expired,
             self.transactions,
+            self.moves,
             self.objects.puts,
             self.objects.deleted_objects,
             self.plan

@@ -19,6 +19,8 @@ const BEGIN: Duration = Duration::from_secs(6);
 const LONGEST: Duration = Duration::from_secs(10);
 /// Longer than a failover and than the minimum age of garbage.
 const PAUSE: Duration = Duration::from_secs(9);
+/// Of a broker that joins and leaves.
+const SHORTEST_STAY: Duration = Duration::from_secs(3);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One fault with a duration.
@@ -43,6 +45,15 @@ pub struct FaultStep {
     pub fault: Fault,
 }
 
+/// A change of the number of brokers during the faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resize {
+    /// Starts another broker, which gets the next number.
+    Join,
+    /// SIGTERM. The broker does not return.
+    Leave { broker: usize },
+}
+
 /// Where the brokers start after all of them were killed at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blackout {
@@ -56,6 +67,8 @@ pub struct FaultPlan {
     /// How far each broker's clock is ahead at the start (s).
     pub clocks: [i64; BROKERS],
     pub steps: Vec<FaultStep>,
+    /// In the order of their times.
+    pub resizes: Vec<(Duration, Resize)>,
     /// Whether all brokers are killed at once at the end, so that only the bucket has the state.
     pub blackout: Option<Blackout>,
     /// The links of an additional broker that are cut from its start to the end of the run. Empty without one.
@@ -75,10 +88,6 @@ impl FaultPlan {
         while steps.len() < count {
             let step = step(&mut rng);
             // A process has at most one such fault at a time.
-            let stopped = |step: &FaultStep| match step.fault {
-                Fault::Killed { broker } | Fault::Paused { broker } => Some(broker),
-                _ => None,
-            };
             if stopped(&step).is_none() || steps.iter().all(|other| stopped(other) != stopped(&step)) {
                 steps.push(step);
             }
@@ -89,7 +98,9 @@ impl FaultPlan {
         let newcomer = if !blackout && rng.random_bool(0.25) { newcomer_links(&mut rng) } else { Vec::new() };
         let blackout = blackout.then(|| if rng.random_bool(0.75) { Blackout::OtherPorts } else { Blackout::SamePorts });
         let journal = seed.is_multiple_of(2);
-        Self { clocks, steps, blackout, newcomer, journal, recovery_timeout: RECOVERY_TIMEOUT }
+        // A broker that joins would reach the newcomer, and could let it in.
+        let resizes = if newcomer.is_empty() && rng.random_bool(0.75) { resizes(&mut rng, &steps) } else { Vec::new() };
+        Self { clocks, steps, resizes, blackout, newcomer, journal, recovery_timeout: RECOVERY_TIMEOUT }
     }
 
     /// The same in a cluster whose default is the journal.
@@ -115,6 +126,30 @@ fn step(rng: &mut StdRng) -> FaultStep {
     };
     let least = if matches!(fault, Fault::Paused { .. }) { PAUSE } else { Duration::from_secs(1) };
     FaultStep { begins, ends: begins + least + (LONGEST - least).mul_f64(rng.random()), fault }
+}
+
+/// The broker whose process a step kills or pauses.
+fn stopped(step: &FaultStep) -> Option<usize> {
+    match step.fault {
+        Fault::Killed { broker } | Fault::Paused { broker } => Some(broker),
+        _ => None,
+    }
+}
+
+/// Up to two brokers join, and one of all may leave.
+fn resizes(rng: &mut StdRng, steps: &[FaultStep]) -> Vec<(Duration, Resize)> {
+    let joins = *[0, 1, 1, 2].choose(rng).unwrap_or(&1);
+    let mut resizes: Vec<_> = (0..joins).map(|_| (BEGIN.mul_f64(rng.random()), Resize::Join)).collect();
+    resizes.sort_by_key(|(at, _)| *at);
+    // Together with two killed brokers, one that leaves could take the last copy of a journal with it.
+    let may_leave = steps.iter().filter(|step| matches!(step.fault, Fault::Killed { .. })).count() < BROKERS - 1;
+    let running = (0..BROKERS + joins).filter(|broker| steps.iter().all(|step| stopped(step) != Some(*broker)));
+    if let Some(&broker) = running.collect::<Vec<_>>().choose(rng).filter(|_| may_leave) {
+        let earliest = broker.checked_sub(BROKERS).map_or(Duration::ZERO, |join| resizes[join].0 + SHORTEST_STAY);
+        resizes.push((earliest + (LONGEST - earliest).mul_f64(rng.random()), Resize::Leave { broker }));
+    }
+    resizes.sort_by_key(|(at, _)| *at);
+    resizes
 }
 
 /// A broker is disconnected from all others or from one of them, in a third of the cases in one direction only.
@@ -153,6 +188,12 @@ impl fmt::Display for FaultPlan {
         write!(f, "clocks {:+} {:+} {:+} s", self.clocks[0], self.clocks[1], self.clocks[2])?;
         for step in &self.steps {
             write!(f, "; {:.0}-{:.0} s {}", step.begins.as_secs_f64(), step.ends.as_secs_f64(), step.fault)?;
+        }
+        for (at, resize) in &self.resizes {
+            match resize {
+                Resize::Join => write!(f, "; {:.0} s a broker joins", at.as_secs_f64())?,
+                Resize::Leave { broker } => write!(f, "; {:.0} s {broker} leaves", at.as_secs_f64())?,
+            }
         }
         if !self.newcomer.is_empty() {
             write!(f, "; newcomer, {}", Fault::Cut { ways: self.newcomer.clone() })?;
@@ -210,5 +251,25 @@ mod tests {
                 assert!((1..=200).map(FaultPlan::of).any(|plan| (plan.journal, plan.blackout) == (journal, blackout)));
             }
         }
+    }
+
+    #[test]
+    fn brokers_join_and_leave_and_only_running_ones_leave() {
+        let (mut final_counts, mut has_joined_and_left) = (std::collections::BTreeSet::new(), false);
+        for plan in (1..=200).map(FaultPlan::of) {
+            let (mut started, mut left) = (BROKERS, 0);
+            for (_, resize) in &plan.resizes {
+                let Resize::Leave { broker } = *resize else {
+                    started += 1;
+                    continue;
+                };
+                assert!(broker < started && plan.steps.iter().all(|step| stopped(step) != Some(broker)), "{plan}");
+                has_joined_and_left |= broker >= BROKERS;
+                left += 1;
+            }
+            final_counts.insert(started - left);
+        }
+        assert_eq!(Vec::from_iter(final_counts), [2, 3, 4, 5]);
+        assert!(has_joined_and_left);
     }
 }

@@ -1,20 +1,21 @@
 //! A rolling upgrade from the release before, with the load and the checker of the fault tests.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::checker::check;
-use super::fixture::{STORE_DELAYS, keep_logs};
+use super::checker::{check, check_moves};
+use super::fixture::{Played, STORE_DELAYS, keep_logs};
 use super::history::{self, Event};
-use super::load::{Load, LoadSettings, create_topics};
+use super::load::{Load, LoadSettings, MOVED_TOPICS, create_topics, finish_mover, start_mover};
 use super::plan::BROKERS;
-use super::{count, empty_folder};
+use super::{count, empty_folder, finished_moves};
 use crate::bench::store::{DataObjects, MeteredStore, ObjectKind, Traffic};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
+use lockgate_harness::moves::{ClusterMetadata, MoveEvent, Partition, in_progress, move_and_wait, reassign};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::until;
 
@@ -28,6 +29,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// What the older release logs when the controller refuses it, and when it finds format 5 in a shard.
 const REFUSED_BY_CLUSTER: &str = "install a newer release";
 const REFUSED_BY_BUCKET: &str = "use the version that wrote it";
+/// A part of the reason for which a new broker refuses a move.
+const REFUSED_MOVE: &str = "all brokers";
 
 struct Upgrade {
     cluster: Cluster,
@@ -43,13 +46,17 @@ pub fn run(baseline: &Path, journal: bool) -> Result<()> {
     let mut upgrade = Upgrade::start(old.display().to_string(), journal)?;
     let played = upgrade.play(&folder, journal);
     let mut violations = keep_logs(&upgrade.cluster, &folder)?;
-    let history = history::read(&played.with_context(|| format!("logs: {}", folder.display()))?)?;
+    let played = played.with_context(|| format!("logs: {}", folder.display()))?;
+    let history = history::read(&played.history)?;
     violations.extend(check(&history));
+    violations.extend(check_moves(&played.moves));
     ensure!(violations.is_empty(), "{violations:#?}\nlogs: {}", folder.display());
     let records = count(&history, |event| matches!(event, Event::Acknowledged { .. }));
     let transactions = count(&history, |event| matches!(event, Event::Committed { .. }));
-    let objects = upgrade.data_objects().puts;
-    upgrade.report(&format!("clean: {records} records, {transactions} transactions, {objects} data objects"));
+    let (objects, moves) = (upgrade.data_objects().puts, finished_moves(&played.moves));
+    upgrade.report(&format!(
+        "clean: {records} records, {transactions} transactions, {objects} data objects, {moves} moves"
+    ));
     Ok(std::fs::remove_dir_all(folder)?)
 }
 
@@ -69,8 +76,7 @@ impl Upgrade {
         Ok(Self { cluster, store, old, began: Instant::now() })
     }
 
-    /// Returns the path of the load's history.
-    fn play(&mut self, folder: &Path, journal: bool) -> Result<PathBuf> {
+    fn play(&mut self, folder: &Path, journal: bool) -> Result<Played> {
         create_topics(&self.cluster, TIMEOUT)?;
         let settings = LoadSettings {
             journal_is_default: journal,
@@ -106,13 +112,14 @@ impl Upgrade {
         wait_for_bursts(&load)?;
         self.find_new_rows()?;
         self.report("the cluster has switched, and a partition has old and new rows");
+        let moves = self.move_partitions(folder)?;
 
         self.refuse_old_program(last)?;
         // The brokers have restarted, so the last reads are from the bucket.
         let read_before = self.data_objects().read_bytes;
         let history = load.finish()?;
         ensure!(self.data_objects().read_bytes > read_before, "not exercised: no data object was read");
-        Ok(history)
+        Ok(Played { history, moves })
     }
 
     /// A new controller waits for as long as an old broker is in the cluster.
@@ -129,7 +136,31 @@ impl Upgrade {
         ensure!(created.is_err(), "the config `acknowledge` was accepted beside an old broker");
         ensure!(self.data_objects().puts == 0, "a data object was written beside an old broker");
         self.report("a new controller has not switched beside an old broker");
+        (0..BROKERS).filter(|broker| *broker != old).try_for_each(|broker| self.expect_refused_move(broker))
+    }
+
+    fn expect_refused_move(&self, broker: usize) -> Result<()> {
+        let (mut connection, partition) = (self.cluster.connect(broker)?, partition_with_old_rows());
+        let target = until(TIMEOUT, "the partition has a leader", || {
+            ClusterMetadata::of(&mut connection).ok()?.next_broker(&partition)
+        })?;
+        let refusal = reassign(&mut connection, &[(partition.clone(), vec![target])])?.remove(&partition);
+        let refusal = refusal.context("a move was accepted beside an old broker")?;
+        ensure!(refusal.contains(REFUSED_MOVE), "a move was refused for another reason: {refusal}");
+        ensure!(in_progress(&mut connection)?.is_empty(), "a move is in progress beside an old broker");
+        self.report(&format!("a move is refused: {refusal}"));
         Ok(())
+    }
+
+    /// Moves partitions of every topic, with what the old release wrote into them.
+    fn move_partitions(&self, folder: &Path) -> Result<Vec<(Duration, MoveEvent)>> {
+        move_and_wait(&mut self.cluster.connect(0)?, &partition_with_old_rows())?;
+        let mover = start_mover(&self.cluster)?;
+        until(TIMEOUT, "partitions of all topics have moved", || {
+            (mover.finished().len() == MOVED_TOPICS).then_some(())
+        })?;
+        self.report("partitions of all topics have moved");
+        finish_mover(mover, folder, TIMEOUT)
     }
 
     /// The old broker takes over the catalog and all shards, which it would refuse if they had anything of format 5.
@@ -200,6 +231,11 @@ impl Upgrade {
     fn report(&self, step: &str) {
         println!("{:>4} s {step}", self.began.elapsed().as_secs());
     }
+}
+
+/// It gets the large records of the producer `w1`.
+fn partition_with_old_rows() -> Partition {
+    ("bucket".to_owned(), 0)
 }
 
 /// Waits for two more bursts. One of them is a single batch of more than 1 MiB, which format 5 always puts into a data object.

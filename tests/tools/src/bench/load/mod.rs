@@ -1,6 +1,7 @@
 //! Producers and consumers that need little processor time: they send prepared batches, and decode no records.
 
 mod consume;
+mod following;
 mod produce;
 
 use std::collections::BTreeMap;
@@ -8,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest};
 use lockgate_harness::availability::leaders;
@@ -17,6 +18,7 @@ use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check};
 
 pub(super) use self::consume::{Consumed, Until, consume, with_consumers, with_tail_consumer};
+pub(super) use self::following::Following;
 pub(super) use self::produce::{Flood, Produced, Steady};
 
 /// Size of a record's value (bytes).
@@ -59,6 +61,15 @@ impl Topic {
     /// For a program that answers only Produce.
     pub(super) fn at(address: SocketAddr, name: &str, partitions: usize) -> Self {
         Self { name: name.to_owned(), partitions, leaders: [(address, (0..partitions as i32).collect())].into() }
+    }
+
+    /// Fails unless each partition has exactly the records that were acknowledged.
+    pub(super) fn check_ends(&self, produced: &Produced) -> Result<()> {
+        for (index, end) in (0..).zip(self.end_offsets()?) {
+            let (name, acknowledged) = (&self.name, produced.records.get(&index).copied().unwrap_or(0));
+            ensure!(end == acknowledged, "{name}-{index} ends at {end}, but {acknowledged} records were acknowledged");
+        }
+        Ok(())
     }
 
     /// The high watermark of each partition. Fails while a leader is still opening one.

@@ -103,11 +103,11 @@ impl Request {
 
 /// Encodes a batch of each size once.
 #[derive(Default)]
-struct Templates(BTreeMap<usize, BytesMut>);
+pub(super) struct Templates(BTreeMap<usize, BytesMut>);
 
 impl Templates {
     /// Without a valid CRC.
-    fn batch(&mut self, partition: i32, records: usize) -> BytesMut {
+    pub(super) fn batch(&mut self, partition: i32, records: usize) -> BytesMut {
         let encode = || {
             let mut values = vec![0; records * RECORD_BYTES];
             rand::rng().fill_bytes(&mut values);

@@ -23,8 +23,9 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
     let has_journal = options.contains(&"--journal".to_owned());
     let plan = |seed| if has_journal { FaultPlan::of(seed).with_journal() } else { FaultPlan::of(seed) };
     let tally = options.contains(&"--write".to_owned()).then(Tally::read).transpose()?.map(Mutex::new);
-    let wrong = AtomicUsize::new(0);
+    let (wrong, moves) = (AtomicUsize::new(0), AtomicUsize::new(0));
     faults::run(seeds, jobs, plan, |seed, outcome| {
+        moves.fetch_add(outcome.as_ref().map_or(0, |outcome| outcome.moves), Ordering::Relaxed);
         let (clean, finding) = match outcome {
             Ok(outcome) => (outcome.violations.is_empty(), outcome.to_string()),
             Err(error) => (false, format!("{seed:>4} could not be checked: {error:#}")),
@@ -39,6 +40,7 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
             }
         }
     });
+    println!("{} moves have finished", moves.into_inner());
     let wrong = wrong.into_inner();
     ensure!(wrong == 0, "{wrong} seeds were not clean");
     Ok(())

@@ -1,10 +1,12 @@
 //! Checks a history: whether anything happened that a cluster promises not to do.
 
 mod journal_loss;
+mod moves;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use self::journal_loss::JournalLoss;
+pub use self::moves::check_moves;
 use super::history::{Entry, Event, Isolation, Place};
 
 /// Violations of the promises.
@@ -28,6 +30,8 @@ pub enum Kind {
     CommitLost,
     /// A group committed an offset after records that no member has read.
     Skipped,
+    /// A partition has a lower leader epoch than it had before.
+    EpochDecreased,
     /// A record can be read after its deletion was acknowledged.
     NotDeleted,
     /// An idempotent producer could not deliver its records, although it lost none with a journal.
@@ -36,7 +40,7 @@ pub enum Kind {
     Stuck,
     /// A task of a broker panicked.
     Panicked,
-    /// The run did not write, read or delete a data object, so it proves less than it should.
+    /// The run did not move a partition, or write, read and delete a data object, so it proves less than it should.
     NotExercised,
 }
 
@@ -50,7 +54,6 @@ type Log = BTreeMap<Place, BTreeMap<i64, String>>;
 
 /// All violations in a history, the worst kind first, with a few examples of each.
 pub fn check(history: &[Entry]) -> Vec<Violation> {
-    const EXAMPLES: usize = 5;
     let mut checker = Checker::default();
     checker.gather(history);
     let loss = JournalLoss::of(history, &checker.all);
@@ -62,14 +65,37 @@ pub fn check(history: &[Entry]) -> Vec<Violation> {
     checker.positions(history, &loss);
     checker.commits(history, &loss);
     checker.writers(history);
+    checker.stored_epochs(history);
+    examples(checker.found)
+}
+
+/// The number of acknowledged records that compaction has removed, and of those that retention has.
+pub fn removed_records(history: &[Entry]) -> (usize, usize) {
+    let mut checker = Checker::default();
+    checker.gather(history);
+    let (mut compacted, mut expired) = (0, 0);
+    for event in events(history) {
+        match event {
+            Event::Acknowledged { place, offset: Some(offset), value } if checker.replaced.contains(value) => {
+                compacted += usize::from(at(&checker.all, place, *offset).is_none());
+            }
+            Event::Expired { offset, .. } => expired += *offset as usize,
+            _ => {}
+        }
+    }
+    (compacted, expired)
+}
+
+fn examples(mut found: Vec<Violation>) -> Vec<Violation> {
+    const EXAMPLES: usize = 5;
     let mut shown: HashMap<Kind, usize> = HashMap::new();
-    checker.found.sort_by_key(|violation| violation.kind);
-    checker.found.retain(|violation| {
+    found.sort_by_key(|violation| violation.kind);
+    found.retain(|violation| {
         let count = shown.entry(violation.kind).or_default();
         *count += 1;
         *count <= EXAMPLES
     });
-    checker.found
+    found
 }
 
 #[derive(Default)]
@@ -79,8 +105,10 @@ struct Checker {
     committed: Log,
     /// All partitions were read to their end, so records that were not found are missing.
     whole: bool,
-    /// Offsets below which the load has asked to delete records.
+    /// Offsets below which the load has asked to delete records, or retention has deleted them.
     deleted_below: HashMap<Place, i64>,
+    /// Records that compaction may remove: a later one with the same key is in the log.
+    replaced: HashSet<String>,
     /// Partitions that lost records or markers with their journal. Their offsets are used again.
     truncated: HashSet<Place>,
     /// Producers of the records that were lost with a journal.
@@ -96,7 +124,7 @@ impl Checker {
     fn gather(&mut self, history: &[Entry]) {
         for event in events(history) {
             match event {
-                Event::Found { place, isolation, offset, value } => {
+                Event::Found { place, isolation, offset, value, .. } => {
                     let log = match isolation {
                         Isolation::ReadUncommitted => &mut self.all,
                         Isolation::ReadCommitted => &mut self.committed,
@@ -106,6 +134,9 @@ impl Checker {
                 Event::Deleting { place, offset } => {
                     raise(self.deleted_below.entry(place.clone()).or_default(), *offset)
                 }
+                Event::Expired { place, offset, required_from } => {
+                    raise(self.deleted_below.entry(place.clone()).or_default(), *offset.min(required_from))
+                }
                 Event::Damaged { place, offset } => {
                     self.report(Kind::Damaged, format!("the record at {offset} of {place} is not what was sent"));
                 }
@@ -113,11 +144,30 @@ impl Checker {
                 _ => {}
             }
         }
+        self.find_replaced(history);
         let has_end = events(history).next_back() == Some(&Event::End);
         self.whole = has_end && !events(history).any(|event| *event == Event::Unread);
         if !has_end {
             self.report(Kind::Stuck, "the history has no end".to_owned());
         }
+    }
+
+    fn find_replaced(&mut self, history: &[Entry]) {
+        let stored: HashSet<_> = self.all.values().flat_map(BTreeMap::values).collect();
+        let mut stored_keys = HashSet::new();
+        for event in events(history).rev() {
+            let Event::Sent { place, value, key: Some(key) } = event else { continue };
+            if stored_keys.contains(&(place, key)) {
+                self.replaced.insert(value.clone());
+            } else if stored.contains(value) {
+                stored_keys.insert((place, key));
+            }
+        }
+    }
+
+    /// Whether a record may be missing at the end.
+    fn is_removed(&self, place: &Place, offset: i64, value: &str) -> bool {
+        !self.whole || self.is_deleted(place, offset) || self.replaced.contains(value)
     }
 
     fn is_deleted(&self, place: &Place, offset: i64) -> bool {
@@ -150,7 +200,7 @@ impl Checker {
                 Some(there) => {
                     self.report(Kind::OffsetReused, format!("{value} was acknowledged {at}, where {there} is now"));
                 }
-                None if !self.whole || self.is_deleted(place, offset.unwrap_or(0)) => {}
+                None if self.is_removed(place, offset.unwrap_or(0), value) => {}
                 None => self.report(Kind::Lost, format!("{value} was acknowledged {at}, and is not there")),
             }
         }
@@ -172,6 +222,21 @@ impl Checker {
                 && !self.truncated_producers.contains(producer)
             {
                 self.report(Kind::WriterFailed, format!("{producer}: {reason}"));
+            }
+        }
+    }
+
+    fn stored_epochs(&mut self, history: &[Entry]) {
+        let mut epochs = BTreeMap::new();
+        for event in events(history) {
+            if let Event::Found { place, offset, leader_epoch: Some(epoch), .. } = event {
+                epochs.insert((place, *offset), *epoch);
+            }
+        }
+        for (((before, _), higher), ((place, offset), epoch)) in epochs.iter().zip(epochs.iter().skip(1)) {
+            if before == place && epoch < higher {
+                let what = format!("the record at {offset} of {place} has leader epoch {epoch} after {higher}");
+                self.report(Kind::EpochDecreased, what);
             }
         }
     }
@@ -203,7 +268,7 @@ impl Checker {
         for event in events(history) {
             match event {
                 // The transaction's other records still have to agree with its outcome.
-                Event::Sent { place, value } if loss.may_lose_marker(place, value) => {
+                Event::Sent { place, value, .. } if loss.may_lose_marker(place, value) => {
                     self.truncated.insert(place.clone());
                 }
                 Event::Sent { value, .. } => {
@@ -249,7 +314,7 @@ impl Checker {
             let is_explained = there.as_ref() == Some(value)
                 || is_stored && loss.may_lose_marker(place, value)
                 || !is_stored && self.accepts_loss(loss, place, Some(*offset), value)
-                || there.is_none() && (!self.whole || self.is_deleted(place, *offset));
+                || there.is_none() && self.is_removed(place, *offset, value);
             if !is_explained {
                 let there = there.as_deref().unwrap_or("nothing");
                 let what = format!("{member} was given {value} at {offset} of {place}, where {there} is now");

@@ -158,6 +158,39 @@ fn checker_finds_damaged_records() {
 }
 
 #[test]
+fn only_records_whose_key_has_a_later_record_may_be_compacted() {
+    let keyed = |offset: i64, key: &str| {
+        let value = format!("w-{offset}");
+        [line("sent", "p", 0, &format!(r#""value":"{value}","key":"{key}""#)), acknowledged(offset, &value)]
+    };
+    let load = [keyed(0, "a"), keyed(1, "b"), keyed(2, "a"), [of_member("assigned", ""), read(0, "w-0")]].concat();
+    assert_eq!(judged(&[&load, &found("p", &[(1, "w-1"), (2, "w-2")])]), []);
+    assert_eq!(judged(&[&load, &found("p", &[(2, "w-2")])]), [Kind::Lost]);
+    assert_eq!(judged(&[&load, &found("p", &[(0, "w-0"), (1, "w-1")])]), [Kind::Lost]);
+}
+
+#[test]
+fn retention_may_delete_only_the_start_of_a_log_and_not_its_newest_records() {
+    let load = [written(0, 0), written(0, 1), written(0, 2), written(0, 3)].concat();
+    let expired = |offset: i64| [line("expired", "p", 0, &format!(r#""offset":{offset},"required_from":2"#))];
+    assert_eq!(judged(&[&load, &found("p", &[(2, "w-2"), (3, "w-3")]), &expired(2)]), []);
+    assert_eq!(judged(&[&load, &found("p", &[(2, "w-2"), (3, "w-3")]), &expired(1)]), [Kind::Lost]);
+    assert_eq!(judged(&[&load, &found("p", &[(3, "w-3")]), &expired(3)]), [Kind::Lost]);
+}
+
+#[test]
+fn checker_finds_stored_leader_epochs_that_decrease() {
+    let found = |partition: i32, offset: i64, epoch: i32| {
+        let value = format!("w{partition}-{offset}");
+        let rest =
+            format!(r#""isolation":"read_uncommitted","offset":{offset},"value":"{value}","leader_epoch":{epoch}"#);
+        line("found", "p", partition, &rest)
+    };
+    assert_eq!(judged(&[&[found(0, 0, 7), found(0, 1, 7), found(0, 2, 1008), found(1, 0, 2)]]), []);
+    assert_eq!(judged(&[&[found(0, 0, 7), found(0, 1, 6)]]), [Kind::EpochDecreased]);
+}
+
+#[test]
 fn only_deleted_records_may_be_missing_and_they_must_be() {
     let load = [written(0, 0), written(0, 1), vec![of_member("assigned", ""), read(0, "w-0")]].concat();
     let [deleting, deleted] = ["deleting", "deleted"].map(|event| [line(event, "p", 0, r#""offset":1"#)]);
