@@ -7,6 +7,7 @@ mod faults;
 mod joining;
 mod journal;
 mod lost_coordinator;
+mod moves;
 mod operating;
 mod store_proxy;
 mod url;

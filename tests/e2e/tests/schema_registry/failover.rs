@@ -1,4 +1,5 @@
-//! Registrations at all brokers at once, while the leader of `_schemas` fails. `LOCKGATE_LONGER` multiplies the seeds.
+//! Registrations at all brokers at once, while the leader of `_schemas` moves and fails. `LOCKGATE_LONGER` multiplies
+//! the seeds.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -7,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::moves::move_and_wait;
 use lockgate_harness::{longer, until};
 use rand::prelude::*;
 
@@ -60,6 +62,10 @@ fn fail(fixture: &mut Fixture, seed: u64, acknowledged: &Acknowledged) -> Result
         until(TIMEOUT, "registrations resume", || (count() > before + 10).then_some(()))
     };
     progress()?;
+    if seed == 0 {
+        move_and_wait(&mut fixture.cluster.connect(0)?, &("_schemas".to_owned(), 0))?;
+        progress()?;
+    }
     let leader = fixture.leader()?;
     thread::sleep(Duration::from_millis(StdRng::seed_from_u64(seed).random_range(0..500)));
     let brokers = &mut fixture.cluster.brokers;

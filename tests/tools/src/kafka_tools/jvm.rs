@@ -25,7 +25,7 @@ pub struct Run {
 }
 
 /// Killed when dropped.
-pub(super) struct Jvm {
+pub struct Jvm {
     child: Child,
     requests: ChildStdin,
     answers: Receiver<String>,
@@ -33,7 +33,7 @@ pub(super) struct Jvm {
 }
 
 impl Jvm {
-    pub(super) fn start() -> Result<Self> {
+    pub fn start() -> Result<Self> {
         let folder = installed("tools")?;
         let classes = format!("{}:{}", folder.join("classes").display(), folder.join("lib/*").display());
         let error_output = tempfile::NamedTempFile::new()?;
@@ -67,7 +67,7 @@ impl Jvm {
     }
 
     /// Runs the `main` of a class.
-    pub(super) fn run(&mut self, class: &str, arguments: &[String], input: &str) -> Result<Run> {
+    pub fn run(&mut self, class: &str, arguments: &[String], input: &str) -> Result<Run> {
         writeln!(self.requests, "{}", json!({"class": class, "arguments": arguments, "in": input}))?;
         let answer = self.answers.recv_timeout(TIMEOUT).with_context(|| {
             let error_output = std::fs::read_to_string(self.error_output.path()).unwrap_or_default();

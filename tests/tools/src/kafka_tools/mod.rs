@@ -15,7 +15,7 @@ use crate::differential::differences::Differences;
 use crate::differential::{Access, Difference, Pair, Report};
 use fixture::Step;
 pub use fixture::ToolFixture;
-use jvm::Jvm;
+pub use jvm::{Jvm, Run};
 use lockgate_harness::program::workspace;
 
 /// The command lines about one subject, in their order.
