@@ -38,6 +38,9 @@ pub struct ObservedRecords {
     pub stored_objects: u64,
     pub stored_object_bytes: u64,
     pub dead_object_bytes: u64,
+    /// Partitions that have moved away and still have batches in this broker's shards, and the size of these batches.
+    pub loans: u64,
+    pub loan_bytes: u64,
 }
 
 #[derive(Default)]
@@ -49,6 +52,8 @@ pub(super) struct RecordGauges {
     stored_objects: Gauge,
     stored_object_bytes: Gauge,
     dead_object_bytes: Gauge,
+    loans: Gauge,
+    loan_bytes: Gauge,
     advice: Family<AdviceLabels, Gauge>,
     advice_omitted: Gauge,
 }
@@ -69,6 +74,9 @@ impl RecordGauges {
         registry.register_with_unit("lockgate_data_objects_size", help, Unit::Bytes, self.stored_object_bytes.clone());
         let help = "Bytes of deleted records in data objects that cannot be deleted yet";
         registry.register_with_unit("lockgate_data_objects_dead", help, Unit::Bytes, self.dead_object_bytes.clone());
+        let help = "Loans in the shards that this broker serves: batches of partitions that have moved away";
+        registry.register("lockgate_loans", help, self.loans.clone());
+        registry.register_with_unit("lockgate_loans_size", "Size of these loans", Unit::Bytes, self.loan_bytes.clone());
         let help = "1 for a topic that would be faster or cheaper with other settings, by topic and advice";
         registry.register("lockgate_topic_advice", help, self.advice.clone());
         let help = "Series with advice omitted because the limit was reached";
@@ -85,6 +93,8 @@ impl RecordGauges {
         self.stored_objects.set(gauge(observed.stored_objects));
         self.stored_object_bytes.set(gauge(observed.stored_object_bytes));
         self.dead_object_bytes.set(gauge(observed.dead_object_bytes));
+        self.loans.set(gauge(observed.loans));
+        self.loan_bytes.set(gauge(observed.loan_bytes));
         self.advice.clear();
         for (topic, advice) in advice.iter().take(MAX_ADVICE_SERIES) {
             self.advice.get_or_create(&AdviceLabels { topic: topic.clone(), advice }).set(1);
@@ -109,6 +119,8 @@ mod tests {
             stored_objects: 5,
             stored_object_bytes: 7,
             dead_object_bytes: 6,
+            loans: 8,
+            loan_bytes: 9,
         };
         let advice = (0..MAX_ADVICE_SERIES + 5).map(|number| (format!("t{number}"), "small_batches")).collect();
         let metrics = Metrics::new(0);
@@ -122,6 +134,8 @@ mod tests {
             "lockgate_data_objects 5",
             "lockgate_data_objects_size_bytes 7",
             "lockgate_data_objects_dead_bytes 6",
+            "lockgate_loans 8",
+            "lockgate_loans_size_bytes 9",
             r#"lockgate_topic_advice{topic="t0",advice="small_batches"} 1"#,
             "lockgate_topic_advice_omitted 5",
         ] {

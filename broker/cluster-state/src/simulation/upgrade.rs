@@ -171,16 +171,16 @@ fn bucket_check_waits_for_a_rollback_of_the_last_broker() {
 }
 
 #[test]
-fn data_objects_wait_for_a_rollback_to_a_release_that_has_the_bucket_check() {
+fn data_objects_and_moves_wait_for_a_rollback_to_a_release_that_has_the_bucket_check() {
     let check = FeatureSet::from_iter([Feature::BucketCheck]);
-    let both = FeatureSet::from_iter([Feature::BucketCheck, Feature::DataObjects]);
+    let all = FeatureSet::from_iter([Feature::BucketCheck, Feature::DataObjects, Feature::PartitionMoves]);
     let mut cluster = SimulatedCluster::new(2, 3, 2, None);
     cluster.timing.rollback_ms = 2 * SETTLE_MS;
-    cluster.hosts.iter_mut().for_each(|host| host.features = wanting(both));
+    cluster.hosts.iter_mut().for_each(|host| host.features = wanting(all));
     cluster.hosts[2].features = wanting(check);
     cluster.run_for(3 * SETTLE_MS);
-    restart(&mut cluster, 2, wanting(both));
+    restart(&mut cluster, 2, wanting(all));
     assert_eq!(active(&cluster), [check; 3]);
     cluster.run_for(2 * SETTLE_MS);
-    assert_eq!(active(&cluster), [both; 3]);
+    assert_eq!(active(&cluster), [all; 3]);
 }

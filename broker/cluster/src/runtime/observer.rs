@@ -51,6 +51,7 @@ impl ClusterObserver {
     pub fn records(&self) -> ObservedRecords {
         let ShardEnvironment { stats, memory, .. } = &self.environment;
         let usages: Vec<_> = self.store.shards().iter().map(|shard| shard.data_object_usage()).collect();
+        let loans: Vec<_> = self.store.shards().iter().map(|shard| shard.loan_usage()).collect();
         ObservedRecords {
             inline_bytes: stats.inline_bytes(),
             object_bytes: stats.object_bytes(),
@@ -60,6 +61,8 @@ impl ClusterObserver {
             stored_objects: usages.iter().map(|usage| usage.objects).sum(),
             stored_object_bytes: usages.iter().map(|usage| usage.bytes).sum(),
             dead_object_bytes: usages.iter().map(|usage| usage.dead_bytes).sum(),
+            loans: loans.iter().map(|usage| usage.loans).sum(),
+            loan_bytes: loans.iter().map(|usage| usage.bytes).sum(),
         }
     }
 
