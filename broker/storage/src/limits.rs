@@ -54,6 +54,12 @@ pub const MIN_OBJECT_BATCH_BYTES: usize = 4 << 10;
 /// accepts no writes gets near this.
 pub const MAX_UNDURABLE_INTERNAL_BYTES: usize = 80 << 20;
 
+/// Rows or batches in one response of a shard to another (bytes). A single larger batch is sent alone.
+pub const MAX_SHARD_RESPONSE_BYTES: usize = 4 << 20;
+
+/// Partitions that one request of a shard to another names. They share the size of the response.
+pub const MAX_SHARD_REQUEST_PARTITIONS: usize = 512;
+
 /// Loads for consumers that a broker runs at the same time. With 256 KiB and 100 ms each, they give 640 MiB/s.
 pub const COLD_READS: usize = 256;
 

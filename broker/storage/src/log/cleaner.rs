@@ -193,7 +193,7 @@ impl Partition {
             Ok((changes, dry_run.transaction_metadata))
         })
         .await?;
-        if changes || group.len() > 1 {
+        if changes || group.len() > 1 || handle.bytes.is_foreign(offsets.clone()) {
             let batches = Box::new(CleanedBatches::new(slices, rules, transaction_metadata));
             handle.bytes.replace(offsets, batches).await.map_err(|error| self.store_error(handle, error))?;
         }

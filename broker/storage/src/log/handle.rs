@@ -19,6 +19,7 @@ use super::marker::EndMarker;
 use super::partition::partition_options;
 use super::producer_state::ProducerStateManager;
 use super::refusals::RecentRefusals;
+use super::shards::ShardLocation;
 use super::slices::read_slice;
 use super::transactions::PartitionTransactions;
 use super::{LogBounds, LogError};
@@ -117,17 +118,25 @@ impl LogTail {
 impl PartitionHandle {
     pub(super) async fn open(
         store: &dyn Store,
+        location: Option<&ShardLocation>,
         id: PartitionId,
         config: &LogConfig,
         now_ms: i64,
     ) -> Result<Self, StoreError> {
-        let (bytes, loaded) = store.open(id, partition_options(id, config)).await?;
+        let options = partition_options(id, config);
+        let (bytes, loaded) = match location {
+            Some(location) => location.open(id, options).await?,
+            None => store.open(id, options).await?,
+        };
         debug_assert!(loaded.log_start <= loaded.end, "the log start of an opened log is not above its end");
         let (mut tail, mut transactions) = LogTail::restore(&loaded.state, loaded.end).map_err(|reason| {
             StoreError::Corrupt(Arc::from(format!("{reason}; restore this partition from a copy")))
         })?;
         tail.producers.open_transactions().for_each(|(producer_id, first)| transactions.begin(producer_id, first));
         replay(&*bytes, &loaded, &mut tail, &mut transactions, now_ms).await?;
+        if let Some(location) = location {
+            location.check_leader_epoch(loaded.leader_epoch, tail.epochs.epoch_for_offset(loaded.end))?;
+        }
         tail.epochs.assign(loaded.leader_epoch, loaded.end);
         tail.epochs.truncate_from_start(loaded.log_start);
         transactions.forget_aborted_below(loaded.log_start);

@@ -16,11 +16,12 @@ use uuid::Uuid;
 use super::LogError;
 use super::config::LogConfig;
 use super::partition::{Partition, partition_options};
+use super::shards::ShardLocation;
 use crate::store::{PartitionId, StorageSpace, Store, StoreError};
 
 /// Partitions that are opened, deleted or closed at the same time: enough to keep a disk busy, and few enough to bound
 /// the memory of their read buffers.
-const MAX_CONCURRENT: usize = 16;
+pub(super) const MAX_CONCURRENT: usize = 16;
 
 /// Batches without a checkpoint that a clean stop leaves to the next start (bytes). Even on a slow disk, replaying them
 /// takes no longer than writing a checkpoint.
@@ -30,7 +31,7 @@ const MAX_REPLAY_BYTES_AT_START: u64 = 128 << 10;
 pub struct LogManager {
     store: Arc<dyn Store>,
     pub(super) clock: Arc<dyn Clock>,
-    partitions: RwLock<HashMap<PartitionId, Arc<Partition>>>,
+    pub(super) partitions: RwLock<HashMap<PartitionId, Arc<Partition>>>,
     /// The lock for a partition's id is held while it is opened or deleted, so that it is never open twice.
     opening_locks: [tokio::sync::Mutex<()>; MAX_CONCURRENT],
     /// Wakes maintenance when a partition's handle has failed.
@@ -105,12 +106,12 @@ impl LogManager {
     async fn load_one(&self, id: PartitionId, config: Arc<LogConfig>) {
         let _opening = self.opening_lock(id).lock().await;
         if !self.partitions.read().contains_key(&id) {
-            let partition = self.open_stored(id, config).await;
+            let partition = self.open_stored(id, config, None).await;
             self.partitions.write().insert(id, Arc::new(partition));
         }
     }
 
-    fn opening_lock(&self, id: PartitionId) -> &tokio::sync::Mutex<()> {
+    pub(super) fn opening_lock(&self, id: PartitionId) -> &tokio::sync::Mutex<()> {
         let hash = id.topic.as_u128() as usize ^ id.index as usize;
         &self.opening_locks[hash % MAX_CONCURRENT]
     }
@@ -137,15 +138,20 @@ impl LogManager {
                 Err(error) => return Err(error.into()),
             }
         }
-        let partition = Arc::new(self.open_stored(id, config).await);
+        let partition = Arc::new(self.open_stored(id, config, None).await);
         partition.handle()?;
         self.partitions.write().insert(id, Arc::clone(&partition));
         Ok(partition)
     }
 
-    async fn open_stored(&self, id: PartitionId, config: Arc<LogConfig>) -> Partition {
-        Partition::open(id, config, Arc::clone(&self.store), Arc::clone(&self.clock), Arc::clone(&self.failure_signal))
-            .await
+    pub(super) async fn open_stored(
+        &self,
+        id: PartitionId,
+        config: Arc<LogConfig>,
+        location: Option<ShardLocation>,
+    ) -> Partition {
+        let (store, clock) = (Arc::clone(&self.store), Arc::clone(&self.clock));
+        Partition::open(id, config, store, location, clock, Arc::clone(&self.failure_signal)).await
     }
 
     /// The partition, if it is open.
@@ -180,14 +186,7 @@ impl LogManager {
         let _opening = self.opening_lock(id).lock().await;
         let partition = self.partitions.write().remove(&id);
         if let Some(partition) = partition {
-            let handle = partition.remove();
-            // Waits for a running compaction.
-            let _maintenance = partition.maintenance.lock().await;
-            if let Some(handle) = handle
-                && let Err(error) = handle.bytes.close().await
-            {
-                tracing::debug!(topic = %id.topic, partition = id.index, %error, "deleted partition did not close cleanly");
-            }
+            close_deleted(&partition).await;
         }
         match self.store.delete(id).await {
             Ok(()) | Err(StoreError::NotFound) => Ok(()),
@@ -231,6 +230,17 @@ impl LogManager {
             .buffer_unordered(MAX_CONCURRENT);
         while closed.next().await.is_some() {}
         Ok(self.store.close().await?)
+    }
+}
+
+pub(super) async fn close_deleted(partition: &Partition) {
+    let (id, handle) = (partition.id(), partition.remove());
+    // Waits for a running compaction.
+    let _maintenance = partition.maintenance.lock().await;
+    if let Some(handle) = handle
+        && let Err(error) = handle.bytes.close().await
+    {
+        tracing::debug!(topic = %id.topic, partition = id.index, %error, "deleted partition did not close cleanly");
     }
 }
 

@@ -19,12 +19,15 @@ mod maintenance;
 mod marker;
 #[cfg(test)]
 mod memory;
+#[cfg(test)]
+mod move_tests;
 mod partition;
 mod producer_entry;
 mod producer_state;
 pub mod records;
 mod refusals;
 mod retention;
+mod shards;
 mod slices;
 #[cfg(test)]
 mod tests;

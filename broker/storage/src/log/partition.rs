@@ -18,6 +18,7 @@ use super::config::LogConfig;
 use super::handle::PartitionHandle;
 use super::header::BatchHeader;
 use super::producer_state::ActiveProducer;
+use super::shards::ShardLocation;
 use super::{EpochEnd, LogBounds, LogError, refusal};
 use crate::store::{DurableEnd, Offset, PartitionId, PartitionOptions, Store, StoreError};
 
@@ -26,6 +27,8 @@ use crate::store::{DurableEnd, Offset, PartitionId, PartitionOptions, Store, Sto
 pub struct Partition {
     id: PartitionId,
     pub(super) store: Arc<dyn Store>,
+    /// If it is set, the partition is opened only there, and not where the store finds it.
+    pub(super) location: Option<ShardLocation>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) config: ArcSwap<LogConfig>,
     phase: RwLock<PartitionPhase>,
@@ -136,10 +139,11 @@ impl Partition {
         id: PartitionId,
         config: Arc<LogConfig>,
         store: Arc<dyn Store>,
+        location: Option<ShardLocation>,
         clock: Arc<dyn Clock>,
         failure_signal: Arc<Notify>,
     ) -> Self {
-        let opened = PartitionHandle::open(&*store, id, &config, clock.now_ms()).await;
+        let opened = PartitionHandle::open(&*store, location.as_ref(), id, &config, clock.now_ms()).await;
         let maintenance = MaintenanceState { checkpointed_at: clock.now_ms(), ..MaintenanceState::default() };
         let phase = match opened {
             Ok(handle) => PartitionPhase::Open(Arc::new(handle)),
@@ -148,6 +152,7 @@ impl Partition {
         Self {
             id,
             store,
+            location,
             clock,
             config: ArcSwap::new(config),
             phase: RwLock::new(phase),
@@ -247,7 +252,8 @@ impl Partition {
     /// Opens the partition again: with recovery, a new leader epoch, and state rebuilt from the store.
     pub(super) async fn reopen(&self) -> Result<(), LogError> {
         let config = self.config.load_full();
-        let opened = PartitionHandle::open(&*self.store, self.id, &config, self.clock.now_ms()).await;
+        let opened =
+            PartitionHandle::open(&*self.store, self.location.as_ref(), self.id, &config, self.clock.now_ms()).await;
         let mut phase = self.phase.write();
         if !phase.may_reopen() {
             return Ok(());

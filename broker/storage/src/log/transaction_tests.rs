@@ -20,11 +20,16 @@ fn transactional(producer: i64, epoch: i16, sequence: i32, records: &[(&str, &st
     })
 }
 
-fn marker(producer_id: i64, producer_epoch: i16, commit: bool) -> EndMarker {
+pub(super) fn marker(producer_id: i64, producer_epoch: i16, commit: bool) -> EndMarker {
     EndMarker { producer_id, producer_epoch, coordinator_epoch: 0, commit, attempt: 0 }
 }
 
-fn write(partition: &Partition, producer: i64, epoch: i16, sequence: i32) -> Result<LogAppendInfo, LogError> {
+pub(super) fn write(
+    partition: &Partition,
+    producer: i64,
+    epoch: i16,
+    sequence: i32,
+) -> Result<LogAppendInfo, LogError> {
     let guard = partition.begin_verification(producer, epoch)?;
     partition.append_verified(transactional(producer, epoch, sequence, &[("k", "v")]), Acks::All, guard)
 }
@@ -34,7 +39,7 @@ fn code<T: std::fmt::Debug>(result: Result<T, LogError>) -> ResponseError {
 }
 
 /// The values that a consumer with `read_committed` delivers.
-async fn committed(partition: &Partition) -> Vec<String> {
+pub(super) async fn committed(partition: &Partition) -> Vec<String> {
     let from = partition.bounds().log_start;
     let fetched = partition.fetch(from, usize::MAX, true, IsolationLevel::ReadCommitted).await.unwrap();
     let mut aborted = fetched.aborted;

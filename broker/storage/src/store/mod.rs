@@ -307,6 +307,10 @@ pub trait PartitionStore: Send + Sync + 'static {
     fn seek_time(&self, timestamp: i64) -> BoxFuture<'_, Result<Option<Offset>, StoreError>>;
     /// All segments, the oldest first. The last one is open.
     fn segments(&self) -> Vec<LogSegment>;
+    /// Whether any of these offsets is still stored where the partition was before a move. Replacing it frees that place.
+    fn is_foreign(&self, _offsets: Range<Offset>) -> bool {
+        false
+    }
     /// Limit for the segments of one replacement (bytes), which the store may hold in memory.
     fn max_segment_bytes(&self) -> u64 {
         u64::MAX

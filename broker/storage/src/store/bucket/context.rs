@@ -13,6 +13,7 @@ use super::clock::ClusterClock;
 use super::cold::ShardReads;
 use super::journal::{MAX_UNDURABLE_AGE, ShardJournal};
 use super::memory::ShardMemory;
+use super::moves::ShardMoves;
 use super::objects::DataObjects;
 use super::registry::PartitionRegistry;
 use super::settings::{BucketSettings, ShardEnvironment};
@@ -30,6 +31,7 @@ pub(super) struct ShardContext {
     pub(super) settings: BucketSettings,
     pub(super) registry: Arc<PartitionRegistry>,
     pub(super) objects: DataObjects,
+    pub(super) moves: ShardMoves,
     pub(super) reads: ShardReads,
     pub(super) memory: ShardMemory,
     pub(super) throttle: Throttle,
@@ -53,13 +55,14 @@ pub(super) struct ShardContext {
 impl ShardContext {
     pub(super) fn new(
         db: Db,
-        epoch: i32,
         environment: ShardEnvironment,
         registry: Arc<PartitionRegistry>,
         objects: DataObjects,
+        moves: ShardMoves,
         commands: mpsc::UnboundedSender<WriteCommand>,
         stop: CancellationToken,
     ) -> Arc<Self> {
+        let epoch = i32::try_from(registry.read().writer_epoch).expect("the opening has checked the epoch");
         let ShardEnvironment { settings, clock, cold_reads, memory, stats, .. } = environment;
         Arc::new(Self {
             db,
@@ -68,6 +71,7 @@ impl ShardContext {
             registry,
             reads: ShardReads::new(cold_reads, objects.store.clone()),
             objects,
+            moves,
             memory: ShardMemory::new(memory),
             throttle: Throttle::new(&settings),
             stats,

@@ -8,6 +8,7 @@
 //! | `00 00000000` `00` | shard: [`super::rows::ShardRow`] |
 //! | `00 00000000` `00` `01` | journal members, see [`super::journal`] |
 //! | `00 00000000` `00` `02` | the shard has format 5 |
+//! | `00 00000000` `00` `03` | the shard has format 6 |
 //! | `00 00000000` `01` number (4) | partition: [`super::rows::PartitionRow`] |
 //! | `00 00000000` `02` number (4) first offset (8) | log segment: [`super::rows::SegmentRow`] |
 //! | `00 00000000` `03` number (4) caller's key | entry of the partition's state: [`super::rows::StateRow`] |
@@ -36,6 +37,7 @@ const KIND_SHARD: u8 = 0;
 /// These follow [`KIND_SHARD`].
 const JOURNAL_MEMBERS: u8 = 1;
 const FORMAT_5: u8 = 2;
+const FORMAT_6: u8 = 3;
 const KIND_PARTITION: u8 = 1;
 const KIND_SEGMENT: u8 = 2;
 const KIND_STATE: u8 = 3;
@@ -183,6 +185,13 @@ pub(super) fn format_5() -> Bytes {
     key.freeze()
 }
 
+/// Older releases refuse to open a shard with this key, because they would serve a partition that has moved away.
+pub(super) fn format_6() -> Bytes {
+    let mut key = meta_key(KIND_SHARD, 1);
+    key.put_u8(FORMAT_6);
+    key.freeze()
+}
+
 pub(super) fn partition(number: PartitionNumber) -> Bytes {
     let mut key = meta_key(KIND_PARTITION, 4);
     key.put_u32(number);
@@ -243,6 +252,7 @@ pub(super) enum ShardKey {
     Shard,
     JournalMembers,
     Format5,
+    Format6,
     Partition(PartitionNumber),
     Segment(PartitionNumber, Offset),
     State(PartitionNumber),
@@ -266,6 +276,7 @@ impl ShardKey {
             KIND_SHARD if rest.is_empty() => Some(Self::Shard),
             KIND_SHARD if *rest == [JOURNAL_MEMBERS] => Some(Self::JournalMembers),
             KIND_SHARD if *rest == [FORMAT_5] => Some(Self::Format5),
+            KIND_SHARD if *rest == [FORMAT_6] => Some(Self::Format6),
             KIND_PARTITION => Some(Self::Partition(u32::from_be_bytes(rest.try_into().ok()?))),
             KIND_SEGMENT => parse_number_and_offset(rest).map(|(number, start)| Self::Segment(number, start)),
             KIND_STATE => Some(Self::State(u32::from_be_bytes(rest.get(..4)?.try_into().ok()?))),
@@ -310,6 +321,7 @@ mod tests {
             (shard(), ShardKey::Shard),
             (journal_members(), ShardKey::JournalMembers),
             (format_5(), ShardKey::Format5),
+            (format_6(), ShardKey::Format6),
             (partition(7), ShardKey::Partition(7)),
             (segment(7, 9), ShardKey::Segment(7, 9)),
             (state(7, b"p123"), ShardKey::State(7)),
@@ -331,6 +343,7 @@ mod tests {
         assert_eq!(hex(shard()), "000000000000");
         assert_eq!(hex(journal_members()), "00000000000001");
         assert_eq!(hex(format_5()), "00000000000002");
+        assert_eq!(hex(format_6()), "00000000000003");
         assert_eq!(hex(partition(258)), "00000000000100000102");
         assert_eq!(hex(segment(258, 3)), "000000000002000001020000000000000003");
         assert_eq!(hex(state(258, b"ab")), "000000000003000001026162");

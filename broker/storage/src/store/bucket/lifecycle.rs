@@ -1,36 +1,54 @@
 //! Creating, opening, deleting and setting aside the partitions of a shard.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::context::ShardContext;
 use super::keys::{self, PartitionNumber};
+use super::moves::PartitionPlacement;
 use super::partition::BucketPartition;
 use super::partition_handle::BucketPartitionHandle;
-use super::rows::ShardRow;
+use super::rows::{RowMoves, ShardRow};
 use super::shard::Shard;
 use super::writer::{WriteOp, WriteRoute};
 use super::{rejected, unknown};
 use crate::store::{LoadedLog, OpenPartition, PartitionId, PartitionOptions, PartitionStore, StateEntry, StoreError};
 
 impl Shard {
-    /// All partitions, without those that were set aside.
+    /// All partitions, without those that were sealed or set aside.
     pub fn partitions(&self) -> Vec<PartitionId> {
         self.context.registry.read().by_id.keys().copied().collect()
     }
 
-    pub(super) fn has(&self, id: PartitionId) -> bool {
-        self.context.registry.read().by_id.contains_key(&id)
+    /// All partitions with a row in this shard, also those that have moved away.
+    pub fn stored_partitions(&self) -> Vec<PartitionId> {
+        let partitions = self.context.registry.read();
+        let ids = partitions.by_id.keys().chain(partitions.sealed.keys().map(|(id, _)| id));
+        ids.copied().collect::<BTreeSet<_>>().into_iter().collect()
     }
 
+    /// Whether the shard has only sealed rows of this partition.
+    pub fn has_moved_away(&self, id: PartitionId) -> bool {
+        let partitions = self.context.registry.read();
+        !partitions.by_id.contains_key(&id) && partitions.rows_of(id).next().is_some()
+    }
+
+    pub(super) fn has(&self, id: PartitionId) -> bool {
+        self.context.registry.read().rows_of(id).next().is_some()
+    }
+
+    /// The newest row of a partition, which may be sealed.
     fn partition(&self, id: PartitionId) -> Result<Arc<BucketPartition>, StoreError> {
         self.context.check_usable()?;
-        self.context.registry.read().by_id.get(&id).cloned().ok_or(StoreError::NotFound)
+        self.context.registry.read().rows_of(id).next_back().cloned().ok_or(StoreError::NotFound)
     }
 
-    pub(super) async fn create(&self, id: PartitionId, options: &PartitionOptions) -> Result<(), StoreError> {
+    pub(crate) async fn create(&self, id: PartitionId, options: &PartitionOptions) -> Result<(), StoreError> {
         self.context.check_usable()?;
         let created = {
             let mut partitions = self.context.registry.write();
-            if partitions.by_id.contains_key(&id) {
+            // Also if it has moved away: the caller's catalog may be older than the move.
+            if partitions.rows_of(id).next().is_some() {
                 return Err(rejected("the partition exists"));
             }
             let number: PartitionNumber = partitions.next_number;
@@ -40,7 +58,7 @@ impl Shard {
             let mut ops = vec![WriteOp::Put(keys::shard(), ShardRow { next_number }.encode())];
             ops.extend(rows);
             // The journal may lack the removal of a partition with the same id, and must not restore both.
-            let has_removals = partitions.by_number.len() > partitions.by_id.len();
+            let has_removals = partitions.by_number.len() > partitions.by_id.len() + partitions.sealed.len();
             let route = if has_removals { WriteRoute::Withheld } else { WriteRoute::Journal };
             // Sent under the lock, so that the last stored number is the highest one.
             let created = self.context.write_durably(ops, route)?;
@@ -53,15 +71,27 @@ impl Shard {
         created.await
     }
 
-    pub(super) async fn open_partition(
+    pub(crate) async fn open_partition(
         &self,
         id: PartitionId,
         options: PartitionOptions,
+        placement: PartitionPlacement,
     ) -> Result<OpenPartition, StoreError> {
         if self.context.is_ending() {
             return Err(StoreError::NotOwner(Arc::from("its shard is released")));
         }
         let partition = self.partition(id)?;
+        let made_by = {
+            let log = partition.log.lock();
+            log.check_unsealed()?;
+            log.moves.made_by
+        };
+        if made_by != placement.last_move {
+            let reason = format!("shard {} has it from move {made_by}, not {}", self.number(), placement.last_move);
+            return Err(StoreError::NotOwner(reason.into()));
+        }
+        let leader_epoch = self.epoch().checked_add(placement.epoch_offset).filter(|epoch| *epoch >= 0);
+        let leader_epoch = leader_epoch.ok_or_else(|| rejected("the partition's leader epoch is out of range"))?;
         partition.check_undamaged()?;
         if options.may_be_compacted {
             // An earlier owner or handle may have ended before the sweep learned of a replacement.
@@ -69,10 +99,10 @@ impl Shard {
         }
         let (generation, has_writes) = {
             let mut log = partition.log.lock();
-            (log.start_opening(options), log.has_writes())
+            (log.start_opening(options)?, log.has_writes())
         };
         // Appends of the earlier handle become durable first, so that the returned end is durable.
-        if has_writes {
+        if has_writes || !partition.is_move_durable(made_by) {
             self.context.wait_durable().await?;
         }
         let handle = BucketPartitionHandle::new(self.context.clone(), partition, generation);
@@ -84,7 +114,7 @@ impl Shard {
             LoadedLog {
                 log_start: log.log_start,
                 end: log.end(),
-                leader_epoch: self.context.epoch,
+                leader_epoch,
                 state: state
                     .into_iter()
                     .filter(|(_, row)| !row.value.is_empty())
@@ -101,31 +131,22 @@ impl Shard {
         Ok((Arc::new(handle) as Arc<dyn PartitionStore>, loaded))
     }
 
-    /// Deletes headers and state of a partition. Its batches are deleted by [`super::retention`].
+    /// Deletes a partition that has never moved. Callers that name no shard may take a move for a deletion.
     pub(super) async fn delete(&self, id: PartitionId) -> Result<(), StoreError> {
         let partition = self.partition(id)?;
-        let number = partition.number;
-        let generation = partition.log.lock().invalidate_handle("the partition was deleted");
-        self.context.wait_readable().await?;
-        let handle = BucketPartitionHandle::new(self.context.clone(), partition.clone(), generation);
-        let state = handle.read_state().await?;
-        let deleted = {
-            let mut partitions = self.context.registry.write();
-            let mut log = partition.log.lock();
-            if !log.is_current(generation) {
-                return Err(unknown("the partition was opened while it was being deleted"));
-            }
-            let mut ops = vec![WriteOp::Delete(keys::partition(number))];
-            ops.extend(log.segments.iter().map(|segment| WriteOp::Delete(keys::segment(number, segment.start))));
-            ops.extend(state.iter().map(|(key, _)| WriteOp::Delete(keys::state(number, key))));
-            let deleted = self.context.write_durably(ops, log.next_route())?;
-            partitions.remove_id(id, number);
-            deleted
-        };
-        deleted.await?;
-        // From now on compaction may drop the batches.
-        self.context.registry.write().by_number.remove(&number);
-        Ok(())
+        check_never_moved(partition.log.lock().moves)?;
+        self.context.delete_row(&partition, RowMoves::default()).await
+    }
+
+    /// Deletes all rows of a partition whose topic was deleted, and so ends its loans.
+    pub(crate) async fn delete_with_loans(&self, id: PartitionId) -> Result<(), StoreError> {
+        loop {
+            self.context.check_usable()?;
+            // The oldest first, because the newest one refuses stale imports.
+            let Some(partition) = self.context.registry.read().rows_of(id).next().cloned() else { return Ok(()) };
+            let moves = partition.log.lock().moves;
+            self.context.delete_row(&partition, moves).await?;
+        }
     }
 
     /// Keeps all data of a partition under its number, but removes its id.
@@ -134,12 +155,48 @@ impl Shard {
         let stored = {
             let mut partitions = self.context.registry.write();
             let mut log = partition.log.lock();
+            check_never_moved(log.moves)?;
             log.invalidate_handle("the partition was set aside");
-            let stored = self.context.write_durably(vec![partition.put_op(true, log.log_start)], log.next_route())?;
+            let stored = self.context.write_durably(vec![partition.put_op(&log, true)], log.next_route())?;
             partitions.remove_id(id, partition.number);
             stored
         };
         stored.await?;
         Ok(format!("shard {}, partition number {}", self.number(), partition.number))
+    }
+}
+
+fn check_never_moved(moves: RowMoves) -> Result<(), StoreError> {
+    match moves.last() {
+        0 => Ok(()),
+        number => Err(rejected(format_args!("the partition took part in move {number}, and is kept with its topic"))),
+    }
+}
+
+impl ShardContext {
+    /// Deletes headers and state of a partition, unless a move has changed its row from `moves`. Its batches are deleted by
+    /// [`super::retention`].
+    pub(super) async fn delete_row(&self, partition: &BucketPartition, moves: RowMoves) -> Result<(), StoreError> {
+        let number = partition.number;
+        let generation = partition.log.lock().invalidate_handle("the partition was deleted");
+        self.wait_readable().await?;
+        let (state, _) = self.read_state(number, &[], usize::MAX).await?;
+        let deleted = {
+            let mut partitions = self.registry.write();
+            let mut log = partition.log.lock();
+            if !log.is_current(generation) || log.moves.last() != moves.last() {
+                return Err(unknown("the partition was opened or sealed while it was being deleted"));
+            }
+            let mut ops = vec![WriteOp::Delete(keys::partition(number))];
+            ops.extend(log.segments.iter().map(|segment| WriteOp::Delete(keys::segment(number, segment.start))));
+            ops.extend(state.iter().map(|(key, _)| WriteOp::Delete(keys::state(number, key))));
+            let deleted = self.write_durably(ops, log.next_route())?;
+            partitions.remove_id(partition.id, number);
+            deleted
+        };
+        deleted.await?;
+        // From now on compaction may drop the batches.
+        self.registry.write().by_number.remove(&number);
+        Ok(())
     }
 }

@@ -9,7 +9,7 @@ use super::cold::scan_once_options;
 use super::keys::{self, PartitionNumber, ShardKey};
 use super::partition::{BucketPartition, BucketSegment};
 use super::registry::ShardPartitions;
-use super::rows::{FORMAT_5_ROW, PartitionRow, SegmentRow, ShardRow};
+use super::rows::{Compacted, FORMAT_ROW, PartitionRow, SegmentRow, ShardRow};
 use super::{corrupt, unknown};
 use crate::store::{Offset, StoreError};
 
@@ -18,6 +18,7 @@ use crate::store::{Offset, StoreError};
 struct ShardHeaders {
     next_number: PartitionNumber,
     has_format_5: bool,
+    has_format_6: bool,
     partitions: BTreeMap<PartitionNumber, (PartitionRow, Vec<BucketSegment>)>,
 }
 
@@ -47,7 +48,8 @@ impl ShardHeaders {
     fn add(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         match ShardKey::parse(key)? {
             ShardKey::Shard => self.next_number = ShardRow::decode(value)?.next_number,
-            ShardKey::Format5 => self.has_format_5 = (FORMAT_5_ROW == value).then_some(true)?,
+            ShardKey::Format5 => self.has_format_5 = (FORMAT_ROW == value).then_some(true)?,
+            ShardKey::Format6 => self.has_format_6 = (FORMAT_ROW == value).then_some(true)?,
             ShardKey::Partition(number) => {
                 self.partitions.insert(number, (PartitionRow::decode(value)?, Vec::new()));
             }
@@ -67,16 +69,22 @@ impl ShardHeaders {
             next_number: self.next_number,
             loaded: true,
             has_format_5: self.has_format_5,
+            has_format_6: self.has_format_6,
             ..ShardPartitions::default()
         };
-        for (number, (row, segments)) in self.partitions {
+        for (number, (row, mut segments)) in self.partitions {
             if number >= self.next_number {
                 return Err(corrupt(format_args!("partition number {number} was never assigned")));
             }
             let damage = find_damage(&row, &segments);
+            if let Some(open) = segments.last_mut() {
+                open.row.compacted = Compacted::Never;
+            }
             let partition = Arc::new(BucketPartition::new(number, row, segments, damage));
             partitions.by_number.insert(number, partition.clone());
-            if !row.aside && partitions.by_id.insert(row.id, partition).is_some() {
+            if row.moves.seal.is_some() {
+                partitions.sealed.insert((row.id, number), partition);
+            } else if !row.aside && partitions.by_id.insert(row.id, partition).is_some() {
                 return Err(corrupt(format_args!("partition {} of topic {} exists twice", row.id.index, row.id.topic)));
             }
         }
@@ -85,7 +93,7 @@ impl ShardHeaders {
 }
 
 /// Why a partition has to stay offline. The other partitions of the shard are not affected.
-fn find_damage(row: &PartitionRow, segments: &[BucketSegment]) -> Option<Arc<str>> {
+pub(super) fn find_damage(row: &PartitionRow, segments: &[BucketSegment]) -> Option<Arc<str>> {
     let valid = segments.iter().all(|segment| segment.start <= segment.row.end);
     let contiguous = segments.windows(2).all(|pair| pair[0].row.end == pair[1].start);
     let end: Option<Offset> = segments.last().map(|segment| segment.row.end);
@@ -101,16 +109,22 @@ mod tests {
     use uuid::Uuid;
 
     use super::super::keys::{RetentionClass, SegmentPrefix};
+    use super::super::rows::{RowMoves, Seal};
     use super::*;
     use crate::store::PartitionId;
 
     fn partition_row() -> PartitionRow {
-        PartitionRow { id: PartitionId { topic: Uuid::from_u128(1), index: 0 }, aside: false, log_start: 0 }
+        PartitionRow {
+            id: PartitionId { topic: Uuid::from_u128(1), index: 0 },
+            aside: false,
+            log_start: 0,
+            moves: RowMoves::default(),
+        }
     }
 
     fn segment(start: Offset, end: Offset) -> BucketSegment {
         let prefix = SegmentPrefix { class: RetentionClass::COMPACTED, time_span: 0 };
-        BucketSegment { start, row: SegmentRow { prefix, end, bytes: 1, max_timestamp: 0, first_append_ms: 0 } }
+        BucketSegment { start, row: SegmentRow { bytes: 1, ..SegmentRow::empty(prefix, end) } }
     }
 
     fn headers(segments: &[BucketSegment]) -> ShardHeaders {
@@ -137,6 +151,21 @@ mod tests {
         }
         let start_beyond_end = PartitionRow { log_start: 6, ..partition_row() };
         assert!(find_damage(&start_beyond_end, &[segment(0, 5)]).is_some());
+    }
+
+    #[test]
+    fn an_id_has_any_number_of_sealed_rows_but_one_unsealed() {
+        let load = |seals: &[bool]| {
+            let mut headers = ShardHeaders { next_number: 9, ..ShardHeaders::default() };
+            for (number, is_sealed) in (0..).zip(seals) {
+                let seal = is_sealed.then_some(Seal { number: 2 * number + 1, target: 1, is_imported: false });
+                let row = PartitionRow { moves: RowMoves { made_by: 2 * number, seal }, ..partition_row() };
+                headers.add(&keys::partition(number), &row.encode()).expect("known");
+            }
+            headers.into_partitions().ok().map(|partitions| (partitions.sealed.len(), partitions.by_id.len()))
+        };
+        assert_eq!(load(&[true, true, false]), Some((2, 1)));
+        assert_eq!(load(&[true, false, false]), None);
     }
 
     #[test]

@@ -21,6 +21,7 @@ mod context;
 mod create_if_absent;
 mod database_store;
 mod flusher;
+mod gaps;
 mod journal;
 mod keys;
 mod lifecycle;
@@ -28,6 +29,7 @@ mod listing;
 mod load;
 mod memory;
 mod merges;
+mod moves;
 mod objects;
 mod partition;
 mod partition_handle;
@@ -52,7 +54,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
@@ -63,6 +65,9 @@ pub use self::cold::filter::fuzz_offset_filter;
 pub use self::journal::{JournalReader, ShardJournal, fuzz_journal_write};
 pub use self::memory::BrokerMemory;
 pub use self::merges::BrokerMerges;
+pub use self::moves::loans::LoanUsage;
+pub use self::moves::messages::fuzz_shard_messages;
+pub use self::moves::{MoveNumber, PartitionMove, PartitionPlacement, RemoteShards};
 pub use self::objects::layout::fuzz_object_layout;
 pub use self::objects::sweep::DataObjectUsage;
 pub use self::settings::{BucketSettings, ShardEnvironment};
@@ -82,7 +87,7 @@ fn corrupt(text: impl Display) -> StoreError {
     StoreError::Corrupt(text.to_string().into())
 }
 
-/// Which shard a partition is in. Decided when the partition is created, and never changed.
+/// Which shard a partition is in. It changes when a move of the partition has finished.
 pub trait ShardPlacement: Send + Sync + 'static {
     /// `None` for an unknown partition.
     fn shard_of(&self, id: PartitionId) -> Option<u32>;
@@ -98,16 +103,29 @@ impl<F: Fn(PartitionId) -> Option<u32> + Send + Sync + 'static> ShardPlacement f
 pub struct BucketStore {
     placement: Arc<dyn ShardPlacement>,
     shards: RwLock<BTreeMap<u32, Arc<Shard>>>,
+    remote: OnceLock<Arc<dyn RemoteShards>>,
+    this: Weak<Self>,
 }
 
 impl BucketStore {
     /// A store without shards.
     pub fn new(placement: Arc<dyn ShardPlacement>) -> Arc<Self> {
-        Arc::new(Self { placement, shards: RwLock::default() })
+        Arc::new_cyclic(|this| Self {
+            placement,
+            shards: RwLock::default(),
+            remote: OnceLock::new(),
+            this: this.clone(),
+        })
+    }
+
+    /// How the shards of other brokers are reached. Has an effect only once.
+    pub fn set_remote_shards(&self, remote: Arc<dyn RemoteShards>) {
+        _ = self.remote.set(remote);
     }
 
     /// Makes the partitions of a shard available. Returns the replaced shard with the same number, which the caller closes.
     pub fn insert(&self, shard: Arc<Shard>) -> Option<Arc<Shard>> {
+        shard.context.moves.attach(self.this.clone());
         self.shards.write().insert(shard.number(), shard)
     }
 
@@ -137,7 +155,7 @@ impl Store for BucketStore {
     }
 
     fn open(&self, id: PartitionId, options: PartitionOptions) -> BoxFuture<'_, Result<OpenPartition, StoreError>> {
-        async move { self.shard_of(id)?.open_partition(id, options).await }.boxed()
+        async move { self.shard_of(id)?.open_partition(id, options, PartitionPlacement::default()).await }.boxed()
     }
 
     fn is_shared(&self) -> bool {

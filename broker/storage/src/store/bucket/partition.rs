@@ -5,16 +5,18 @@
 //! Invariant: only the handle with the current generation works. Opening the partition again invalidates earlier handles, and
 //! the shard's single writer task keeps the order of all their appends.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::keys::{self, PartitionNumber, RetentionClass, SegmentPrefix};
-use super::rows::{PartitionRow, SegmentRow, StateRow};
+use super::moves::MoveNumber;
+use super::rows::{PartitionRow, RowMoves, Seal, SegmentRow, StateRow};
 use super::tail::LogTail;
 use super::writer::{WriteOp, WriteRoute};
 use super::{rejected, unknown};
@@ -32,6 +34,8 @@ pub(super) struct BucketPartition {
     pub(super) log: Mutex<PartitionLog>,
     /// Compaction may drop the records below.
     durable_log_start: AtomicI64,
+    /// The bucket has the import or the seal of this move.
+    durable_move: AtomicU32,
     /// Why the partition stays offline.
     damage: Option<Arc<str>>,
 }
@@ -44,13 +48,14 @@ pub(super) struct BucketSegment {
 }
 
 impl BucketSegment {
-    fn empty(start: Offset, prefix: SegmentPrefix) -> Self {
-        let row = SegmentRow { prefix, end: start, bytes: 0, max_timestamp: -1, first_append_ms: -1 };
-        Self { start, row }
+    pub(super) fn empty(start: Offset, prefix: SegmentPrefix) -> Self {
+        Self { start, row: SegmentRow::empty(prefix, start) }
     }
 
-    pub(super) fn put_op(&self, number: PartitionNumber) -> WriteOp {
-        WriteOp::Put(keys::segment(number, self.start), self.row.encode())
+    /// `moves`: of its partition.
+    pub(super) fn put_op(&self, number: PartitionNumber, moves: RowMoves) -> WriteOp {
+        let row = if moves.made_by > 0 { self.row.encode_version_2() } else { self.row.encode() };
+        WriteOp::Put(keys::segment(number, self.start), row)
     }
 }
 
@@ -62,6 +67,7 @@ pub(super) struct PartitionLog {
     failure: Option<Arc<str>>,
     options: PartitionOptions,
     pub(super) log_start: Offset,
+    pub(super) moves: RowMoves,
     /// Oldest first; never empty, and the last one is open.
     pub(super) segments: Vec<BucketSegment>,
     pub(super) tail: LogTail,
@@ -74,6 +80,10 @@ pub(super) struct PartitionLog {
     is_left_out: bool,
     /// A write was sent since the shard was opened.
     has_writes: bool,
+    /// Replacements of foreign segments whose batches SlateDB may still lack. Scans have to wait for them.
+    pub(super) unwritten_replacements: usize,
+    /// Whether the segments with these starts have all their bytes, see [`super::gaps`].
+    pub(super) counted_segments: HashMap<Offset, bool>,
 }
 
 /// The writes of an append, and the memory that it needs.
@@ -106,6 +116,7 @@ impl BucketPartition {
                 journaled: true,
             },
             log_start: row.log_start,
+            moves: row.moves,
             segments,
             tail: LogTail::new(end),
             durable: watch::Sender::new(DurableEnd { end, failed: None }),
@@ -113,8 +124,16 @@ impl BucketPartition {
             last_delta: Vec::new(),
             is_left_out: false,
             has_writes: false,
+            unwritten_replacements: 0,
+            counted_segments: HashMap::new(),
         };
-        Self { number, id: row.id, log: Mutex::new(log), durable_log_start: AtomicI64::new(row.log_start), damage }
+        let (durable_log_start, durable_move) = (AtomicI64::new(row.log_start), AtomicU32::new(row.moves.last()));
+        Self { number, id: row.id, log: Mutex::new(log), durable_log_start, durable_move, damage }
+    }
+
+    /// A partition whose rows are on their way to the bucket.
+    pub(super) fn imported(number: PartitionNumber, row: PartitionRow, segments: Vec<BucketSegment>) -> Self {
+        Self { durable_move: AtomicU32::new(0), ..Self::new(number, row, segments, None) }
     }
 
     /// An empty partition, and the writes that create it.
@@ -126,8 +145,8 @@ impl BucketPartition {
     ) -> (Self, [WriteOp; 2]) {
         let class = RetentionClass::of(options);
         let segment = BucketSegment::empty(0, SegmentPrefix { class, time_span: class.time_span(now_ms) });
-        let row = PartitionRow { id, aside: false, log_start: 0 };
-        let ops = [WriteOp::Put(keys::partition(number), row.encode()), segment.put_op(number)];
+        let row = PartitionRow { id, aside: false, log_start: 0, moves: RowMoves::default() };
+        let ops = [WriteOp::Put(keys::partition(number), row.encode()), segment.put_op(number, row.moves)];
         let mut partition = Self::new(number, row, vec![segment], None);
         partition.log.get_mut().has_writes = true;
         (partition, ops)
@@ -140,8 +159,18 @@ impl BucketPartition {
         }
     }
 
-    pub(super) fn put_op(&self, aside: bool, log_start: Offset) -> WriteOp {
-        WriteOp::Put(keys::partition(self.number), PartitionRow { id: self.id, aside, log_start }.encode())
+    /// `log`: its own, which the caller has locked.
+    pub(super) fn put_op(&self, log: &PartitionLog, aside: bool) -> WriteOp {
+        let row = PartitionRow { id: self.id, aside, log_start: log.log_start, moves: log.moves };
+        WriteOp::Put(keys::partition(self.number), row.encode())
+    }
+
+    pub(super) fn is_move_durable(&self, number: MoveNumber) -> bool {
+        self.durable_move.load(Ordering::Acquire) >= number
+    }
+
+    pub(super) fn advance_durable_move(&self, number: MoveNumber) {
+        self.durable_move.fetch_max(number, Ordering::AcqRel);
     }
 
     /// Ends the current handle.
@@ -172,10 +201,25 @@ impl BucketPartition {
 
 impl PartitionLog {
     /// Invalidates the earlier handle. The new one works after [`PartitionLog::finish_opening`].
-    pub(super) fn start_opening(&mut self, options: PartitionOptions) -> u64 {
+    pub(super) fn start_opening(&mut self, options: PartitionOptions) -> Result<u64, StoreError> {
+        self.check_unsealed()?;
         self.options = options;
         self.changed_keys = None;
-        self.invalidate_handle("the partition was reopened")
+        self.counted_segments.clear();
+        Ok(self.invalidate_handle("the partition was reopened"))
+    }
+
+    pub(super) fn check_unsealed(&self) -> Result<(), StoreError> {
+        match self.moves.seal {
+            Some(seal) => Err(StoreError::NotOwner(format!("it has moved to shard {}", seal.target).into())),
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses appends and openings for good. Earlier appends still become durable.
+    pub(super) fn seal(&mut self, seal: Seal) {
+        self.moves.seal = Some(seal);
+        self.failure.get_or_insert_with(|| Arc::from("the partition is moving to another shard"));
     }
 
     /// Returns the generation that follows the invalidated handle's.
@@ -187,6 +231,7 @@ impl PartitionLog {
 
     /// Called when all appends of earlier handles are durable.
     pub(super) fn finish_opening(&mut self, generation: u64) -> Result<(), StoreError> {
+        self.check_unsealed()?;
         if generation != self.generation {
             return Err(unknown("the partition was reopened concurrently"));
         }
@@ -240,6 +285,10 @@ impl PartitionLog {
 
     pub(super) fn is_internal(&self) -> bool {
         self.options.internal
+    }
+
+    pub(super) fn may_be_compacted(&self) -> bool {
+        self.options.may_be_compacted
     }
 
     /// Kafka's compaction would leave objects that are mostly dead.
@@ -302,7 +351,7 @@ impl PartitionLog {
         }
         let segment = *segment;
         let key = keys::batch(segment.row.prefix, number, batch.last_offset);
-        let mut ops = vec![WriteOp::Put(key, bytes.clone()), segment.put_op(number)];
+        let mut ops = vec![WriteOp::Put(key, bytes.clone()), segment.put_op(number, self.moves)];
         self.push_state_ops(number, (batch.delta)(), segment.row.end, &mut ops);
         let append = AppendOps { ops, end: segment.row.end, bytes: bytes.len() };
         self.tail.push(batch.last_offset, bytes);
@@ -354,7 +403,7 @@ impl PartitionLog {
         let open = self.segments.last().filter(|open| open.row.bytes > 0)?;
         let segment = BucketSegment::empty(open.row.end, open.row.prefix);
         self.segments.push(segment);
-        Some(segment.put_op(number))
+        Some(segment.put_op(number, self.moves))
     }
 
     pub(super) fn begin_checkpoint(&mut self) {
@@ -366,6 +415,13 @@ impl PartitionLog {
     /// Returns the keys of the state entries that appends have changed since the checkpoint began.
     pub(super) fn end_checkpoint(&mut self) -> HashSet<Bytes> {
         self.changed_keys.take().unwrap_or_default()
+    }
+
+    /// The segments that have any of these offsets.
+    pub(super) fn segments_in(&self, offsets: Range<Offset>) -> &[BucketSegment] {
+        let first = self.segments.partition_point(|segment| segment.row.end <= offsets.start);
+        let count = self.segments[first..].partition_point(|segment| segment.start.max(offsets.start) < offsets.end);
+        &self.segments[first..first + count]
     }
 
     pub(super) fn log_segments(&self) -> Vec<LogSegment> {

@@ -144,6 +144,10 @@ impl PartitionStore for BucketPartitionHandle {
         self.partition.log.lock().log_segments()
     }
 
+    fn is_foreign(&self, offsets: Range<Offset>) -> bool {
+        self.partition.log.lock().segments_in(offsets).iter().any(|segment| segment.row.home.is_some())
+    }
+
     fn max_segment_bytes(&self) -> u64 {
         MAX_SEGMENT_BYTES
     }

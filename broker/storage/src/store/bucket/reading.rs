@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::cold::scan::RowScan;
 use super::cold::scan_options;
-use super::keys;
-use super::objects::read::load_batches;
+use super::context::ShardContext;
+use super::keys::{self, PartitionNumber};
 use super::partition_handle::BucketPartitionHandle;
 use super::rows::StateRow;
 use super::{corrupt, rejected, unknown};
@@ -31,7 +31,7 @@ impl BucketPartitionHandle {
             (from, log.tail.start())
         };
         let stored = ReadRange { from, until: read.until.min(tail_start), ..read };
-        let is_complete = self.with_read_timeout(from, self.read_stored(stored, &mut slice)).await?;
+        let is_complete = self.with_read_timeout(from, self.read_stored(stored, tail_start, &mut slice)).await?;
         let log = self.partition.log.lock();
         // Batches that were removed from the tail meanwhile are found by the next read.
         if is_complete && log.tail.start() == tail_start {
@@ -41,7 +41,12 @@ impl BucketPartitionHandle {
     }
 
     /// Returns whether the slice got all batches of the range.
-    async fn read_stored(&self, read: ReadRange, slice: &mut BatchSlice) -> Result<bool, StoreError> {
+    async fn read_stored(
+        &self,
+        read: ReadRange,
+        tail_start: Offset,
+        slice: &mut BatchSlice,
+    ) -> Result<bool, StoreError> {
         let mut scan = RowScan::new(self, read, 1);
         while !scan.is_done() {
             // Only the batch after the last one shows that the slice is full.
@@ -49,8 +54,17 @@ impl BucketPartitionHandle {
             scan.advance(left.saturating_add(left / 16).max(MIN_SCAN_BYTES), Offset::MAX).await?;
             scan.is_full |= scan.bytes >= read.max_bytes.max(1);
         }
-        let batches = load_batches(&self.shard, &scan.rows).await?;
-        let is_complete = !scan.is_full && batches.len() == scan.rows.len();
+        // Elsewhere, `until` may be within a batch.
+        let end = match read.until == tail_start {
+            true => Some(tail_start),
+            false => {
+                let log = self.partition.log.lock();
+                let mut ends = log.segments_in(read.from..read.until).iter().map(|segment| segment.row.end);
+                ends.rfind(|end| *end <= read.until)
+            }
+        };
+        let (batches, has_all) = self.load_without_gaps(read.from, &scan.rows, end.filter(|_| !scan.is_full)).await?;
+        let is_complete = !scan.is_full && has_all;
         for (last_offset, batch) in batches {
             slice.pieces.push(ByteSource::Memory(batch));
             slice.next_offset = last_offset + 1;
@@ -74,14 +88,30 @@ impl BucketPartitionHandle {
 
     /// The whole stored state, by the callers' keys.
     pub(super) async fn read_state(&self) -> Result<Vec<(Bytes, StateRow)>, StoreError> {
-        let range = keys::state_range(self.partition.number);
-        let mut rows = self.shard.db.scan_with_options(range, &scan_options(0)).await.map_err(read_error)?;
-        let mut state = Vec::new();
+        Ok(self.shard.read_state(self.partition.number, &[], usize::MAX).await?.0)
+    }
+}
+
+impl ShardContext {
+    /// The state of a partition from the key `from` on, until it has `max_bytes`. Returns whether that is all of it.
+    pub(super) async fn read_state(
+        &self,
+        number: PartitionNumber,
+        from: &[u8],
+        max_bytes: usize,
+    ) -> Result<(Vec<(Bytes, StateRow)>, bool), StoreError> {
+        let range = keys::state(number, from)..keys::state_range(number).end;
+        let mut rows = self.db.scan_with_options(range, &scan_options(0)).await.map_err(read_error)?;
+        let (mut state, mut bytes) = (Vec::new(), 0);
         while let Some(row) = rows.next().await.map_err(read_error)? {
+            if bytes >= max_bytes {
+                return Ok((state, false));
+            }
+            bytes += row.key.len() + row.value.len();
             let entry = StateRow::decode(&row.value).ok_or_else(|| corrupt("an entry of the state is damaged"))?;
             state.push((row.key.slice(keys::STATE_PREFIX_LEN..), entry));
         }
-        Ok(state)
+        Ok((state, true))
     }
 }
 

@@ -1,12 +1,13 @@
 //! The partitions of an open shard, by id and by number.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::keys::PartitionNumber;
 use super::partition::BucketPartition;
+use super::rows::RowMoves;
 use crate::store::{Offset, PartitionId};
 
 /// Shared by the shard and its compaction, see [`super::retention`].
@@ -17,8 +18,10 @@ pub(super) struct PartitionRegistry {
 
 #[derive(Default)]
 pub(super) struct ShardPartitions {
-    /// Without the partitions that were set aside.
+    /// Without the partitions that were sealed or set aside.
     pub(super) by_id: HashMap<PartitionId, Arc<BucketPartition>>,
+    /// Partitions that have moved away. One that has returned may have several.
+    pub(super) sealed: BTreeMap<(PartitionId, PartitionNumber), Arc<BucketPartition>>,
     /// All partitions whose data is kept.
     pub(super) by_number: HashMap<PartitionNumber, Arc<BucketPartition>>,
     /// All smaller numbers were used.
@@ -28,6 +31,7 @@ pub(super) struct ShardPartitions {
     pub(super) loaded: bool,
     /// The headers said that the shard has format 5.
     pub(super) has_format_5: bool,
+    pub(super) has_format_6: bool,
     /// Writer epoch of the opening that read the headers.
     pub(super) writer_epoch: u64,
 }
@@ -56,8 +60,19 @@ impl ShardPartitions {
         }
     }
 
+    /// The sealed and unsealed rows of an id, oldest first.
+    pub(super) fn rows_of(&self, id: PartitionId) -> impl DoubleEndedIterator<Item = &Arc<BucketPartition>> {
+        let sealed = self.sealed.range((id, 0)..=(id, PartitionNumber::MAX));
+        sealed.map(|(_, partition)| partition).chain(self.by_id.get(&id))
+    }
+
+    pub(super) fn moves_of(&self, id: PartitionId) -> Vec<RowMoves> {
+        self.rows_of(id).map(|partition| partition.log.lock().moves).collect()
+    }
+
     /// Removes an id, unless it belongs to a newer partition by now.
     pub(super) fn remove_id(&mut self, id: PartitionId, number: PartitionNumber) {
+        self.sealed.remove(&(id, number));
         if self.by_id.get(&id).is_some_and(|partition| partition.number == number) {
             self.by_id.remove(&id);
         }

@@ -1,7 +1,8 @@
 //! Replacing closed segments by compacted ones.
 //!
 //! Invariant: a batch keeps its key, so it stays under the segment prefix that it was appended with. Adjacent segments with
-//! the same prefix become one; others stay separate.
+//! the same prefix become one; others stay separate. The batches of foreign segments are all written, under the partition's
+//! own number, so the new segments have no other home.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -14,7 +15,7 @@ use super::partition::{BucketSegment, MAX_SEGMENT_BYTES};
 use super::partition_handle::BucketPartitionHandle;
 use super::reading::read_error;
 use super::rejected;
-use super::rows::SegmentRow;
+use super::rows::{Compacted, SegmentRow};
 use super::writer::WriteOp;
 use crate::store::header::StoredBatchHeader;
 use crate::store::{Offset, StoreError};
@@ -29,6 +30,7 @@ impl BucketPartitionHandle {
         batches: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
     ) -> Result<(), StoreError> {
         let old = self.closed_segments(&offsets)?;
+        let moves = self.partition.log.lock().moves;
         self.wait_durable(offsets.end).await?;
         self.shard.wait_readable().await?;
         let collecting = tokio::task::spawn_blocking(move || collect_batches(batches, &offsets));
@@ -52,11 +54,13 @@ impl BucketPartitionHandle {
                     bytes: in_group.iter().map(|(_, bytes)| bytes.len() as u64).sum(),
                     max_timestamp: in_group.iter().map(|(header, _)| header.max_timestamp).max().unwrap_or(-1),
                     first_append_ms: first.row.first_append_ms,
+                    compacted: Compacted::Yes,
+                    home: None,
                 },
             };
             let merged = group[1..].iter();
             ops.extend(merged.map(|merged| WriteOp::Delete(keys::segment(self.partition.number, merged.start))));
-            ops.push(segment.put_op(self.partition.number));
+            ops.push(segment.put_op(self.partition.number, moves));
             new.push(segment);
         }
         self.commit_replacement(&old, new, ops).await
@@ -75,7 +79,8 @@ impl BucketPartitionHandle {
         }
     }
 
-    /// Adds the writes that turn the stored batches of adjacent segments into `batches`. Unchanged batches are not written.
+    /// Adds the writes that turn the stored batches of adjacent segments into `batches`. Unchanged batches are not written,
+    /// except those of foreign segments: the scan does not find them.
     async fn push_batch_ops(
         &self,
         segments: &[BucketSegment],
@@ -109,6 +114,7 @@ impl BucketPartitionHandle {
         ops: Vec<WriteOp>,
     ) -> Result<(), StoreError> {
         let Some((first, last)) = old.first().zip(old.last()) else { return Ok(()) };
+        let has_foreign = usize::from(old.iter().any(|segment| segment.row.home.is_some()));
         let stored = {
             let mut log = self.partition.log.lock();
             log.check_usable(self.generation)?;
@@ -117,10 +123,14 @@ impl BucketPartitionHandle {
             let at = at.ok_or_else(|| rejected("the segments were changed concurrently"))?;
             log.segments.splice(at..at + old.len(), new);
             log.tail.remove_below(last.row.end);
+            log.unwritten_replacements += has_foreign;
             self.shard.write_durably(ops, log.next_route())?
         };
+        stored.await?;
+        self.partition.log.lock().unwritten_replacements -= has_foreign;
         // Loads that ran before SlateDB had the write found the old batches.
-        stored.await.inspect(|()| self.read_ahead.clear())
+        self.read_ahead.clear();
+        Ok(())
     }
 }
 

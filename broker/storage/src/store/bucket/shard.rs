@@ -32,11 +32,13 @@ use super::keys::{self, SegmentPrefixExtractor};
 use super::load::load_partitions;
 use super::merges::ShardMerges;
 use super::merges::polls::MergePolls;
+use super::moves::ShardMoves;
+use super::moves::loans::run_loans;
 use super::objects::DataObjects;
 use super::objects::sweep::task::run_sweep;
 use super::registry::{PartitionRegistry, ShardPartitions};
 use super::retention::ShardRetention;
-use super::rows::FORMAT_5_ROW;
+use super::rows::FORMAT_ROW;
 use super::settings::ShardEnvironment;
 use super::throttle::run_manifest_refresher;
 use super::writer::{ShardWriter, WriteOp, WriteRoute};
@@ -56,7 +58,7 @@ pub struct Shard {
     tasks: TaskTracker,
 }
 
-fn shard_path(bucket: &Bucket, number: u32) -> Path {
+pub(super) fn shard_path(bucket: &Bucket, number: u32) -> Path {
     bucket.path(&format!("shards/{number}"))
 }
 
@@ -123,8 +125,9 @@ impl Shard {
         let stop = CancellationToken::new();
         let close_timeout = settings.close_timeout;
         let memtable_interval = settings.garbage_interval.min(MAX_MEMTABLE_AGE);
+        let moves = ShardMoves::new(bucket.clone(), number);
         let context =
-            ShardContext::new(db.clone(), epoch, environment, registry, objects, command_sender, stop.clone());
+            ShardContext::new(db.clone(), environment, registry, objects, moves, command_sender, stop.clone());
         // All writes of earlier owners and of the recovery are durable.
         let writer =
             ShardWriter::new(context.clone(), db.subscribe().borrow().durable_seq, group_sender, pending_sender);
@@ -136,6 +139,7 @@ impl Shard {
         tasks.spawn(run_memtable_flusher(context.clone(), memtable_interval, stop.clone()));
         tasks.spawn(run_manifest_refresher(context.clone(), stop.clone()));
         tasks.spawn(run_sweep(context.clone(), stop.clone()));
+        tasks.spawn(run_loans(context.clone(), stop.clone()));
         let stopped = stop.clone();
         tasks.spawn(async move {
             stopped.cancelled().await;
@@ -149,7 +153,7 @@ impl Shard {
         self.number
     }
 
-    /// The leader epoch of all partitions in this shard.
+    /// The leader epoch of the partitions in this shard. Those that have moved add an offset.
     pub fn epoch(&self) -> i32 {
         self.context.epoch
     }
@@ -172,7 +176,7 @@ impl Shard {
     /// Switches the shard to format 5 for good: it writes data objects, and earlier releases refuse to open it.
     pub async fn enable_data_objects(&self) -> Result<(), StoreError> {
         if !self.context.objects.are_enabled() {
-            let header = WriteOp::Put(keys::format_5(), FORMAT_5_ROW);
+            let header = WriteOp::Put(keys::format_5(), FORMAT_ROW);
             self.context.write_durably(vec![header], WriteRoute::Journal)?.await?;
             self.context.objects.enable();
         }

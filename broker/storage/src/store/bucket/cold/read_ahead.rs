@@ -14,7 +14,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::super::objects::read::{BatchRow, load_batches};
+use super::super::objects::read::BatchRow;
 use super::super::partition_handle::BucketPartitionHandle;
 use super::ColdReads;
 use super::scan::RowScan;
@@ -371,7 +371,7 @@ impl BucketPartitionHandle {
         rows: Vec<BatchRow>,
         memory: OwnedSemaphorePermit,
     ) -> Result<(LoadedChunk, Position), StoreError> {
-        let loaded = load_batches(&self.shard, &rows).await?;
+        let (loaded, _) = self.load_without_gaps(read.from, &rows, rows.is_empty().then_some(read.until)).await?;
         let (mut batches, mut len) = (Vec::with_capacity(loaded.len()), 0);
         for (last_offset, batch) in &loaded {
             len += batch.len();

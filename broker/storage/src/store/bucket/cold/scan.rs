@@ -3,11 +3,18 @@
 //! SlateDB starts to read every file that has rows of a scan before it returns the first row. So a scan ends at the offset that
 //! the wanted bytes are expected to reach, and another one follows if that was too early.
 
-use super::super::keys::{self, SegmentPrefix, ShardKey};
+use std::ops::Range;
+
+use bytes::Bytes;
+use slatedb::DbIterator;
+
+use super::super::context::ShardContext;
+use super::super::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
 use super::super::objects::read::BatchRow;
 use super::super::partition::BucketSegment;
 use super::super::partition_handle::BucketPartitionHandle;
 use super::super::reading::read_error;
+use super::super::rows::SegmentHome;
 use super::scan_options;
 use crate::store::{Offset, ReadRange, StoreError};
 
@@ -15,10 +22,40 @@ use crate::store::{Offset, ReadRange, StoreError};
 const EMPTY_SCAN_GROWTH: Offset = 8;
 
 /// Offsets that one scan reads.
-struct ScanRange {
-    prefix: SegmentPrefix,
-    from: Offset,
-    until: Offset,
+pub(in crate::store::bucket) struct ScanRange {
+    pub home: Option<SegmentHome>,
+    pub prefix: SegmentPrefix,
+    pub from: Offset,
+    pub until: Offset,
+}
+
+/// The rows of batches in a shard's own database.
+pub(in crate::store::bucket) struct StoredRows(DbIterator);
+
+impl StoredRows {
+    /// `bytes`: about how much will be read.
+    pub(in crate::store::bucket) async fn scan(
+        shard: &ShardContext,
+        prefix: SegmentPrefix,
+        number: PartitionNumber,
+        last_offsets: Range<Offset>,
+        bytes: usize,
+    ) -> Result<Self, StoreError> {
+        shard.reads.warmed.warm(&shard.db, prefix).await;
+        let keys = keys::batch_range(prefix, number, last_offsets);
+        shard.db.scan_with_options(keys, &scan_options(bytes)).await.map(Self).map_err(read_error)
+    }
+
+    /// The last offset of the next batch, and the batch or a pointer to it.
+    pub(in crate::store::bucket) async fn next(&mut self) -> Result<Option<(Offset, Bytes)>, StoreError> {
+        while let Some(row) = self.0.next().await.map_err(read_error)? {
+            tokio::task::coop::consume_budget().await;
+            if let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&row.key) {
+                return Ok(Some((last_offset, row.value)));
+            }
+        }
+        Ok(None)
+    }
 }
 
 /// The rows that one read has found so far.
@@ -56,15 +93,21 @@ impl<'a> RowScan<'a> {
         max_offsets: Offset,
     ) -> Result<(), StoreError> {
         let (from, found) = (self.read.from, self.rows.len());
-        let (ranges, until) = {
+        let (ranges, until, has_unwritten_rows) = {
             let log = self.handle.partition.log.lock();
             log.check_usable(self.handle.generation)?;
             let offsets = (reach(&log.segments, from, bytes) - from).min(max_offsets).max(self.min_offsets);
             let until = from.saturating_add(offsets).min(self.read.until);
-            (scan_ranges(&log.segments, from, until), until)
+            (scan_ranges(&log.segments, from, until), until, log.unwritten_replacements > 0)
         };
+        if has_unwritten_rows {
+            self.handle.shard.wait_readable().await?;
+        }
         for range in ranges {
-            self.scan(&range).await?;
+            match range.home {
+                Some(home) => self.scan_foreign(home, &range).await?,
+                None => self.scan(&range).await?,
+            }
             if self.is_full {
                 return Ok(());
             }
@@ -78,23 +121,38 @@ impl<'a> RowScan<'a> {
     }
 
     async fn scan(&mut self, range: &ScanRange) -> Result<(), StoreError> {
-        let shard = &self.handle.shard;
-        shard.reads.warmed.warm(&shard.db, range.prefix).await;
-        let options = scan_options(self.read.max_bytes.saturating_sub(self.bytes));
-        let keys = keys::batch_range(range.prefix, self.handle.partition.number, range.from..range.until);
-        let mut rows = shard.db.scan_with_options(keys, &options).await.map_err(read_error)?;
-        while let Some(row) = rows.next().await.map_err(read_error)? {
-            let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&row.key) else { continue };
-            let row = BatchRow::decode(range.prefix, last_offset, row.value)?;
-            if !self.read.fits(self.bytes, row.len()) {
-                self.is_full = true;
-                break;
-            }
-            self.bytes += row.len();
-            self.rows.push(row);
-            tokio::task::coop::consume_budget().await;
+        let (shard, number, offsets) = (&self.handle.shard, self.handle.partition.number, range.from..range.until);
+        let mut rows = StoredRows::scan(shard, range.prefix, number, offsets, self.bytes_left()).await?;
+        while !self.is_full
+            && let Some((last_offset, value)) = rows.next().await?
+        {
+            self.add(BatchRow::decode(None, range.prefix, last_offset, value)?);
         }
         Ok(())
+    }
+
+    async fn scan_foreign(&mut self, home: SegmentHome, range: &ScanRange) -> Result<(), StoreError> {
+        let mut from = range.from;
+        while !self.is_full && from < range.until {
+            let read = self.handle.read_loan(home, range.prefix, from..range.until, self.bytes_left());
+            let (rows, next_len) = read.await?;
+            from = rows.last().filter(|_| next_len.is_some()).map_or(range.until, |row| row.last_offset + 1);
+            rows.into_iter().for_each(|row| self.add(row));
+            self.is_full |= next_len.is_some_and(|len| !self.read.fits(self.bytes, len));
+        }
+        Ok(())
+    }
+
+    fn bytes_left(&self) -> usize {
+        self.read.max_bytes.saturating_sub(self.bytes)
+    }
+
+    fn add(&mut self, row: BatchRow) {
+        self.is_full |= !self.read.fits(self.bytes, row.len());
+        if !self.is_full {
+            self.bytes += row.len();
+            self.rows.push(row);
+        }
     }
 }
 
@@ -113,8 +171,8 @@ fn reach(segments: &[BucketSegment], from: Offset, bytes: usize) -> Offset {
     reached
 }
 
-/// The scans for a range of offsets: one for adjacent segments with the same prefix.
-fn scan_ranges(segments: &[BucketSegment], from: Offset, until: Offset) -> Vec<ScanRange> {
+/// The scans for a range of offsets: one for adjacent segments with the same prefix and home.
+pub(in crate::store::bucket) fn scan_ranges(segments: &[BucketSegment], from: Offset, until: Offset) -> Vec<ScanRange> {
     let mut ranges: Vec<ScanRange> = Vec::new();
     let first = segments.partition_point(|segment| segment.row.end <= from);
     for segment in segments[first..].iter().take_while(|segment| segment.start < until) {
@@ -122,9 +180,13 @@ fn scan_ranges(segments: &[BucketSegment], from: Offset, until: Offset) -> Vec<S
         if from >= until || segment.row.bytes == 0 {
             continue;
         }
+        let (home, prefix) = (segment.row.home, segment.row.prefix);
         match ranges.last_mut() {
-            Some(last) if last.prefix == segment.row.prefix => last.until = until,
-            _ => ranges.push(ScanRange { prefix: segment.row.prefix, from, until }),
+            // A loan still has the batches of a segment that compaction has emptied.
+            Some(last) if (last.home, last.prefix) == (home, prefix) && (home.is_none() || last.until == from) => {
+                last.until = until;
+            }
+            _ => ranges.push(ScanRange { home, prefix, from, until }),
         }
     }
     ranges
@@ -138,7 +200,7 @@ mod tests {
 
     fn segment(start: Offset, end: Offset, time_span: u32, bytes: u64) -> BucketSegment {
         let prefix = SegmentPrefix { class: RetentionClass::COMPACTED, time_span };
-        BucketSegment { start, row: SegmentRow { prefix, end, bytes, max_timestamp: 0, first_append_ms: 0 } }
+        BucketSegment { start, row: SegmentRow { bytes, ..SegmentRow::empty(prefix, end) } }
     }
 
     #[test]
@@ -167,5 +229,16 @@ mod tests {
         assert_eq!(ranges(9, 12), []);
         assert_eq!(ranges(20, 30), []);
         assert_eq!(ranges(5, 5), []);
+    }
+
+    #[test]
+    fn scans_do_not_cross_homes_or_emptied_segments_of_a_loan() {
+        let homes = [Some(1), Some(1), None, Some(1), Some(2), None];
+        let mut segments: Vec<_> = (0..6).map(|start| segment(start, start + 1, 1, u64::from(start != 2))).collect();
+        for (segment, home) in segments.iter_mut().zip(homes) {
+            segment.row.home = home.map(|number| SegmentHome { shard: 1, number });
+        }
+        let ranges: Vec<_> = scan_ranges(&segments, 0, 6).iter().map(|range| range.from..range.until).collect();
+        assert_eq!(ranges, [0..2, 3..4, 4..5, 5..6]);
     }
 }

@@ -23,6 +23,10 @@ use object_store::path::Path;
 use self::layout::{ObjectId, ObjectName};
 use self::sweep::task::SweepState;
 
+fn objects_folder(shard: &Path) -> Path {
+    shard.clone().join("records")
+}
+
 /// The data objects of an open shard.
 pub(super) struct DataObjects {
     pub(super) store: Arc<dyn ObjectStore>,
@@ -40,7 +44,7 @@ impl DataObjects {
         let last_durable = AtomicU64::new(ObjectId { epoch, counter: 0 }.to_bits());
         Self {
             store,
-            folder: shard.clone().join("records"),
+            folder: objects_folder(shard),
             enabled: AtomicBool::new(enabled),
             last_durable,
             sweep: SweepState::default(),

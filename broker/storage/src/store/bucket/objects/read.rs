@@ -7,8 +7,10 @@ use futures_util::{StreamExt, stream};
 
 use super::super::context::ShardContext;
 use super::super::keys::SegmentPrefix;
+use super::super::shard::shard_path;
 use super::super::{corrupt, rejected};
 use super::layout::{BatchPointer, ObjectName};
+use super::objects_folder;
 use crate::store::header::{StoredBatchHeader, crc_matches};
 use crate::store::{Offset, StoreError};
 
@@ -24,11 +26,17 @@ pub(in crate::store::bucket) struct BatchRow {
 
 enum BatchValue {
     Inline(Bytes),
-    Pointer { object: ObjectName, range: Range<u64> },
+    /// `home`: the shard that has the object, for a foreign segment.
+    Pointer {
+        home: Option<u32>,
+        object: ObjectName,
+        range: Range<u64>,
+    },
 }
 
 impl BatchRow {
     pub(in crate::store::bucket) fn decode(
+        home: Option<u32>,
         prefix: SegmentPrefix,
         last_offset: Offset,
         value: Bytes,
@@ -39,7 +47,7 @@ impl BatchRow {
         let pointer = BatchPointer::decode(&value)
             .ok_or_else(|| corrupt(format_args!("the pointer to the batch at offset {last_offset} is invalid")))?;
         let object = ObjectName { prefix, id: pointer.object };
-        Ok(Self { last_offset, value: BatchValue::Pointer { object, range: pointer.range() } })
+        Ok(Self { last_offset, value: BatchValue::Pointer { home, object, range: pointer.range() } })
     }
 
     /// Bytes of the batch.
@@ -58,9 +66,10 @@ impl BatchRow {
     fn is_followed_by(&self, next: &Self) -> bool {
         match (&self.value, &next.value) {
             (BatchValue::Inline(_), BatchValue::Inline(_)) => true,
-            (BatchValue::Pointer { object, range }, BatchValue::Pointer { object: other, range: next }) => {
-                object == other && range.end == next.start
-            }
+            (
+                BatchValue::Pointer { home, object, range },
+                BatchValue::Pointer { home: other_home, object: other, range: next },
+            ) => (home, object) == (other_home, other) && range.end == next.start,
             _ => false,
         }
     }
@@ -91,14 +100,17 @@ pub(in crate::store::bucket) async fn load_batches(
 }
 
 async fn load_run(shard: &ShardContext, run: &[BatchRow]) -> Vec<Result<LoadedBatch, StoreError>> {
-    let Some(BatchValue::Pointer { object, range }) = run.first().map(|row| &row.value) else {
+    let Some(BatchValue::Pointer { home, object, range }) = run.first().map(|row| &row.value) else {
         let inline = |row: &BatchRow| match &row.value {
             BatchValue::Inline(batch) => Some(Ok((row.last_offset, batch.clone()))),
             BatchValue::Pointer { .. } => None,
         };
         return run.iter().filter_map(inline).collect();
     };
-    let path = shard.objects.path(*object);
+    let path = match home {
+        Some(home) => object.path(&objects_folder(&shard_path(&shard.moves.bucket, *home))),
+        None => shard.objects.path(*object),
+    };
     let range = range.start..range.start + run.iter().map(|row| row.len() as u64).sum::<u64>();
     let mut rest = match shard.reads.queue.get(path.clone(), range).await {
         Ok(response) => response.bytes,

@@ -20,6 +20,7 @@
 //! Invariants: only the partitions' owner drops data, and only after it has read all headers. Steps 3, 4 and 7 depend on durable
 //! log starts and never on timestamps. They never decide what a compacted topic keeps, because SlateDB's compaction sees only
 //! a part of a log. Steps 3 and 7 stop while a partition is damaged, and a partition that was set aside keeps its records.
+//! For a partition that has moved away, step 1 is the shrinking of its [loan](super::moves).
 
 mod compaction_filter;
 mod compaction_scheduler;
@@ -66,6 +67,7 @@ impl ShardRetention {
             let log_start = partition.durable_log_start();
             let log = partition.log.lock();
             let segments = log.segments.iter().filter(|segment| segment.row.bytes > 0 && segment.row.end > log_start);
+            let segments = segments.filter(|segment| segment.row.home.is_none());
             segments.for_each(|segment| *live.entry(segment.row.prefix).or_default() += segment.row.bytes);
         }
         Some(live)
@@ -85,7 +87,7 @@ mod tests {
     use super::super::keys::RetentionClass;
     use super::super::partition::{BucketPartition, BucketSegment};
     use super::super::registry::ShardPartitions;
-    use super::super::rows::{PartitionRow, SegmentRow};
+    use super::super::rows::{PartitionRow, RowMoves, SegmentHome, SegmentRow};
     use super::*;
     use crate::store::PartitionId;
 
@@ -107,11 +109,11 @@ mod tests {
         let segment = |(index, hour): (usize, &u32)| {
             let start = index as i64 * 10;
             let prefix = prefix(*hour);
-            let row = SegmentRow { prefix, end: start + 10, bytes: 1, max_timestamp: 0, first_append_ms: 0 };
+            let row = SegmentRow { bytes: 1, ..SegmentRow::empty(prefix, start + 10) };
             BucketSegment { start, row }
         };
         let id = PartitionId { topic: Uuid::from_u128(1), index: 0 };
-        let row = PartitionRow { id, aside: false, log_start: 0 };
+        let row = PartitionRow { id, aside: false, log_start: 0, moves: RowMoves::default() };
         let segments = hours.iter().enumerate().map(segment).collect();
         let partition = Arc::new(BucketPartition::new(0, row, segments, damage));
         let registry = Arc::new(PartitionRegistry::default());
@@ -139,6 +141,13 @@ mod tests {
         assert_eq!(live_bytes(&retention), Some(vec![(5, 1), (9, 1)]), "a partly deleted segment counts as a whole");
         partition.advance_durable_log_start(40);
         assert_eq!(live_bytes(&retention), Some(vec![]));
+    }
+
+    #[test]
+    fn foreign_segments_are_not_live_bytes() {
+        let (retention, partition) = retention(&[3, 5], true, None);
+        partition.log.lock().segments[0].row.home = Some(SegmentHome { shard: 2, number: 0 });
+        assert_eq!(live_bytes(&retention), Some(vec![(5, 1)]));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Moves a partition's log start, which is how its oldest records are deleted.
 
 use super::super::keys;
+use super::super::partition::{BucketPartition, PartitionLog};
 use super::super::partition_handle::BucketPartitionHandle;
 use super::super::rejected;
 use super::super::writer::WriteOp;
@@ -27,18 +28,30 @@ impl BucketPartitionHandle {
             debug_assert!(log_start <= log.durable.borrow().end, "the log start does not pass the durable end");
             log.log_start = log.log_start.max(log_start);
             log.tail.remove_below(log_start);
-            let closed = log.segments.len().saturating_sub(1);
-            let below = log.segments[..closed].iter().take_while(|segment| segment.row.end <= log_start);
-            let removed: Vec<Offset> = below.map(|segment| segment.start).collect();
+            let removed = log.closed_below(log_start);
             // A concurrent trim may have gone further, and its records may be dropped.
-            let mut ops = vec![self.partition.put_op(false, log.log_start)];
+            let mut ops = vec![self.partition.put_op(&log, false)];
             ops.extend(removed.iter().map(|start| WriteOp::Delete(keys::segment(self.partition.number, *start))));
             (removed, self.shard.write_durably(ops, log.next_route())?)
         };
         stored.await?;
-        // Only a durable log start allows compaction to drop records: otherwise a crash restores the old one without them.
-        self.partition.advance_durable_log_start(log_start);
-        self.partition.log.lock().segments.retain(|segment| removed.binary_search(&segment.start).is_err());
+        self.partition.finish_trim(log_start, &removed);
         Ok(())
+    }
+}
+
+impl PartitionLog {
+    /// The starts of the closed segments that end at or below an offset.
+    pub(in crate::store::bucket) fn closed_below(&self, offset: Offset) -> Vec<Offset> {
+        let closed = &self.segments[..self.segments.len().saturating_sub(1)];
+        closed.iter().take_while(|segment| segment.row.end <= offset).map(|segment| segment.start).collect()
+    }
+}
+
+impl BucketPartition {
+    /// Only a durable log start allows compaction to drop records: otherwise a crash restores the old one without them.
+    pub(in crate::store::bucket) fn finish_trim(&self, log_start: Offset, removed: &[Offset]) {
+        self.advance_durable_log_start(log_start);
+        self.log.lock().segments.retain(|segment| removed.binary_search(&segment.start).is_err());
     }
 }

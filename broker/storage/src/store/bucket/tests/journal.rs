@@ -9,7 +9,7 @@ use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 
 use super::super::testing::{ConditionalWrites, TestStore};
-use super::super::{BucketSettings, JournalReader, Shard, ShardEnvironment, ShardJournal};
+use super::super::{BucketSettings, JournalReader, PartitionMove, Shard, ShardEnvironment, ShardJournal};
 use super::{bucket_on, environment, open_with, settings, store_of};
 use crate::store::conformance::{append, batch, new_id, options, read_all, wait_durable};
 use crate::store::{FlushTiming, Store, StoreError};
@@ -86,6 +86,31 @@ async fn records_in_the_journal_are_acknowledged_and_recovered() {
     // The members of the old owner are not asked again.
     next.close().await.expect("closed");
     open_with(&bucket, environment(BucketSettings::default())).await;
+}
+
+#[tokio::test]
+async fn journal_acknowledges_neither_a_seal_nor_an_import() {
+    let settings = BucketSettings { journal_flush_interval: Duration::from_secs(3_600), ..settings() };
+    let test_store = TestStore::new(ConditionalWrites::Honored);
+    let bucket = bucket_on(test_store.clone());
+    let source = open_with(&bucket, environment(settings.clone())).await;
+    let target = Shard::open(&bucket, 1, None, environment(settings)).await.expect("opened");
+    let (id, store) = (new_id(), store_of(source.clone()));
+    store.insert(target.clone());
+    store.create(id, options(1 << 20)).await.expect("created");
+    let moves = [PartitionMove { id, number: 1, source: 0, target: 1 }];
+    for (shard, mut step) in [(&source, source.seal(&moves, |_| {}).boxed()), (&target, target.import(&moves))] {
+        let journal = Arc::new(TestJournal { shard: Arc::downgrade(shard), writes: Mutex::default() });
+        shard.attach_journal(journal.clone());
+        test_store.hold(true);
+        while shard.context.db.get(super::super::keys::format_6()).await.expect("read").is_none() {
+            assert!(futures_util::poll!(&mut step).is_pending());
+            shard.context.wait_readable().await.expect("the writer has taken the rows");
+        }
+        assert!(futures_util::poll!(&mut step).is_pending() && journal.writes.lock().is_empty());
+        test_store.hold(false);
+        step.await.remove(0).expect("stored");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,6 +7,7 @@ mod faults;
 mod fencing;
 mod journal;
 mod merges;
+mod moves;
 mod probe;
 mod retention;
 mod writing;

@@ -211,7 +211,8 @@ pub(super) async fn with_sorted_runs(partitions: u32, runs: i64, filters: Vec<Ar
             write.put(keys::batch(prefix, number, 2 * run + 1), small_batch(number, run));
             if run == runs - 1 {
                 let bytes = (0..runs).map(|run| small_batch(number, run).len() as u64).sum();
-                let row = SegmentRow { prefix, end: 2 * runs, bytes, max_timestamp: 0, first_append_ms: 0 };
+                let row =
+                    SegmentRow { bytes, max_timestamp: 0, first_append_ms: 0, ..SegmentRow::empty(prefix, 2 * runs) };
                 write.put(keys::segment(number, 0), row.encode());
             }
         }
