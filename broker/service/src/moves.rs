@@ -16,6 +16,8 @@ use super::{ClusterServices, limits};
 
 /// Interval at which the owners of shards are checked.
 const VIEW_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Time in which a broker that has just joined gets one of the existing shards, unless those have just moved.
+const JOIN_TIME: Duration = Duration::from_secs(5);
 
 /// Why no partition can be moved.
 #[derive(Clone, Debug, Error)]
@@ -82,19 +84,22 @@ impl ClusterServices {
     /// Adds data shards until each of these brokers has one, or the time is up. Returns the last view.
     pub(super) async fn provide_shards(&self, brokers: &BTreeSet<BrokerId>) -> Result<Arc<View>, MoveError> {
         self.can_move_partitions()?;
-        let (deadline, mut is_first) = (Instant::now() + limits::SHARD_WAIT, true);
+        let (started, mut has_added) = (Instant::now(), false);
         loop {
             let (view, count) = (self.membership.view().unwrap_or_default(), self.catalog.image().data_shards);
             let lacks_shard = |id: &&BrokerId| !view.shards.values().any(|shard| shard.owner == **id);
             let lacking: Vec<_> = brokers.iter().filter(lacks_shard).copied().collect();
-            if lacking.is_empty() || Instant::now() >= deadline {
+            if lacking.is_empty() || started.elapsed() >= limits::SHARD_WAIT {
                 return Ok(view);
             }
             // A shard without an owner may be on its way to one of them.
             if view.shards.len() >= count as usize {
-                let more = lacking.iter().map(|id| shards_to_add(&view, *id, is_first)).max().unwrap_or(0);
-                self.catalog.add_data_shards((count + more).min(lockgate_common::limits::SHARDS)).await?;
-                is_first = false;
+                let is_overdue = !has_added && started.elapsed() >= JOIN_TIME;
+                let more = lacking.iter().map(|id| shards_to_add(&view, *id, is_overdue)).max().unwrap_or(0);
+                if more > 0 {
+                    self.catalog.add_data_shards((count + more).min(lockgate_common::limits::SHARDS)).await?;
+                    has_added = true;
+                }
             }
             sleep(VIEW_CHECK_INTERVAL).await;
         }
@@ -102,16 +107,16 @@ impl ClusterServices {
 }
 
 /// How many new shards it takes for one to go to `broker`: the controller gives each to a broker with the fewest shards, its
-/// own shard 0 included. After the first attempt there are none if the existing ones suffice, because then the broker does not
-/// accept shards.
-fn shards_to_add(view: &View, broker: BrokerId, is_first: bool) -> u32 {
+/// own shard 0 included. None if an even spread of the existing ones gives it one, unless that is overdue: shards are never
+/// removed.
+fn shards_to_add(view: &View, broker: BrokerId, is_overdue: bool) -> u32 {
     let accepting = view.brokers.iter().filter(|(_, broker)| !broker.draining);
     let mut counts: BTreeMap<_, u32> = accepting.map(|(id, _)| (*id, 0)).collect();
     for owner in view.shards.values().map(|shard| shard.owner).chain(view.controller_id) {
         counts.entry(owner).and_modify(|count| *count += 1);
     }
     let Some(own) = counts.get(&broker).copied() else { return 0 };
-    if !is_first && counts.values().sum::<u32>() >= counts.len() as u32 * (own + 1) {
+    if !is_overdue && counts.values().sum::<u32>() >= counts.len() as u32 * (own + 1) {
         return 0;
     }
     counts.iter().map(|(id, count)| (own + u32::from(*id <= broker)).saturating_sub(*count)).sum()
