@@ -58,6 +58,8 @@ struct Shared {
     turns: Semaphore,
     /// Imported partitions whose placement is not stored yet. One catalog change takes those of all batches.
     imported: Mutex<Vec<(MoveId, MoveOutcome)>>,
+    /// Moves whose placement is being stored. They are logged when the catalog has it, which is before the change returns.
+    finishing: Mutex<BTreeMap<MoveId, FinishedMove>>,
 }
 
 fn is_running(image: &CatalogImage, (id, number): &MoveId) -> bool {
@@ -67,7 +69,11 @@ fn is_running(image: &CatalogImage, (id, number): &MoveId) -> bool {
 impl Mover {
     /// Runs while this broker leads the catalog, and is dropped when it stops.
     pub(super) async fn run(&self) {
-        let shared = Shared { turns: Semaphore::new(limits::MOVE_BATCHES), imported: Mutex::default() };
+        let shared = Shared {
+            turns: Semaphore::new(limits::MOVE_BATCHES),
+            imported: Mutex::default(),
+            finishing: Mutex::default(),
+        };
         let mut changes = self.catalog.watch();
         let mut taken = HashSet::new();
         let mut batches = FuturesUnordered::new();
@@ -78,7 +84,9 @@ impl Mover {
                     if changed.is_err() {
                         return;
                     }
-                    let new = new_batches(&self.catalog.image(), &mut taken);
+                    let image = self.catalog.image();
+                    self.log_finished(&image, &shared);
+                    let new = new_batches(&image, &mut taken);
                     batches.extend(new.into_iter().map(|batch| self.finish_batch(batch, &shared)));
                 }
                 Some(()) = batches.next() => {}
@@ -150,13 +158,20 @@ impl Mover {
         let changed = self.catalog.change(|image| {
             let mut plan = MovePlan::new(image, self.clock.now_ms());
             let imported = std::mem::take(&mut *shared.imported.lock());
-            let finish = |((id, number), outcome)| plan.finish(id, number, outcome);
-            let finished: Vec<_> = imported.into_iter().filter_map(finish).collect();
-            Ok::<_, Infallible>((plan.into_records(), finished))
+            let finish = |((id, number), outcome)| Some(((id, number), plan.finish(id, number, outcome)?));
+            shared.finishing.lock().extend(imported.into_iter().filter_map(finish));
+            Ok::<_, Infallible>((plan.into_records(), ()))
         });
-        let finished = changed.await.map_err(|error| anyhow::anyhow!("{error}"))?;
-        finished.iter().for_each(|finished| self.log(finished));
-        Ok(())
+        changed.await.map_err(|error| anyhow::anyhow!("{error}"))
+    }
+
+    fn log_finished(&self, image: &CatalogImage, shared: &Shared) {
+        shared.finishing.lock().retain(|one @ (id, number), finished| {
+            if image.placement(*id).is_some_and(|placement| placement.move_number >= *number) {
+                self.log(finished);
+            }
+            is_running(image, one)
+        });
     }
 
     fn log(&self, finished: &FinishedMove) {
