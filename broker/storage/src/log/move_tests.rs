@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::poll;
+use futures_util::FutureExt;
 use lockgate_bucket::Bucket;
 use lockgate_common::clock::{ManualClock, SystemClock};
 use object_store::memory::InMemory;
@@ -106,7 +106,7 @@ async fn operations_on_the_source_leave_the_target_open() {
     {
         let moves = [nth_move(1)];
         let mut sealing = std::pin::pin!(broker.logs.seal(&broker.shards[0], &moves));
-        assert!(poll!(&mut sealing).is_pending() && broker.logs.get(ID).is_err());
+        assert!(sealing.as_mut().now_or_never().is_none() && broker.logs.get(ID).is_err());
     }
     broker.copy_rows(1).await;
     let low = PartitionPlacement { epoch_offset: 0, ..placement(1) };

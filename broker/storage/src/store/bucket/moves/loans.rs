@@ -87,9 +87,10 @@ impl LoanAnswers {
                 (log.moves, log.log_start >= log.end())
             };
             let Some(seal) = moves.seal else { continue };
+            let is_finished = is_empty && seal.is_imported;
             if is_obsolete(moves, is_empty, &shard.registry.read().moves_of(partition.id)) {
                 obsolete.push((partition, moves));
-            } else if !(is_empty && seal.is_imported)
+            } else if !is_finished
                 && !self.0.contains_key(&partition.number)
                 && let Some(current) = store.placement.shard_of(partition.id)
             {

@@ -104,10 +104,10 @@ async fn journal_acknowledges_neither_a_seal_nor_an_import() {
         shard.attach_journal(journal.clone());
         test_store.hold(true);
         while shard.context.db.get(super::super::keys::format_6()).await.expect("read").is_none() {
-            assert!(futures_util::poll!(&mut step).is_pending());
+            assert!(step.as_mut().now_or_never().is_none());
             shard.context.wait_readable().await.expect("the writer has taken the rows");
         }
-        assert!(futures_util::poll!(&mut step).is_pending() && journal.writes.lock().is_empty());
+        assert!(step.as_mut().now_or_never().is_none() && journal.writes.lock().is_empty());
         test_store.hold(false);
         step.await.remove(0).expect("stored");
     }

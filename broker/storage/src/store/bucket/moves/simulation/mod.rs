@@ -74,6 +74,7 @@ impl World {
         let owner = self.newest(self.catalog().shard);
         self.trim(owner);
         (0..SETTLING_ROUNDS).for_each(|_| self.round_without_faults());
+        (0..self.reads.len()).for_each(|_| self.finish_read());
         self.check_nothing_is_left();
     }
 }

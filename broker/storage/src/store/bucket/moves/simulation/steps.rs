@@ -249,7 +249,7 @@ impl World {
         let loans: Vec<_> =
             rows.filter_map(|(number, row)| Some((*number, row.moves.seal?, row.log_start >= row.end()))).collect();
         for (loan, seal, is_empty) in loans {
-            if !(is_empty && seal.is_imported)
+            if (!is_empty || !seal.is_imported)
                 && let Some(needed_from) = self.answer(asked, SegmentHome { shard: to.shard, number: loan }, seal)
             {
                 self.send(asked, Body::Answer { to, loan, needed_from }, Mutation::AnswerBeforeDurable);

@@ -1,11 +1,11 @@
 //! Loans shrink when they may, and their space is freed.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{FutureExt, StreamExt, poll};
+use futures_util::{FutureExt, StreamExt};
 use tokio::time::Instant;
 
 use super::super::super::keys::{self, RetentionClass, SegmentPrefix};
@@ -31,7 +31,7 @@ async fn loan_shrinks_garbage_age_after_an_answer_of_the_durable_row() {
     {
         let mut asking = pin!(answers.round(&home.context, Instant::now()));
         for _ in 0..3 {
-            assert!(poll!(&mut asking).is_pending(), "the bucket lacks the trim");
+            assert!(asking.as_mut().now_or_never().is_none(), "the bucket lacks the trim");
             cluster.shard(1).context.wait_readable().await.expect("SlateDB has the trim");
         }
         cluster.test_store.hold(false);
@@ -91,9 +91,7 @@ async fn only_the_unsealed_row_of_a_later_move_shrinks_a_loan() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_and_data_objects_stay_on_loan_and_go_with_expiry_or_the_topic() {
-    let garbage_age = Duration::from_millis(100);
-    let settings = BucketSettings { garbage_age, garbage_interval: garbage_age, recent_bytes: 0, ..settings() };
-    let cluster = Cluster::new(2, settings).await;
+    let cluster = Cluster::new(2, BucketSettings { recent_bytes: 0, ..settings() }).await;
     let home = cluster.shard(0);
     home.enable_data_objects().await.expect("enabled");
     let batches = [batch(0, 1, 0, MIN_OBJECT_BYTES), record(1)];
@@ -114,7 +112,7 @@ async fn files_and_data_objects_stay_on_loan_and_go_with_expiry_or_the_topic() {
         let manifest = home.context.db.manifest();
         let with_files = manifest.segments().iter().filter(|one| !one.l0().is_empty() || !one.compacted().is_empty());
         let classes = with_files.filter_map(|one| SegmentPrefix::parse(one.prefix())).map(|prefix| prefix.class);
-        let classes: std::collections::BTreeSet<_> = classes.filter(|class| *class != RetentionClass::META).collect();
+        let classes: BTreeSet<_> = classes.filter(|class| *class != RetentionClass::META).collect();
         classes.len() == count && cluster.bucket.store.list(Some(&home.context.objects.folder)).count().await == count
     };
     wait_until("all are stored", async || has_left(3).await).await;

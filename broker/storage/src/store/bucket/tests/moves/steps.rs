@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::join_all;
-use futures_util::{FutureExt, poll};
 
 use super::super::super::keys::{self, ShardKey};
 use super::super::super::{PartitionMove, PartitionPlacement, Shard};
@@ -117,7 +117,7 @@ async fn seal_counts_only_when_the_bucket_has_it_and_acknowledges_earlier_append
     assert!(append(&*handle, &record(1), FlushTiming::Soon).is_err());
     let (mut again, mut import) = (pin!(cluster.seal(wanted)), pin!(cluster.import(wanted)));
     for _ in 0..3 {
-        assert!(poll!(&mut again).is_pending() && poll!(&mut import).is_pending());
+        assert!(again.as_mut().now_or_never().is_none() && import.as_mut().now_or_never().is_none());
         cluster.shard(0).context.wait_readable().await.expect("SlateDB has the seal");
     }
     assert!(cluster.network.responses.lock().is_empty());
