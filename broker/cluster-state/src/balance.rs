@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::message::{BrokerId, Incarnation, ShardId};
+use super::message::{BrokerId, CATALOG_SHARD, Incarnation, ShardId};
 
 /// A broker that accepts shards.
 #[derive(Clone, Debug)]
@@ -20,6 +20,13 @@ pub(super) struct PlacementCandidate {
     pub(super) failed_recently: bool,
 }
 
+impl PlacementCandidate {
+    /// Whether it is the controller and has this many shards beside shard 0, which has almost no load.
+    fn is_controller_with(&self, data_shards: usize) -> bool {
+        self.shards.len() == data_shards + 1 && self.shards.contains(&CATALOG_SHARD)
+    }
+}
+
 fn zone_loads(candidates: &[PlacementCandidate]) -> BTreeMap<&str, usize> {
     let mut loads = BTreeMap::new();
     for candidate in candidates {
@@ -33,13 +40,15 @@ pub(super) fn choose_broker(candidates: &[PlacementCandidate], avoid: Option<Inc
     let zones = zone_loads(candidates);
     let rank = |candidate: &&PlacementCandidate| {
         let avoided = Some(candidate.incarnation) == avoid || candidate.failed_recently;
-        (avoided, candidate.shards.len(), zones.get(&*candidate.zone).copied().unwrap_or(0), candidate.id)
+        let zone = zones.get(&*candidate.zone).copied().unwrap_or(0);
+        (avoided, candidate.shards.len(), !candidate.is_controller_with(0), zone, candidate.id)
     };
     candidates.iter().min_by_key(rank).map(|candidate| candidate.incarnation)
 }
 
 /// The best move for balance, if there is one: the shard and its new owner. Each move lowers the sum of the squared
-/// loads of brokers or, if that stays the same, of zones. So every sequence of moves ends.
+/// loads of brokers or, if that stays the same, gives the controller its first data shard or lowers that of zones. So
+/// every sequence of moves ends, and with as many data shards as brokers each broker has one.
 pub(super) fn choose_move(
     candidates: &[PlacementCandidate],
     is_movable: impl Fn(ShardId) -> bool,
@@ -52,7 +61,8 @@ pub(super) fn choose_move(
         for to in candidates.iter().filter(|to| to.settled) {
             let brokers = from.shards.len().saturating_sub(to.shards.len());
             let zones = if from.zone == to.zone { 0 } else { zone_load(from).saturating_sub(zone_load(to)) };
-            let better = brokers >= 2 || (brokers == 1 && zones >= 2);
+            let breaks_tie = to.is_controller_with(0) || (zones >= 2 && !from.is_controller_with(1));
+            let better = brokers >= 2 || (brokers == 1 && breaks_tie);
             let rank = (brokers, zones, -to.id);
             if better && best.is_none_or(|(best, _, _)| rank > best) {
                 best = Some((rank, shard, to.incarnation));
@@ -96,6 +106,14 @@ mod tests {
     fn choose_move_keeps_balanced_cluster() {
         assert_eq!(choose_move(&brokers(&[("a", &[1, 2]), ("b", &[3]), ("c", &[4])]), |_| true), None);
         assert_eq!(choose_move(&brokers(&[("a", &[1, 2]), ("b", &[])]), |_| false), None);
+    }
+
+    #[test]
+    fn controller_gets_a_data_shard_before_another_broker_gets_two() {
+        let cluster = brokers(&[("a", &[1]), ("b", &[2]), ("b", &[0])]);
+        assert_eq!(choose_broker(&cluster, None), Some(incarnation(2)));
+        assert_eq!(choose_move(&brokers(&[("a", &[1, 2]), ("b", &[0])]), |_| true), Some((2, incarnation(1))));
+        assert_eq!(choose_move(&brokers(&[("a", &[0, 1]), ("a", &[2]), ("b", &[3])]), |_| true), None);
     }
 
     #[test]

@@ -102,8 +102,10 @@ pub struct ClusterSettings {
     pub zone: String,
     /// EC2 Auto Scaling group of this machine.
     pub auto_scaling_group: Option<String>,
-    /// Number of data shards.
+    /// Least number of data shards.
     pub shards: u32,
+    /// Whether the controller moves partitions and adds shards by load.
+    pub balance: bool,
     pub acknowledge: Acknowledgement,
     /// Whether a shard is opened when its owner and all journal members have failed.
     pub accept_journal_loss: bool,
@@ -383,6 +385,7 @@ impl Default for ClusterSettings {
             zone: String::new(),
             auto_scaling_group: None,
             shards: 4,
+            balance: true,
             acknowledge: Acknowledgement::Bucket,
             accept_journal_loss: true,
             journal_wait_ms: None,

@@ -95,8 +95,13 @@ const CLUSTER: &[Setting] = &[
     ),
     setting(
         "shards",
-        "Shards that the partitions of new topics are spread over. A broker leads whole shards, so there should be at \
-         least as many as brokers. The cluster keeps the largest number that was ever configured.",
+        "Least number of shards; some may be empty. The controller adds more for brokers that need one, unless `balance` \
+         is off. The cluster keeps the largest number that it ever had.",
+    ),
+    setting(
+        "balance",
+        "Whether the controller [moves partitions and adds shards](balancing.md) by load. If not, new partitions are spread \
+         over all shards and move only on request. Use the same value on all brokers.",
     ),
     setting(
         "acknowledge",

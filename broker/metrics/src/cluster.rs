@@ -7,6 +7,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
+use super::moves::{MoveGauges, ObservedMoves};
 use super::observed::gauge;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -31,6 +32,7 @@ pub struct ObservedCluster {
     /// Shards that this broker has opened although their owner and all journal members had failed.
     pub journals_lost: u64,
     pub shards: Vec<ObservedShard>,
+    pub moves: ObservedMoves,
 }
 
 /// A shard that this broker owns.
@@ -55,6 +57,7 @@ impl Default for ObservedCluster {
             journal_bytes: 0,
             journals_lost: 0,
             shards: Vec::new(),
+            moves: ObservedMoves::default(),
         }
     }
 }
@@ -74,6 +77,7 @@ pub(super) struct ClusterGauges {
     epochs: Family<ShardLabels, Gauge>,
     leases: Family<ShardLabels, SecondsGauge>,
     undurable: Family<ShardLabels, SecondsGauge>,
+    moves: MoveGauges,
 }
 
 impl ClusterGauges {
@@ -100,6 +104,7 @@ impl ClusterGauges {
         registry.register_with_unit("lockgate_shard_lease", help, seconds.clone(), self.leases.clone());
         let help = "Age of the oldest write of a shard that is not durable yet";
         registry.register_with_unit("lockgate_shard_undurable", help, seconds, self.undurable.clone());
+        self.moves.register(registry);
     }
 
     pub(super) fn set(&self, observed: &ObservedCluster) {
@@ -111,6 +116,7 @@ impl ClusterGauges {
         self.unserved.set(gauge(observed.unserved_shards as u64));
         self.journal.set(gauge(observed.journal_bytes));
         self.journals_lost.set(gauge(observed.journals_lost));
+        self.moves.set(&observed.moves);
         self.epochs.clear();
         self.leases.clear();
         self.undurable.clear();

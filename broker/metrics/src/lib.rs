@@ -7,6 +7,7 @@ mod cluster;
 mod format;
 mod limits;
 mod log_limiter;
+mod moves;
 mod observed;
 mod process;
 mod records;
@@ -31,6 +32,7 @@ use prometheus_client::registry::{Registry, Unit};
 pub use cluster::{ObservedCluster, ObservedShard};
 pub use format::MetricsFormat;
 pub use log_limiter::LogLimiter;
+pub use moves::ObservedMoves;
 use observed::ObservedGauges;
 pub use observed::{ObservedGroup, ObservedState};
 pub use process::ProcessUsage;
@@ -330,6 +332,7 @@ mod tests {
                 journal_bytes: 4_096,
                 journals_lost: 1,
                 shards: vec![ObservedShard { shard: 2, epoch: 7, lease_ms: 1_400, undurable_ms: 250 }],
+                moves: ObservedMoves::default(),
             },
             authority_validity: (1_788_220_800, 2_000_000_000),
             clock_ms: 1_800_000_000_500,

@@ -1,4 +1,4 @@
-//! Administration that Kafka has no requests for: the status of brokers and shards, draining a broker, and rotating secrets.
+//! Administration that Kafka has no requests for: the status of brokers and shards, draining a broker, rebalancing, and rotating secrets.
 //!
 //! Commands and responses are tagged fields of DescribeCluster and ElectLeaders.
 
@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use lockgate_catalog::Catalog;
 use lockgate_cluster_state::BrokerId;
 use lockgate_common::clock::Clock;
-use lockgate_common::extensions::{BrokerStatus, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, ROTATION_TAG, Rotation};
+use lockgate_common::extensions::{BrokerStatus, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, ROTATION_TAG, RebalanceRequest, Rotation};
 use lockgate_trust::{ClusterTrust, TrustError};
 use serde::Serialize;
 
@@ -35,6 +35,8 @@ pub trait ClusterControl: Send + Sync + 'static {
     fn drain(&self, broker: BrokerId, drain: bool) -> BoxFuture<'_, Result<(), ControlError>>;
     /// Declares the broker at an address lost, with the writes that only its memory had.
     fn forget_broker(&self, address: &str) -> BoxFuture<'_, Result<(), ControlError>>;
+    /// Plans moves of partitions, and starts them unless it is a dry run. Returns the plan as JSON.
+    fn rebalance(&self, dry_run: bool) -> BoxFuture<'_, Result<Bytes, ControlError>>;
     /// Rotates a secret, or does one step of a rotation. Returns the result as JSON, if there is any.
     fn rotate(&self, rotation: Rotation) -> BoxFuture<'_, Result<Bytes, ControlError>>;
 }
@@ -69,7 +71,10 @@ pub(super) async fn execute_cluster_command(
             Ok(rotation) => control.rotate(rotation).await,
             Err(error) => Err(invalid(format!("tagged field {ROTATE_TAG} is not a valid rotation request: {error}"))),
         },
-        (None, None, None) => return None,
+        (None, None, None) => match serde_json::from_slice(fields.get(&REBALANCE_TAG)?) {
+            Ok(RebalanceRequest { dry_run }) => control.rebalance(dry_run).await,
+            Err(error) => Err(invalid(format!("tagged field {REBALANCE_TAG} is not a valid rebalance request: {error}"))),
+        },
     };
     let (code, field) = match result {
         Ok(field) => (0, field),
@@ -147,6 +152,7 @@ impl ClusterControl for SingleBrokerControl {
             active_versions: None,
             brokers: vec![broker],
             shards: Vec::new(),
+            balancer: None,
         };
         ready(encode_status(&status)).boxed()
     }
@@ -158,6 +164,10 @@ impl ClusterControl for SingleBrokerControl {
 
     fn forget_broker(&self, _: &str) -> BoxFuture<'_, Result<(), ControlError>> {
         ready(Err(invalid("cannot forget a broker: this is a single broker, not a cluster".to_owned()))).boxed()
+    }
+
+    fn rebalance(&self, _: bool) -> BoxFuture<'_, Result<Bytes, ControlError>> {
+        ready(Err(invalid("cannot rebalance: this is a single broker, not a cluster".to_owned()))).boxed()
     }
 
     fn rotate(&self, rotation: Rotation) -> BoxFuture<'_, Result<Bytes, ControlError>> {

@@ -371,6 +371,9 @@ impl<'a> FetchReader<'a> {
             if is_empty && self.plan.is_unchanged(at, fetched.high_watermark, fetched.log_start) {
                 continue;
             }
+            if let Some(partition) = self.partitions[at].as_ref().ok().filter(|_| !fetched.records.is_empty()) {
+                partition.count_sent(fetched.records.len());
+            }
             leaders.extend(fetched.current_leader.map(|(id, _)| id));
             if let Some(topic) = self.topics[at].as_ref().filter(|_| !fetched.records.is_empty()) {
                 self.services.metrics.count_fetched(topic.name.as_str(), fetched.records.len() as u64);

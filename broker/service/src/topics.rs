@@ -5,6 +5,8 @@
 //!
 //! In a cluster only the catalog changes here. The owners of the shards then create or delete the partitions.
 
+mod placement;
+
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -273,7 +275,10 @@ fn assign_shards(
         let reason = "the number of shards is not known yet".to_owned();
         return Err(TopicError::Catalog(CatalogError::NoController(reason)));
     }
-    Ok(image.assign_shards(current, more))
+    let is_balancing = services.config.cluster.balance && services.cluster.can_move_partitions().is_ok();
+    let view = services.cluster.membership.view().filter(|_| is_balancing);
+    let placed = view.and_then(|view| placement::on_each_broker(image, &view, current, more.unsigned_abs() as usize));
+    Ok(placed.unwrap_or_else(|| image.assign_shards(current, more)))
 }
 
 /// Topics by their collision keys, for all topics of a request. Empty if none of them can collide.

@@ -47,6 +47,11 @@ fn observed() -> ObservedState {
         certificates: vec![("clients".to_owned(), 1)],
         cluster: ObservedCluster {
             shards: vec![ObservedShard { shard: 0, epoch: 1, lease_ms: 1, undurable_ms: 1 }],
+            moves: lockgate_metrics::ObservedMoves {
+                finished: vec![("balancer", 1)],
+                started: vec![("uneven-load", 1)],
+                ..Default::default()
+            },
             ..ObservedCluster::default()
         },
         advice: vec![("orders".to_owned(), "small_batches")],

@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep};
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
 use super::output::{Output, Table, join_list, or_dash};
-use super::rotate;
+use super::{rebalance, rotate};
 
 /// Interval between checks of the cluster's status.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which a waiting command prints why the cluster cannot be reached.
 const NOTICE_DELAY: Duration = Duration::from_secs(3);
 
@@ -26,6 +26,12 @@ pub enum ClusterCommand {
     /// Any broker reports the status of all. With --wait-balanced, use it between the steps of a rolling restart: the
     /// exit status is 0 when all brokers send heartbeats, every shard is served, and no shard is about to move.
     Status(StatusArgs),
+    /// Move partitions so that zones and brokers have equal shares
+    ///
+    /// The controller does this by itself for a load that lasts, unless cluster.balance is false. This command does it
+    /// at once, and also spreads idle partitions by their number. No records are copied. It ends when the moves have
+    /// finished.
+    Rebalance(rebalance::RebalanceArgs),
     /// Print the certificate authorities that clients have to trust, as PEM
     Ca,
     /// Print the token that other machines need to read the brokers' metrics
@@ -90,6 +96,7 @@ async fn print_metrics_token(connection: &ConnectionArgs, output: Output) -> Cli
 pub(super) async fn run(command: ClusterCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
     let args = match command {
         ClusterCommand::Status(args) => args,
+        ClusterCommand::Rebalance(args) => return rebalance::run(args, connection, output).await,
         ClusterCommand::Ca => return print_authorities(connection, output).await,
         ClusterCommand::MetricsToken => return print_metrics_token(connection, output).await,
         ClusterCommand::RotateCa(step) => return rotate::rotate_authority(step, connection, output).await,
@@ -171,6 +178,9 @@ fn text(status: &ClusterStatus) -> String {
     let _ = write!(text, "\n{}", brokers(status));
     if !status.shards.is_empty() {
         let _ = write!(text, "\n{}", shards(status));
+    }
+    if let Some(balancer) = &status.balancer {
+        let _ = write!(text, "\n{}", rebalance::status_text(balancer));
     }
     if status.shards.iter().any(|shard| !shard.waits_for.is_empty()) {
         let _ = write!(text, "\n{}", journal_waits(status));
@@ -267,7 +277,7 @@ fn journal_waits(status: &ClusterStatus) -> Table {
 }
 
 /// A duration in its two largest units: `3d 4h`.
-fn duration(seconds: u64) -> String {
+pub(super) fn duration(seconds: u64) -> String {
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{seconds}s"),
@@ -279,7 +289,7 @@ fn duration(seconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_client::admin::{ActiveVersions, JournalMemberStatus, ShardStatus};
+    use lockgate_client::admin::{ActiveVersions, BalancerStatus, JournalMemberStatus, ShardStatus};
 
     use super::*;
 
@@ -313,10 +323,11 @@ mod tests {
             shards: vec![
                 shard(0, 1, 3, 1),
                 shard(1, 0, 5, 31),
-                ShardStatus { oldest_write_ms: 74, ..shard(2, 0, 4, 31) },
+                ShardStatus { oldest_write_ms: 74, ..shard(2, 1, 4, 31) },
                 shard(3, 2, 9, 30),
                 shard(4, 2, 8, 30),
             ],
+            balancer: Some(BalancerStatus { state: "nothing to move".to_owned(), ..BalancerStatus::default() }),
         }
     }
 

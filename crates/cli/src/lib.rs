@@ -21,6 +21,7 @@ mod password;
 mod produce;
 mod progress;
 mod quota;
+mod rebalance;
 mod record_format;
 mod record_line;
 mod record_schema;

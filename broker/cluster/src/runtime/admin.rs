@@ -1,4 +1,4 @@
-//! Administration of a cluster: status, draining of brokers, and rotation of secrets.
+//! Administration of a cluster: status, draining of brokers, rebalancing, and rotation of secrets.
 //!
 //! The controller reports the status; each broker hands over its own shards. Other brokers forward requests to them.
 
@@ -17,6 +17,7 @@ use lockgate_common::extensions::{ClusterStatus, Rotation};
 use lockgate_service::{ClusterControl, ControlError, encode_status, rotate_secret};
 use lockgate_trust::ClusterTrust;
 
+use super::balancing::Balancing;
 use super::journal_reader::PeerJournalReader;
 use crate::rpc::{PeerError, PeerMesh};
 use crate::runtime::driver::{DriverHandle, DriverStatus};
@@ -30,6 +31,7 @@ pub(super) struct ClusterAdmin {
     pub(super) catalog: Arc<Catalog>,
     pub(super) trust: Arc<ClusterTrust>,
     pub(super) journal_reader: Arc<PeerJournalReader>,
+    pub(super) balancing: Arc<Balancing>,
     /// The process is stopping, so it can no longer accept shards.
     pub(super) stopping: AtomicBool,
 }
@@ -53,6 +55,7 @@ impl ClusterAdmin {
             active_versions: Some(view.features.versions()),
             brokers: described.brokers,
             shards: described.shards,
+            balancer: Some(self.balancing.status(&view)),
         };
         Some(encode_status(&status))
     }
@@ -142,7 +145,7 @@ fn has_other_taker(status: &DriverStatus) -> bool {
     status.view.brokers.iter().any(|(id, broker)| Some(*id) != status.id && !broker.draining)
 }
 
-fn no_controller(reason: String) -> ControlError {
+pub(super) fn no_controller(reason: String) -> ControlError {
     let reason =
         format!("the controller is unavailable ({reason}); another broker takes over within seconds, try again");
     ControlError { code: ResponseError::LeaderNotAvailable, reason }
@@ -165,6 +168,10 @@ impl ClusterControl for ClusterAdmin {
 
     fn forget_broker(&self, address: &str) -> BoxFuture<'_, Result<(), ControlError>> {
         self.declare_lost(address.into()).boxed()
+    }
+
+    fn rebalance(&self, dry_run: bool) -> BoxFuture<'_, Result<Bytes, ControlError>> {
+        self.balancing.command(dry_run).boxed()
     }
 
     fn rotate(&self, rotation: Rotation) -> BoxFuture<'_, Result<Bytes, ControlError>> {

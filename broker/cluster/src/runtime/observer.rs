@@ -9,6 +9,7 @@ use lockgate_metrics::{ObservedCluster, ObservedRecords, ObservedShard};
 use lockgate_storage::store::bucket::{BucketStore, ShardEnvironment};
 use lockgate_storage::store::{Offset, PartitionId};
 
+use super::balancing::Balancing;
 use super::journal_reader::PeerJournalReader;
 use super::watermarks::RemoteWatermarks;
 use crate::rpc::{JournalKeeper, PeerTls};
@@ -23,6 +24,7 @@ pub struct ClusterObserver {
     pub(super) journal_keeper: Arc<JournalKeeper>,
     pub(super) journal_reader: Arc<PeerJournalReader>,
     pub(super) watermarks: Arc<RemoteWatermarks>,
+    pub(super) balancing: Arc<Balancing>,
 }
 
 impl ClusterObserver {
@@ -45,6 +47,7 @@ impl ClusterObserver {
             journal_bytes: self.journal_keeper.bytes() as u64,
             journals_lost: self.journal_reader.lost.load(Ordering::Relaxed),
             shards: shards.collect(),
+            moves: self.balancing.observe(status.controller_epoch.is_some()),
         }
     }
 

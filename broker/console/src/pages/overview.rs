@@ -1,4 +1,4 @@
-//! Alerts, charts of the whole cluster, brokers and shards.
+//! Alerts, charts of the whole cluster, brokers, shards and moves of partitions.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,9 @@ use crate::chart::chart;
 use crate::context::PageContext;
 use crate::queries::{BrokerLoad, Query, SAMPLE_MS, Sample, runbook};
 use crate::render::{bytes, count};
+
+/// The newest moves. `lockgate cluster status --json` has more.
+const SHOWN_MOVES: usize = 20;
 
 pub(super) async fn overview(context: &PageContext) -> Page {
     if !context.may_on_cluster(Operation::Describe) {
@@ -26,9 +29,15 @@ pub(super) async fn overview(context: &PageContext) -> Page {
         });
         json!({"status": broker, "is_controller": status.controller == Some(broker.id), "up": duration(broker.up_seconds), "load": load})
     });
+    let balancer = status.balancer.as_ref().map(|balancer| {
+        let moves = balancer.moves.iter().take(SHOWN_MOVES);
+        let moves = moves.map(|moved| json!({"status": moved, "ago": moved.finished_seconds_ago.map(duration)}));
+        json!({"state": balancer.state, "moves": moves.collect::<Value>()})
+    });
     Ok(json!({
         "title": "Overview", "allowed": true, "live": true, "minutes": minutes, "notes": notes, "cluster": status.cluster_id,
         "alerts": alerts(&loads), "charts": charts(&loads), "brokers": brokers.collect::<Value>(), "shards": status.shards,
+        "balancer": balancer,
     }))
 }
 

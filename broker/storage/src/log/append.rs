@@ -204,6 +204,7 @@ impl Partition {
             flush,
         );
         appended.map_err(|error| self.store_error(handle, error))?;
+        self.traffic.count_write(head.len() + records.len());
         tail.next_offset = header.last_offset() + 1;
         handle.log_end.store(tail.next_offset, Ordering::Release);
         Ok(())

@@ -28,6 +28,7 @@ mod retention;
 mod slices;
 #[cfg(test)]
 mod tests;
+mod traffic;
 #[cfg(test)]
 mod transaction_tests;
 mod transactions;
@@ -47,6 +48,7 @@ pub use marker::{DecodedBatch, EndMarker, decode_batches};
 pub use partition::Partition;
 pub use producer_state::ActiveProducer;
 pub use slices::{read_slice, read_slice_blocking};
+pub use traffic::PartitionTraffic;
 pub use validate::{BadRecord, RecordFault};
 
 use crate::store::{BatchSlice, DurableEnd, Offset, PartitionStore, StoreError};

@@ -18,6 +18,7 @@ use super::config::LogConfig;
 use super::handle::PartitionHandle;
 use super::header::BatchHeader;
 use super::producer_state::ActiveProducer;
+use super::traffic::TrafficCounters;
 use super::{EpochEnd, LogBounds, LogError, refusal};
 use crate::store::{DurableEnd, Offset, PartitionId, PartitionOptions, Store, StoreError};
 
@@ -33,6 +34,7 @@ pub struct Partition {
     pub(super) maintenance: tokio::sync::Mutex<MaintenanceState>,
     /// Wakes the maintenance task when the handle has failed.
     failure_signal: Arc<Notify>,
+    pub(super) traffic: TrafficCounters,
 }
 
 enum PartitionPhase {
@@ -153,6 +155,7 @@ impl Partition {
             phase: RwLock::new(phase),
             maintenance: tokio::sync::Mutex::new(maintenance),
             failure_signal,
+            traffic: TrafficCounters::default(),
         }
     }
 

@@ -6,7 +6,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{DescribeClusterRequest, ElectLeadersRequest};
-use lockgate_common::extensions::{CONSOLE_TAG, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, REGISTRY_TAG, RELAY_TAG};
+use lockgate_common::extensions::{CONSOLE_TAG, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, REGISTRY_TAG, RELAY_TAG, RebalancePlan, RebalanceRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -18,6 +18,8 @@ const DESCRIBE: Api = Api::read("the cluster's status", 0, 0);
 /// Draining twice is the same as draining once.
 const DRAIN: Api = Api::read("draining a broker", 2, 2);
 const FORGET: Api = Api::read("declaring a broker lost", 2, 2);
+/// A repeated request is refused while the moves of the first one run.
+const REBALANCE: Api = Api::read("rebalancing", 2, 2);
 
 impl Admin {
     /// How the cluster's brokers and shards are.
@@ -37,6 +39,14 @@ impl Admin {
     /// Declares the machine of a broker lost that cannot be reached, with the writes that only its memory had.
     pub async fn forget_broker(&self, address: &str) -> Result<()> {
         self.send_command(FORGET, FORGET_TAG, address.to_owned().into()).await.map(drop)
+    }
+
+    /// Has the controller plan moves of partitions, and start them unless it is a dry run. Returns before they have finished.
+    /// The error is transient while the cluster is not settled.
+    pub async fn rebalance(&self, dry_run: bool) -> Result<RebalancePlan> {
+        let field = serde_json::json!(RebalanceRequest { dry_run }).to_string();
+        let plan = self.send_command(REBALANCE, REBALANCE_TAG, field.into()).await?;
+        self.decode_json(REBALANCE, &plan).await
     }
 
     /// Sends a tagged field of ElectLeaders, for no partition. Returns the field of the response. Lockgate authorizes it like a change

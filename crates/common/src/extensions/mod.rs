@@ -2,9 +2,11 @@
 //!
 //! Other brokers and clients ignore tagged fields that they do not know. `docs/protocol-extensions.md` describes each.
 
+mod balancing;
 mod rotation;
 mod status;
 
+pub use balancing::{BalancerStatus, BrokerTraffic, MoveStatus, PlannedMove, RebalancePlan, RebalanceRequest};
 pub use rotation::{AuthorityProgress, AuthorityStage, AuthorityStep, Rotation};
 pub use status::{ActiveVersions, BrokerStatus, ClusterStatus, JournalMemberStatus, ShardStatus};
 
@@ -35,6 +37,8 @@ tagged_fields! {
     SUBJECT_ACLS_TAG = 10_005;
     /// In DescribeCluster: a request for a page of the console, as JSON.
     CONSOLE_TAG = 10_006;
+    /// In ElectLeaders: a [`RebalanceRequest`] as JSON.
+    REBALANCE_TAG = 10_007;
 }
 
 #[cfg(test)]

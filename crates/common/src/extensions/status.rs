@@ -2,13 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::BalancerStatus;
+
 /// A cluster as its controller knows it, or a broker that is its whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterStatus {
     pub cluster_id: String,
     /// The broker that leads the catalog.
     pub controller: Option<i32>,
-    /// Every broker is heard, every shard is served, and none is to be moved.
+    /// Every broker is heard, every shard is served, and none is to be moved. Partitions may still move.
     pub balanced: bool,
     pub catalog_version: u64,
     /// Versions that all brokers of the cluster have activated; empty for a single broker.
@@ -17,6 +19,9 @@ pub struct ClusterStatus {
     pub brokers: Vec<BrokerStatus>,
     /// By number, the catalog's first; empty for a single broker.
     pub shards: Vec<ShardStatus>,
+    /// `None` for a single broker, and from a controller of an earlier release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balancer: Option<BalancerStatus>,
 }
 
 /// Raised once every broker of the cluster supports more.

@@ -1,0 +1,254 @@
+//! Runs the [`Balancer`] on the controller: polls the loads of all brokers, adds shards, and starts moves.
+
+mod input;
+mod report;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use kafka_protocol::ResponseError;
+use lockgate_balancer::{Balancer, BalancerTiming, Cluster, Decision, LoadReports, Move};
+use lockgate_catalog::moves::{MoveCause, MoveRequest};
+use lockgate_cluster_state::Epoch;
+use lockgate_common::clock::Clock;
+use lockgate_service::{ClusterServices, ControlError, MoveError};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OwnedMutexGuard};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+use self::report::Activity;
+use super::admin::no_controller;
+use super::driver::DriverHandle;
+use crate::rpc::{BalancerHandler, PeerMesh, TrafficReport};
+
+/// With balancing switched off, loads are still polled this often after a command.
+const POLLS_AFTER_COMMAND: u32 = 6;
+
+pub(super) struct Balancing {
+    handle: DriverHandle,
+    mesh: Arc<PeerMesh>,
+    cluster: ClusterServices,
+    clock: Arc<dyn Clock>,
+    is_enabled: bool,
+    timing: BalancerTiming,
+    /// Held from a look at the cluster until the catalog has what was decided, so that no plan is made twice.
+    state: Arc<tokio::sync::Mutex<State>>,
+    /// The next batch of moves may start.
+    wake: Notify,
+    last_report: Mutex<Instant>,
+    activity: Mutex<Activity>,
+}
+
+struct State {
+    balancer: Balancer,
+    /// The controller's epoch in which the balancer has measured; `None` while it does not.
+    epoch: Option<Epoch>,
+    polls_for_command: u32,
+}
+
+impl Balancing {
+    pub(super) fn new(
+        handle: DriverHandle,
+        mesh: Arc<PeerMesh>,
+        cluster: ClusterServices,
+        clock: Arc<dyn Clock>,
+        is_enabled: bool,
+    ) -> Arc<Self> {
+        let timing = timing();
+        let state = State { balancer: Balancer::new(timing), epoch: None, polls_for_command: 0 };
+        Arc::new(Self {
+            handle,
+            mesh,
+            cluster,
+            clock,
+            is_enabled,
+            timing,
+            state: Arc::new(tokio::sync::Mutex::new(state)),
+            wake: Notify::new(),
+            last_report: Mutex::new(Instant::now()),
+            activity: Mutex::default(),
+        })
+    }
+
+    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        tokio::select! {
+            () = stop.cancelled() => {}
+            () = self.balance() => {}
+            () = self.count_finished_moves() => {}
+        }
+    }
+
+    async fn balance(&self) {
+        let mut ticks = interval(self.timing.poll_interval);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut last_poll = Instant::now();
+        loop {
+            let is_poll_due = tokio::select! {
+                _ = ticks.tick() => true,
+                () = self.wake.notified() => false,
+            };
+            if !self.has_work(is_poll_due).await {
+                continue;
+            }
+            let mut poll = None;
+            if is_poll_due {
+                let elapsed = std::mem::replace(&mut last_poll, Instant::now()).elapsed();
+                poll = Some((elapsed, self.poll().await));
+            }
+            self.decide(poll).await;
+        }
+    }
+
+    /// Drops what the balancer knows when it pauses, or when another broker was the controller in between.
+    async fn has_work(&self, is_poll_due: bool) -> bool {
+        let mut state = self.state.lock().await;
+        let is_wanted = self.is_enabled || state.polls_for_command > 0 || state.balancer.planned_moves() > 0;
+        state.polls_for_command = state.polls_for_command.saturating_sub(is_poll_due.into());
+        let epoch = self.controller_epoch().filter(|_| is_wanted && self.cluster.can_move_partitions().is_ok());
+        if std::mem::replace(&mut state.epoch, epoch) != epoch {
+            state.balancer = Balancer::new(self.timing);
+            self.activity.lock().pause();
+        }
+        epoch.is_some()
+    }
+
+    fn controller_epoch(&self) -> Option<Epoch> {
+        self.handle.status().borrow().controller_epoch
+    }
+
+    async fn poll(&self) -> LoadReports {
+        let view = self.handle.status().borrow().view.clone();
+        let reports = view.brokers.iter().map(|(&id, broker)| async move {
+            let report = match id == self.cluster.membership.id() {
+                true => Ok(self.take_traffic()),
+                false => self.mesh.take_traffic(&broker.address).await,
+            };
+            let report = report.inspect_err(|error| tracing::debug!(broker = id, %error, "load not received"));
+            Some((id, input::loads(&report.ok()?)))
+        });
+        let reports = join_all(reports).await.into_iter().flatten().collect();
+        self.activity.lock().set_loads(&reports);
+        reports
+    }
+
+    async fn decide(&self, poll: Option<(Duration, LoadReports)>) {
+        let is_automatic = self.is_enabled;
+        let decided = self.with_cluster(move |state, cluster| {
+            if let Some((elapsed, reports)) = &poll {
+                state.balancer.record(cluster, *elapsed, reports);
+            }
+            state.balancer.decide(cluster, is_automatic)
+        });
+        let Some((state, decision)) = decided.await else { return };
+        let wait = if let Decision::Wait(wait) = decision { Some(wait) } else { None };
+        let result = match decision {
+            Decision::Wait(_) => Ok(()),
+            Decision::AddShards(count) => self.add_shards(count).await,
+            Decision::Move { moves, by_command } => self.start(&moves, by_command).await,
+        };
+        if let Err(error) = result {
+            tracing::warn!(%error, "balancing step failed: what stays uneven is planned again");
+        }
+        // Only now, so that the status shows each move as planned or as in progress.
+        self.activity.lock().set_state(wait, state.balancer.planned_moves());
+    }
+
+    /// Calls the balancer with the cluster as it is now; `None` unless this broker is the controller. A large cluster takes
+    /// too long for the threads that serve clients.
+    async fn with_cluster<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&mut State, &Cluster) -> T + Send + 'static,
+    ) -> Option<(OwnedMutexGuard<State>, T)> {
+        let mut state = self.state.clone().lock_owned().await;
+        let described = self.handle.describe(Arc::default()).await?;
+        let view = self.handle.status().borrow().view.clone();
+        let (image, now_ms) = (self.cluster.catalog.image(), self.clock.now_ms());
+        let called = tokio::task::spawn_blocking(move || {
+            let result = call(&mut state, &input::cluster(&image, &view, &described, now_ms));
+            (state, result)
+        });
+        called.await.ok()
+    }
+
+    async fn add_shards(&self, count: u32) -> Result<(), MoveError> {
+        let total = self.cluster.catalog.image().data_shards + count;
+        self.cluster.catalog.add_data_shards(total).await?;
+        tracing::info!(count, total, "shards added for brokers without one");
+        self.activity.lock().added_shards += u64::from(count);
+        Ok(())
+    }
+
+    async fn start(&self, moves: &[Move], by_command: bool) -> Result<(), MoveError> {
+        let cause = if by_command { MoveCause::Rebalance } else { MoveCause::Balancer };
+        let request = |planned: &Move| MoveRequest {
+            partition: input::partition_id(planned.partition),
+            to: planned.to_shard.expect("a move is started only when its shard exists"),
+            cause,
+            reason: planned.reason.name().to_owned(),
+        };
+        let requests: Vec<_> = moves.iter().map(request).collect();
+        // Since the plan was made, a partition may have been deleted, or placed by a person.
+        let results = self.cluster.start_moves(&requests, self.clock.now_ms()).await?;
+        let started: Vec<_> =
+            moves.iter().zip(results).filter_map(|(planned, result)| result.ok().map(|()| planned.reason)).collect();
+        tracing::info!(count = started.len(), cause = cause.as_str(), "partition moves started for balance");
+        self.activity.lock().count_started(&started);
+        Ok(())
+    }
+
+    /// `lockgate cluster rebalance`, through any broker.
+    pub(super) async fn command(&self, dry_run: bool) -> Result<Bytes, ControlError> {
+        self.cluster.can_move_partitions().map_err(control_error)?;
+        if self.controller_epoch().is_some() {
+            return self.plan_for_command(dry_run).await;
+        }
+        let controller = self.handle.status().borrow().controller.clone();
+        let controller = controller.ok_or_else(|| no_controller("none is known".to_owned()))?;
+        self.mesh.rebalance(&controller.address, dry_run).await.map_err(|error| no_controller(error.to_string()))?
+    }
+
+    async fn plan_for_command(&self, dry_run: bool) -> Result<Bytes, ControlError> {
+        let planned = self.with_cluster(move |state, cluster| {
+            state.polls_for_command = POLLS_AFTER_COMMAND;
+            state.balancer.rebalance(cluster, dry_run)
+        });
+        let (state, plan) = planned.await.ok_or_else(|| no_controller("it has changed".to_owned()))?;
+        let plan = plan.map_err(|reason| ControlError {
+            code: ResponseError::LeaderNotAvailable,
+            reason: format!("cannot rebalance yet: {reason}"),
+        })?;
+        if !dry_run {
+            if plan.shards_to_add > 0 {
+                self.add_shards(plan.shards_to_add).await.map_err(control_error)?;
+            }
+            self.activity.lock().set_state(None, state.balancer.planned_moves());
+            self.wake.notify_one();
+        }
+        Ok(report::plan_json(&self.cluster.catalog.image(), &plan, dry_run))
+    }
+}
+
+impl BalancerHandler for Balancing {
+    fn take_traffic(&self) -> TrafficReport {
+        let elapsed = std::mem::replace(&mut *self.last_report.lock(), Instant::now()).elapsed();
+        TrafficReport { elapsed, partitions: self.cluster.logs.take_traffic() }
+    }
+
+    fn rebalance(self: Arc<Self>, dry_run: bool) -> BoxFuture<'static, Result<Bytes, ControlError>> {
+        async move { self.plan_for_command(dry_run).await }.boxed()
+    }
+}
+
+fn control_error(error: MoveError) -> ControlError {
+    ControlError { code: error.code(), reason: error.to_string() }
+}
+
+/// In a development build, end-to-end tests shorten the times with `LOCKGATE_TEST_BALANCER_SCALE`.
+fn timing() -> BalancerTiming {
+    let scale = cfg!(debug_assertions).then(|| std::env::var("LOCKGATE_TEST_BALANCER_SCALE").ok()).flatten();
+    BalancerTiming::scaled(scale.map_or(1.0, |scale| scale.parse().expect("LOCKGATE_TEST_BALANCER_SCALE must be a number")))
+}

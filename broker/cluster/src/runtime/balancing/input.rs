@@ -1,0 +1,54 @@
+//! Translates the catalog, the view and the brokers' reports for the balancer.
+
+use std::time::Duration;
+
+use lockgate_balancer::{Broker, Cluster, Load, Partition, PartitionKey};
+use lockgate_catalog::CatalogImage;
+use lockgate_cluster_state::{ClusterDescription, View};
+use lockgate_storage::log::PartitionTraffic;
+use lockgate_storage::store::PartitionId;
+use uuid::Uuid;
+
+use crate::rpc::TrafficReport;
+
+fn key(id: PartitionId) -> PartitionKey {
+    PartitionKey { topic: id.topic.as_u128(), index: id.index }
+}
+
+pub(super) fn partition_id(key: PartitionKey) -> PartitionId {
+    PartitionId { topic: Uuid::from_u128(key.topic), index: key.index }
+}
+
+pub(super) fn cluster(image: &CatalogImage, view: &View, described: &ClusterDescription, now_ms: i64) -> Cluster {
+    let brokers = view.brokers.iter().map(|(&id, broker)| Broker {
+        id,
+        incarnation: broker.incarnation.0.as_u128(),
+        zone: broker.zone.clone(),
+        draining: broker.draining,
+    });
+    let partitions = image.topics.values().flat_map(|topic| {
+        (0..).zip(&topic.shards).map(move |(index, &shard)| {
+            let id = PartitionId { topic: topic.id, index };
+            Partition { key: key(id), shard, is_pinned: image.is_pinned(id, now_ms) }
+        })
+    });
+    Cluster {
+        brokers: brokers.collect(),
+        shards: image.data_shards,
+        owners: (1..=image.data_shards).filter_map(|shard| Some((shard, view.shards.get(&shard)?.owner))).collect(),
+        partitions: partitions.collect(),
+        moves_in_progress: image.moves.running.len(),
+        shards_are_balanced: described.balanced,
+        has_several_releases: described.brokers.windows(2).any(|pair| pair[0].release != pair[1].release),
+    }
+}
+
+pub(super) fn loads(report: &TrafficReport) -> Vec<(PartitionKey, Load)> {
+    let seconds = report.elapsed.max(Duration::from_millis(1)).as_secs_f64();
+    let load = |traffic: &PartitionTraffic| Load {
+        bytes_in: traffic.bytes_in as f64 / seconds,
+        bytes_out: traffic.bytes_out as f64 / seconds,
+        writes: traffic.writes as f64 / seconds,
+    };
+    report.partitions.iter().map(|(id, traffic)| (key(*id), load(traffic))).collect()
+}

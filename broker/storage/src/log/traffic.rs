@@ -1,0 +1,49 @@
+//! Counts the bytes of each partition, by which a cluster is balanced.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use super::{LogManager, Partition};
+use crate::store::PartitionId;
+
+/// The traffic of a partition since it was last taken.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PartitionTraffic {
+    /// Appended batches, the broker's own ones included.
+    pub writes: u64,
+    pub bytes_in: u64,
+    pub bytes_out: u64,
+}
+
+#[derive(Default)]
+pub(super) struct TrafficCounters {
+    writes: AtomicU64,
+    bytes_in: AtomicU64,
+    bytes_out: AtomicU64,
+}
+
+impl TrafficCounters {
+    pub(super) fn count_write(&self, bytes: usize) {
+        self.writes.fetch_add(1, Relaxed);
+        self.bytes_in.fetch_add(bytes as u64, Relaxed);
+    }
+
+    fn take(&self) -> PartitionTraffic {
+        let [writes, bytes_in, bytes_out] = [&self.writes, &self.bytes_in, &self.bytes_out].map(|count| count.swap(0, Relaxed));
+        PartitionTraffic { writes, bytes_in, bytes_out }
+    }
+}
+
+impl Partition {
+    /// Counts records that are sent to a client. Reading does not, because a fetch may read the same ones several times.
+    pub fn count_sent(&self, bytes: usize) {
+        self.traffic.bytes_out.fetch_add(bytes as u64, Relaxed);
+    }
+}
+
+impl LogManager {
+    /// The partitions that have had traffic since the last call.
+    pub fn take_traffic(&self) -> Vec<(PartitionId, PartitionTraffic)> {
+        let taken = self.all_partitions().into_iter().map(|partition| (partition.id(), partition.traffic.take()));
+        taken.filter(|(_, traffic)| *traffic != PartitionTraffic::default()).collect()
+    }
+}

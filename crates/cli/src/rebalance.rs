@@ -1,0 +1,182 @@
+//! `lockgate cluster rebalance`, and the part of `lockgate cluster status` that is about moves.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::time::Duration;
+
+use clap::Args;
+use lockgate_client::admin::{BalancerStatus, ClusterStatus, RebalancePlan};
+use tokio::time::{Instant, sleep};
+
+use super::cluster::{POLL_INTERVAL, duration, wait_for_status};
+use super::connection::ConnectionArgs;
+use super::failure::{CliError, CliResult};
+use super::output::{Output, Table, or_dash};
+
+/// Moves in the status as text. Its JSON has all that the controller remembers.
+const SHOWN_MOVES: usize = 10;
+
+#[derive(Debug, Args)]
+pub struct RebalanceArgs {
+    /// Show the moves without making them
+    #[arg(long)]
+    dry_run: bool,
+    /// Maximum time to wait; moves that are planned by then continue
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(..=31_536_000))]
+    timeout: u64,
+}
+
+pub(super) async fn run(args: RebalanceArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
+    let deadline = Instant::now() + Duration::from_secs(args.timeout);
+    let (mut added_shards, mut moves) = (0, BTreeMap::new());
+    // New shards need a second plan, and so does one that a change of the brokers or the controller has cut short.
+    loop {
+        let plan = request_plan(&args, connection, deadline).await?;
+        let is_last = args.dry_run || plan.moves.is_empty();
+        added_shards += plan.added_shards;
+        if args.dry_run || plan.added_shards == 0 {
+            moves.extend(plan.moves.into_iter().map(|planned| ((planned.topic.clone(), planned.partition), planned)));
+        }
+        if is_last {
+            break;
+        }
+        if Instant::now() >= deadline {
+            return Err(timed_out(&args, "the controller continues with the moves; see `lockgate cluster status`"));
+        }
+        sleep(POLL_INTERVAL).await;
+        wait_for_status(connection, deadline.saturating_duration_since(Instant::now()), unfinished_moves).await?;
+    }
+    let result = RebalancePlan { dry_run: args.dry_run, added_shards, moves: moves.into_values().collect() };
+    Ok(output.print(&result, || plan_text(&result))?)
+}
+
+/// Waits until the cluster is settled and its loads are known.
+async fn request_plan(args: &RebalanceArgs, connection: &ConnectionArgs, deadline: Instant) -> CliResult<RebalancePlan> {
+    let admin = connection.admin().await?;
+    let mut printed = String::new();
+    loop {
+        let reason = match admin.rebalance(args.dry_run).await {
+            Err(error) if error.is_transient() => error.to_string(),
+            result => return Ok(result?),
+        };
+        if Instant::now() + POLL_INTERVAL > deadline {
+            return Err(timed_out(args, &reason));
+        }
+        if reason != printed {
+            eprintln!("Waiting for the cluster: {reason}");
+            printed = reason;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn timed_out(args: &RebalanceArgs, reason: &str) -> CliError {
+    CliError::Text(format!("Timed out after {} s: {reason}", args.timeout))
+}
+
+fn unfinished_moves(status: &ClusterStatus) -> Option<String> {
+    let count = status.balancer.as_ref().map_or(0, |balancer| balancer.moves_in_progress + balancer.moves_planned);
+    (count > 0).then(|| format!("{count} moves have not finished; the controller continues with them."))
+}
+
+fn plan_text(plan: &RebalancePlan) -> String {
+    if plan.moves.is_empty() && plan.added_shards == 0 {
+        return "Nothing to move.\n".to_owned();
+    }
+    let mut table = Table::new(&["TOPIC", "PARTITION", "BROKER", "SHARD", "LOAD", "REASON"]);
+    for planned in &plan.moves {
+        let to_shard = planned.to_shard.map_or_else(|| "new".to_owned(), |shard| shard.to_string());
+        table.add_row(vec![
+            planned.topic.clone(),
+            planned.partition.to_string(),
+            format!("{} -> {}", planned.from_broker, planned.to_broker),
+            format!("{} -> {to_shard}", planned.from_shard),
+            rate(planned.bytes_per_second),
+            planned.reason.clone(),
+        ]);
+    }
+    let (moved, added) = if plan.dry_run { ("to move", "to add") } else { ("moved", "added") };
+    format!("{table}\nPartitions {moved}: {}. Shards {added}: {}.\n", plan.moves.len(), plan.added_shards)
+}
+
+pub(super) fn status_text(balancer: &BalancerStatus) -> String {
+    let mut text = format!("Balancing: {}\n", balancer.state);
+    if balancer.moves_in_progress + balancer.moves_planned > 0 {
+        let _ = writeln!(text, "Moves: {} in progress, {} planned", balancer.moves_in_progress, balancer.moves_planned);
+    }
+    if balancer.moves.is_empty() {
+        return text;
+    }
+    let mut table = Table::new(&["MOVED", "TOPIC", "PARTITION", "BROKER", "SHARD", "CAUSE", "REASON"]);
+    for moved in balancer.moves.iter().take(SHOWN_MOVES) {
+        table.add_row(vec![
+            moved.finished_seconds_ago.map_or_else(|| "in progress".to_owned(), |ago| format!("{} ago", duration(ago))),
+            moved.topic.clone(),
+            moved.partition.to_string(),
+            format!("{} -> {}", or_dash(moved.from_broker), or_dash(moved.to_broker)),
+            format!("{} -> {}", moved.from_shard, moved.to_shard),
+            moved.cause.clone(),
+            or_dash(Some(&moved.reason).filter(|reason| !reason.is_empty())),
+        ]);
+    }
+    format!("{text}\n{table}")
+}
+
+fn rate(bytes: u64) -> String {
+    match bytes {
+        ..1_024 => format!("{bytes} B/s"),
+        1_024..1_048_576 => format!("{:.1} KiB/s", bytes as f64 / 1_024.0),
+        _ => format!("{:.1} MiB/s", bytes as f64 / 1_048_576.0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_client::admin::{MoveStatus, PlannedMove};
+
+    use super::*;
+
+    fn assert_in_docs(shown: &str) {
+        let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/balancing.md");
+        assert!(std::fs::read_to_string(page).expect("the page").contains(shown), "docs/balancing.md lacks this:\n{shown}");
+    }
+
+    #[test]
+    fn plan_in_docs_is_up_to_date() {
+        let planned = |topic: &str, partition, from_broker, bytes_per_second| PlannedMove {
+            topic: topic.to_owned(),
+            partition,
+            from_shard: from_broker as u32 + 1,
+            to_shard: None,
+            from_broker,
+            to_broker: 4,
+            bytes_per_second,
+            reason: "uneven-load".to_owned(),
+        };
+        let moves = vec![planned("clicks", 2, 1, 840_000), planned("orders", 0, 0, 4_400_000), planned("orders", 7, 3, 4_100_000)];
+        let text = plan_text(&RebalancePlan { dry_run: true, added_shards: 1, moves });
+        assert_in_docs(&format!("$ lockgate cluster rebalance --dry-run\n{text}```\n"));
+        assert_eq!(plan_text(&RebalancePlan::default()), "Nothing to move.\n");
+    }
+
+    #[test]
+    fn moves_in_docs_are_up_to_date() {
+        let moved = |partition, cause: &str, reason: &str, finished_seconds_ago| MoveStatus {
+            topic: "orders".to_owned(),
+            partition,
+            from_shard: 1,
+            to_shard: 5,
+            from_broker: Some(0),
+            to_broker: Some(4),
+            cause: cause.to_owned(),
+            reason: reason.to_owned(),
+            finished_seconds_ago,
+        };
+        assert_in_docs(&status_text(&BalancerStatus {
+            state: "waiting: partitions are moving".to_owned(),
+            moves_in_progress: 1,
+            moves: vec![moved(3, "reassignment", "", None), moved(0, "balancer", "uneven-load", Some(754))],
+            ..BalancerStatus::default()
+        }));
+    }
+}
