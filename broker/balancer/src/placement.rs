@@ -87,8 +87,12 @@ mod tests {
 
     #[test]
     fn partition_number_decides_the_zone_except_for_the_remainder() {
-        let shards = [(1, "c", 0), (2, "a", 70), (3, "b", 9)]
-            .map(|(shard, zone, partitions)| OwnedShard { shard, owner: shard as BrokerId, zone, partitions });
+        let shards = [(1, "c", 0), (2, "a", 70), (3, "b", 9)].map(|(shard, zone, partitions)| OwnedShard {
+            shard,
+            owner: shard as BrokerId,
+            zone,
+            partitions,
+        });
         assert_eq!(place_partitions(&shards, &[], 7), Some(vec![2, 3, 1, 2, 3, 1, 1]));
         assert_eq!(place_partitions(&shards, &[2, 3, 1], 3), Some(vec![2, 3, 1]));
     }

@@ -1,4 +1,4 @@
-//! Fixed limits of moves of partitions, with their reasons.
+//! Fixed limits of moves of partitions and of balancing, with their reasons.
 
 use std::time::Duration;
 
@@ -13,3 +13,7 @@ pub(crate) const MOVE_STEP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Limit for a request of one shard to another. The storage layer gives up earlier.
 pub(crate) const SHARD_CALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Partitions with traffic in a broker's report to the controller, with about 40 bytes each. Five times as many as a broker
+/// can create, because it takes over those of others.
+pub(crate) const REPORTED_PARTITIONS: usize = 1_000_000;

@@ -13,7 +13,9 @@ use kafka_protocol::protocol::StrBytes;
 use lockgate_catalog::Catalog;
 use lockgate_cluster_state::BrokerId;
 use lockgate_common::clock::Clock;
-use lockgate_common::extensions::{BrokerStatus, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, ROTATION_TAG, RebalanceRequest, Rotation};
+use lockgate_common::extensions::{
+    BrokerStatus, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, ROTATION_TAG, RebalanceRequest, Rotation,
+};
 use lockgate_trust::{ClusterTrust, TrustError};
 use serde::Serialize;
 
@@ -73,7 +75,9 @@ pub(super) async fn execute_cluster_command(
         },
         (None, None, None) => match serde_json::from_slice(fields.get(&REBALANCE_TAG)?) {
             Ok(RebalanceRequest { dry_run }) => control.rebalance(dry_run).await,
-            Err(error) => Err(invalid(format!("tagged field {REBALANCE_TAG} is not a valid rebalance request: {error}"))),
+            Err(error) => {
+                Err(invalid(format!("tagged field {REBALANCE_TAG} is not a valid rebalance request: {error}")))
+            }
         },
     };
     let (code, field) = match result {

@@ -51,7 +51,11 @@ pub(super) async fn run(args: RebalanceArgs, connection: &ConnectionArgs, output
 }
 
 /// Waits until the cluster is settled and its loads are known.
-async fn request_plan(args: &RebalanceArgs, connection: &ConnectionArgs, deadline: Instant) -> CliResult<RebalancePlan> {
+async fn request_plan(
+    args: &RebalanceArgs,
+    connection: &ConnectionArgs,
+    deadline: Instant,
+) -> CliResult<RebalancePlan> {
     let admin = connection.admin().await?;
     let mut printed = String::new();
     loop {
@@ -138,7 +142,10 @@ mod tests {
 
     fn assert_in_docs(shown: &str) {
         let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/balancing.md");
-        assert!(std::fs::read_to_string(page).expect("the page").contains(shown), "docs/balancing.md lacks this:\n{shown}");
+        assert!(
+            std::fs::read_to_string(page).expect("the page").contains(shown),
+            "docs/balancing.md lacks this:\n{shown}"
+        );
     }
 
     #[test]
@@ -153,7 +160,11 @@ mod tests {
             bytes_per_second,
             reason: "uneven-load".to_owned(),
         };
-        let moves = vec![planned("clicks", 2, 1, 840_000), planned("orders", 0, 0, 4_400_000), planned("orders", 7, 3, 4_100_000)];
+        let moves = vec![
+            planned("clicks", 2, 1, 840_000),
+            planned("orders", 0, 0, 4_400_000),
+            planned("orders", 7, 3, 4_100_000),
+        ];
         let text = plan_text(&RebalancePlan { dry_run: true, added_shards: 1, moves });
         assert_in_docs(&format!("$ lockgate cluster rebalance --dry-run\n{text}```\n"));
         assert_eq!(plan_text(&RebalancePlan::default()), "Nothing to move.\n");

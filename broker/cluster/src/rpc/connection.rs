@@ -26,6 +26,7 @@ use tonic::codegen::Service;
 
 use super::bucket_check::BucketCheckError;
 use super::tls::{ConnectionTls, PeerTls, checked_peer};
+use super::wire::proto::balancer_client::BalancerClient;
 use super::wire::proto::cluster_client::ClusterClient;
 use super::wire::proto::moves_client::MovesClient;
 use super::{PING_INTERVAL, PING_TIMEOUT, PeerError};
@@ -111,6 +112,12 @@ impl PeerConnection {
     pub(super) fn client(&self) -> ClusterClient<Self> {
         ClusterClient::with_origin(self.clone(), Uri::from_static(ORIGIN))
             .max_encoding_message_size(limits::PEER_REQUEST_BYTES)
+            .max_decoding_message_size(limits::PEER_PART_BYTES_CEILING)
+    }
+
+    /// A client for balancing. A report or a plan may name all partitions.
+    pub(super) fn balancer_client(&self) -> BalancerClient<Self> {
+        BalancerClient::with_origin(self.clone(), Uri::from_static(ORIGIN))
             .max_decoding_message_size(limits::PEER_PART_BYTES_CEILING)
     }
 

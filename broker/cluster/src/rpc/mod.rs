@@ -6,6 +6,7 @@
 //! outcome is known.
 
 mod admin;
+mod balancer;
 mod bucket_check;
 mod connection;
 mod journal;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use lockgate_cluster_state::Address;
 use thiserror::Error;
 
+pub use balancer::{BalancerHandler, TrafficReport};
 pub use bucket_check::BucketCheck;
 pub use journal::{JournalKeeper, JournalPart, TailError, TailRequest};
 pub use mesh::PeerMesh;

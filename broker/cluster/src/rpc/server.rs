@@ -39,6 +39,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::balancer::{BALANCER_PATH, BalancerHandler, BalancerService};
 use super::bucket_check::BucketCheck;
 use super::journal::JournalKeeper;
 use super::moves::{MOVES_PATH, MoveHandler, MoveService};
@@ -98,6 +99,8 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     fn journal_keeper(&self) -> Arc<JournalKeeper>;
     /// Answers requests about moves of partitions.
     fn moves(&self) -> Arc<dyn MoveHandler>;
+    /// Answers requests for balancing.
+    fn balancer(&self) -> Arc<dyn BalancerHandler>;
     /// The processes at this address except the running one are lost, with the writes in their memory. Must not block.
     fn forget_broker(&self, address: Address, running: Option<Incarnation>);
     /// Takes a report and returns its journal member, or else all that shards wait for. Must not block.
@@ -207,13 +210,17 @@ async fn serve_connection(
 ) {
     let heartbeats_only = service.heartbeats_only;
     let moves = TowerToHyperService::new(MoveService::server(service.handler.moves(), stop.clone()));
+    let balancer = TowerToHyperService::new(BalancerService::server(service.handler.balancer()));
     let service = ClusterServer::new(service).max_decoding_message_size(limits::PEER_REQUEST_BYTES);
     let service = TowerToHyperService::new(service);
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         match heartbeats_only && request.uri().path() != TELL_PATH {
             true => Either::Left(ready(Ok(Status::failed_precondition(UNCHECKED_REFUSAL).into_http()))),
             false if request.uri().path().starts_with(MOVES_PATH) => Either::Right(Either::Left(moves.call(request))),
-            false => Either::Right(Either::Right(service.call(request))),
+            false => Either::Right(Either::Right(match request.uri().path().starts_with(BALANCER_PATH) {
+                true => Either::Left(balancer.call(request)),
+                false => Either::Right(service.call(request)),
+            })),
         }
     });
     let connection = http2::Builder::new(TokioExecutor::new())

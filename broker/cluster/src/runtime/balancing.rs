@@ -250,5 +250,7 @@ fn control_error(error: MoveError) -> ControlError {
 /// In a development build, end-to-end tests shorten the times with `LOCKGATE_TEST_BALANCER_SCALE`.
 fn timing() -> BalancerTiming {
     let scale = cfg!(debug_assertions).then(|| std::env::var("LOCKGATE_TEST_BALANCER_SCALE").ok()).flatten();
-    BalancerTiming::scaled(scale.map_or(1.0, |scale| scale.parse().expect("LOCKGATE_TEST_BALANCER_SCALE must be a number")))
+    BalancerTiming::scaled(
+        scale.map_or(1.0, |scale| scale.parse().expect("LOCKGATE_TEST_BALANCER_SCALE must be a number")),
+    )
 }

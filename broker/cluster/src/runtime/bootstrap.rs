@@ -14,6 +14,7 @@ use lockgate_cluster_state::{
 };
 use lockgate_common::clock::Clock;
 use lockgate_config::Config;
+use lockgate_service::ClusterServices;
 use lockgate_service::acknowledgement::allows_journals;
 use lockgate_storage::log::LogManager;
 use lockgate_storage::store::PartitionId;
@@ -28,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::admin::ClusterAdmin;
+use super::balancing::Balancing;
 use super::catalog_follower::ControllerProposals;
 use super::driver::{self, DriverConfig, DriverHandle};
 use super::joined::JoinedCluster;
@@ -118,7 +120,22 @@ impl ClusterBootstrap {
         let store = bucket_store(catalog.clone());
         let record_clock = Arc::new(RecordClock(self.cluster_clock));
         let logs = LogManager::new(store.clone(), record_clock.clone());
+        let membership = membership(handle.clone());
+        let cluster = ClusterServices {
+            id: self.trust.cluster_id().into(),
+            catalog: catalog.clone(),
+            membership: membership.clone(),
+            logs: logs.clone(),
+            peers: Some(Arc::new(PeerClient(mesh.clone()))),
+        };
         let admin = Arc::new(ClusterAdmin {
+            balancing: Balancing::new(
+                handle.clone(),
+                mesh.clone(),
+                cluster,
+                self.clock.clone(),
+                config.cluster.balance,
+            ),
             handle: handle.clone(),
             mesh: mesh.clone(),
             catalog: catalog.clone(),
@@ -127,7 +144,7 @@ impl ClusterBootstrap {
             stopping: AtomicBool::new(false),
         });
         JoinedCluster {
-            membership: membership(handle.clone()),
+            membership,
             handle,
             notices,
             driver,

@@ -115,6 +115,7 @@ impl JoinedCluster {
             tokio::spawn(hanging_transactions.run(stop.clone())),
             tokio::spawn(observer.watermarks.clone().follow(services.clone(), self.mesh.clone(), stop.clone())),
             tokio::spawn(quotas.run(stop.clone())),
+            tokio::spawn(self.admin.balancing.clone().run(stop.clone())),
             tokio::spawn(shards.run(self.notices, stop.clone())),
             tokio::spawn(follower.run(stop.clone())),
             tokio::spawn(rpc::serve(self.listener, self.tls.clone(), request_handler, stop.clone())),
@@ -159,6 +160,7 @@ impl JoinedCluster {
             journal_keeper: self.journal_keeper.clone(),
             journal_reader: self.journal_reader.clone(),
             watermarks: Arc::default(),
+            balancing: self.admin.balancing.clone(),
         }
     }
 

@@ -4,6 +4,7 @@
 //! tasks. The decisions come from the state machines in [`state`](super::state), which the [`driver`] runs.
 
 mod admin;
+mod balancing;
 mod bootstrap;
 mod catalog_follower;
 mod catalog_leader;

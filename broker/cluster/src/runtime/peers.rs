@@ -23,7 +23,7 @@ use super::admin::ClusterAdmin;
 use super::driver::{DriverHandle, PeerSender};
 use super::journal_reader::PeerJournalReader;
 use super::quotas::SharedQuotas;
-use crate::rpc::{JournalKeeper, MoveHandler, PeerMesh, PeerRequestHandler};
+use crate::rpc::{BalancerHandler, JournalKeeper, MoveHandler, PeerMesh, PeerRequestHandler};
 
 /// Sends the driver's messages and the services' requests to other brokers.
 pub(super) struct PeerClient(pub(super) Arc<PeerMesh>);
@@ -133,6 +133,10 @@ impl PeerRequestHandler for BrokerRequestHandler {
 
     fn journal_keeper(&self) -> Arc<JournalKeeper> {
         self.journal_keeper.clone()
+    }
+
+    fn balancer(&self) -> Arc<dyn BalancerHandler> {
+        self.admin.balancing.clone()
     }
 
     fn moves(&self) -> Arc<dyn MoveHandler> {

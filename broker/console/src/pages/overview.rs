@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use lockgate_catalog::acl::Operation;
+use lockgate_client::admin::BalancerStatus;
 use serde_json::{Value, json};
 
 use super::Page;
@@ -29,16 +30,17 @@ pub(super) async fn overview(context: &PageContext) -> Page {
         });
         json!({"status": broker, "is_controller": status.controller == Some(broker.id), "up": duration(broker.up_seconds), "load": load})
     });
-    let balancer = status.balancer.as_ref().map(|balancer| {
-        let moves = balancer.moves.iter().take(SHOWN_MOVES);
-        let moves = moves.map(|moved| json!({"status": moved, "ago": moved.finished_seconds_ago.map(duration)}));
-        json!({"state": balancer.state, "moves": moves.collect::<Value>()})
-    });
     Ok(json!({
         "title": "Overview", "allowed": true, "live": true, "minutes": minutes, "notes": notes, "cluster": status.cluster_id,
         "alerts": alerts(&loads), "charts": charts(&loads), "brokers": brokers.collect::<Value>(), "shards": status.shards,
-        "balancer": balancer,
+        "balancer": status.balancer.as_ref().map(balancing),
     }))
+}
+
+fn balancing(balancer: &BalancerStatus) -> Value {
+    let moves = balancer.moves.iter().take(SHOWN_MOVES);
+    let moves = moves.map(|moved| json!({"status": moved, "ago": moved.finished_seconds_ago.map(duration)}));
+    json!({"state": balancer.state, "moves": moves.collect::<Value>()})
 }
 
 fn alerts(loads: &[(i32, BrokerLoad)]) -> Value {
@@ -88,4 +90,39 @@ fn duration(seconds: u64) -> String {
         .find(|(size, _)| seconds >= 2 * size)
         .unwrap_or((1, "s"));
     format!("{} {unit}", seconds / size)
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_client::admin::MoveStatus;
+
+    use super::*;
+    use crate::{PageResponse, render};
+
+    #[test]
+    fn overview_shows_what_moved_and_why() {
+        let moved = |finished_seconds_ago, to_broker| MoveStatus {
+            topic: "orders".to_owned(),
+            partition: 3,
+            from_shard: 1,
+            to_shard: 5,
+            from_broker: Some(0),
+            to_broker,
+            cause: "balancer".to_owned(),
+            reason: "uneven-load".to_owned(),
+            finished_seconds_ago,
+        };
+        let moves = vec![moved(None, None), moved(Some(180), Some(4))];
+        let balancer = BalancerStatus { state: "nothing to move".to_owned(), moves, ..BalancerStatus::default() };
+        let values = json!({
+            "title": "Overview", "user": "admin", "section": "", "allowed": true, "minutes": 60, "notes": [], "cluster": "id",
+            "alerts": [], "charts": [], "brokers": [], "shards": [], "balancer": balancing(&balancer),
+        });
+        let PageResponse::Html { status: 200, body } = render::page("overview", 200, values) else {
+            panic!("not rendered")
+        };
+        for text in ["nothing to move", "in progress", "3 min ago", "broker 0, shard 1", "<td>shard 5", "uneven-load"] {
+            assert!(body.contains(text), "{text} is not in {body}");
+        }
+    }
 }

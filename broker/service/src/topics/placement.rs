@@ -44,7 +44,10 @@ mod tests {
         let view = View {
             controller_id: Some(0),
             brokers: (0..3).map(|id| (id, broker(id))).collect(),
-            shards: (1..).zip(owners).map(|(shard, &owner)| (shard, ShardView { owner, incarnation, epoch: 1 })).collect(),
+            shards: (1..)
+                .zip(owners)
+                .map(|(shard, &owner)| (shard, ShardView { owner, incarnation, epoch: 1 }))
+                .collect(),
             ..View::default()
         };
         on_each_broker(&CatalogImage { data_shards: 4, ..CatalogImage::default() }, &view, &[], 6)

@@ -28,7 +28,8 @@ impl TrafficCounters {
     }
 
     fn take(&self) -> PartitionTraffic {
-        let [writes, bytes_in, bytes_out] = [&self.writes, &self.bytes_in, &self.bytes_out].map(|count| count.swap(0, Relaxed));
+        let [writes, bytes_in, bytes_out] =
+            [&self.writes, &self.bytes_in, &self.bytes_out].map(|count| count.swap(0, Relaxed));
         PartitionTraffic { writes, bytes_in, bytes_out }
     }
 }

@@ -28,8 +28,8 @@ pub use configs::{Alteration, ConfigChange, ConfigEntry, ConfigResource, ConfigS
 pub use groups::{Group, GroupListing, GroupMember, TopicPartitions};
 pub use literal_star::LiteralStar;
 pub use lockgate_common::extensions::{
-    ActiveVersions, AuthorityProgress, AuthorityStage, AuthorityStep, BalancerStatus, BrokerStatus, BrokerTraffic, ClusterStatus, JournalMemberStatus,
-    MoveStatus, PlannedMove, RebalancePlan, Rotation, ShardStatus,
+    ActiveVersions, AuthorityProgress, AuthorityStage, AuthorityStep, BalancerStatus, BrokerStatus, BrokerTraffic,
+    ClusterStatus, JournalMemberStatus, MoveStatus, PlannedMove, RebalancePlan, Rotation, ShardStatus,
 };
 pub use offsets::{CommittedOffset, Lag, OffsetSpec, TopicPartition};
 pub use quotas::{Quota, QuotaAlteration, QuotaEntity, QuotaName};

@@ -6,7 +6,10 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{DescribeClusterRequest, ElectLeadersRequest};
-use lockgate_common::extensions::{CONSOLE_TAG, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, REGISTRY_TAG, RELAY_TAG, RebalancePlan, RebalanceRequest};
+use lockgate_common::extensions::{
+    CONSOLE_TAG, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, REGISTRY_TAG, RELAY_TAG, RebalancePlan,
+    RebalanceRequest,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

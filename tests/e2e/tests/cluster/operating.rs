@@ -25,7 +25,7 @@ fn lockgate_at(server: &str, through: &Broker, login: &Login, args: &[&str]) -> 
     Ok(command.output()?)
 }
 
-fn done(through: &Broker, args: &[&str]) -> Result<String> {
+pub(super) fn done(through: &Broker, args: &[&str]) -> Result<String> {
     let output = lockgate(through, &admin_login(through)?, args)?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{args:?} ended with {}: {stderr}{}", output.status, through.log_tail());
@@ -74,7 +74,7 @@ fn status_and_drain_work_through_any_broker() -> Result<()> {
     ensure!(unknown.contains("no broker 77 is registered"), "{unknown}");
     let guest = Login { user: "guest".to_owned(), password: "guest's own secret".to_owned() };
     operator.user(&guest.user, &guest.password)?;
-    for args in [&["cluster", "status"][..], &["broker", "drain", "0"]] {
+    for args in [&["cluster", "status"][..], &["broker", "drain", "0"], &["cluster", "rebalance", "--dry-run"]] {
         let sentence = refused(through, &guest, args)?;
         ensure!(sentence.contains("CLUSTER_AUTHORIZATION_FAILED"), "{args:?}: {sentence}");
     }

@@ -1,5 +1,6 @@
 mod admin;
 mod authentication;
+mod balancer;
 mod bucket_check;
 mod catalog;
 mod journal;
@@ -181,6 +182,10 @@ impl PeerRequestHandler for TestHandler {
 
     fn journal_keeper(&self) -> Arc<JournalKeeper> {
         self.journal.clone()
+    }
+
+    fn balancer(&self) -> Arc<dyn BalancerHandler> {
+        Arc::new(balancer::DryRunsOnly)
     }
 
     fn moves(&self) -> Arc<dyn MoveHandler> {

@@ -48,7 +48,8 @@ impl WireFormat for Result<Bytes, ControlError> {
     }
 
     fn decode(response: Self::Proto) -> Result<Self, MalformedMessage> {
-        let code = i16::try_from(response.error_code).map_err(|_| MalformedMessage::new("error_code", "is too large"))?;
+        let code =
+            i16::try_from(response.error_code).map_err(|_| MalformedMessage::new("error_code", "is too large"))?;
         Ok(match ResponseError::try_from_code(code) {
             None => Ok(response.body),
             Some(code) => Err(ControlError { code, reason: String::from_utf8_lossy(&response.body).into_owned() }),
@@ -72,7 +73,10 @@ mod tests {
             let mut random = StdRng::seed_from_u64(seed);
             let partitions = (0..seed % 5).map(|_| {
                 let id = PartitionId { topic: Uuid::from_u128(random.random()), index: random.random() };
-                (id, PartitionTraffic { writes: random.random(), bytes_in: random.random(), bytes_out: random.random() })
+                (
+                    id,
+                    PartitionTraffic { writes: random.random(), bytes_in: random.random(), bytes_out: random.random() },
+                )
             });
             let report = TrafficReport { partitions: partitions.collect(), elapsed: Duration::from_millis(seed + 1) };
             let mut bytes = report.encode().encode_to_vec();

@@ -3,6 +3,7 @@
 //! Encoding always succeeds. Decoding checks everything: missing fields, sizes and contradictions lead to
 //! [`MalformedMessage`].
 
+mod balancer;
 mod catalog;
 mod journal;
 mod message;

@@ -124,8 +124,11 @@ fn recent_moves(image: &CatalogImage, view: &View, now_ms: i64) -> Vec<MoveStatu
         reason: moved.reason.clone(),
         finished_seconds_ago: None,
     };
-    let running =
-        image.moves.running.values().filter_map(|moved| Some(status(image.topic_by_id(moved.topic)?.name.to_string(), moved)));
+    let running = image
+        .moves
+        .running
+        .values()
+        .filter_map(|moved| Some(status(image.topic_by_id(moved.topic)?.name.to_string(), moved)));
     let finished = image.moves.history.iter().rev().map(|finished| MoveStatus {
         from_broker: finished.from_broker,
         to_broker: finished.to_broker,
