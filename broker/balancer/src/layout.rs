@@ -206,7 +206,9 @@ fn empty_brokers(
     let serving = || cluster.serving().filter(|broker| without_shards_too || receiving.contains_key(&broker.id));
     let zone_at = zone_positions(serving().map(|broker| &*broker.zone));
     let (mut brokers, mut zones) = (Vec::new(), vec![ZoneLoad::default(); zone_at.len()]);
-    for broker in serving() {
+    // Among equals the first broker is chosen, so shards are added only when the existing ones are in use.
+    let (with_shard, without): (Vec<_>, Vec<_>) = serving().partition(|broker| receiving.contains_key(&broker.id));
+    for broker in with_shard.into_iter().chain(without) {
         let zone = zone_at[&*broker.zone];
         zones[zone].brokers.insert((0, brokers.len()));
         let shard = receiving.get(&broker.id).copied();

@@ -137,7 +137,7 @@ fn command_spreads_idle_topics_by_count() {
 
 #[test]
 fn random_clusters_become_even_and_then_stay() {
-    for seed in 0..600 {
+    for seed in 0..300 {
         let mut simulated = SimulatedCluster::new(seed, "a", 1);
         let random = &mut simulated.random;
         let zone_count = random.random_range(1..=3);

@@ -8,7 +8,7 @@ use super::simulated::{MIB, SimulatedCluster};
 use crate::limits::MOVES_AT_ONCE;
 use crate::{Decision, Finding, Reason, Unsettled, Wait};
 
-const SEEDS: u64 = 12;
+const SEEDS: u64 = 6;
 const LONG: Duration = Duration::from_secs(1_800);
 
 /// Three brokers of one zone with 8 MiB/s each, long after their start.

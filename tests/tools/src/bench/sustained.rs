@@ -26,6 +26,8 @@ const STEADY_MIB_PER_SECOND: f64 = 10.0;
 const STEADY_DURATION: Duration = Duration::from_secs(30 * 60);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 const ONE_SHARD: &str = "shards = 1";
+/// Balancing would give each broker one busy shard.
+const FIXED_SHARDS: &str = "balance = false";
 /// The goals for memory are beside the cache. These rows have no consumers, so they get a small cache and subtract nothing.
 const SMALL_CACHE: &str = "cache_bytes = 8388608";
 const PEAK: &str = "peak resident MiB, with a cache of 8 MiB";
@@ -36,7 +38,7 @@ const ROWS: &[Row] = &[
         name: "memory-journal",
         title: "the same with a journal on three brokers",
         is_default: true,
-        run: |size| memory(size, 3, &[SMALL_CACHE, ONE_SHARD, JOURNAL], FEW_PARTITIONS, 256),
+        run: |size| memory(size, 3, &[SMALL_CACHE, ONE_SHARD, FIXED_SHARDS, JOURNAL], FEW_PARTITIONS, 256),
     },
     Row {
         name: "memory-partitions",
@@ -48,14 +50,14 @@ const ROWS: &[Row] = &[
         name: "memory-shards",
         title: "8 shards of one broker at full speed, 12 partitions each",
         is_default: true,
-        run: |size| memory(size, 1, &[SMALL_CACHE, "shards = 8"], 8 * FEW_PARTITIONS, 256),
+        run: |size| memory(size, 1, &[SMALL_CACHE, "shards = 8", FIXED_SHARDS], 8 * FEW_PARTITIONS, 256),
     },
     Row {
         name: "memory-both",
         title: "8 shards of one broker at full speed, 1,000 partitions, batches of 16 KiB",
         is_default: true,
         run: |size| {
-            let peak = peak_mib(size, 1, &[SMALL_CACHE, "shards = 8"], MANY_PARTITIONS, 16)?;
+            let peak = peak_mib(size, 1, &[SMALL_CACHE, "shards = 8", FIXED_SHARDS], MANY_PARTITIONS, 16)?;
             print_figure(PEAK, peak);
             Ok(())
         },
