@@ -53,23 +53,39 @@ pub(super) fn choose_move(
     candidates: &[PlacementCandidate],
     is_movable: impl Fn(ShardId) -> bool,
 ) -> Option<(ShardId, Incarnation)> {
+    choose_move_by_size(candidates, is_movable, &BTreeMap::new())
+}
+
+/// Like [`choose_move`], and among equal moves the one that evens out the sizes. So a restarted broker gets a shard with
+/// partitions back, and not an empty one.
+pub(super) fn choose_move_by_size(
+    candidates: &[PlacementCandidate],
+    is_movable: impl Fn(ShardId) -> bool,
+    sizes: &BTreeMap<ShardId, u64>,
+) -> Option<(ShardId, Incarnation)> {
+    let size = |shard: &ShardId| sizes.get(shard).copied().unwrap_or(0);
+    let totals: Vec<u64> = candidates.iter().map(|candidate| candidate.shards.iter().map(size).sum()).collect();
     let zones = zone_loads(candidates);
     let zone_load = |candidate: &PlacementCandidate| zones.get(&*candidate.zone).copied().unwrap_or(0);
     let mut best = None;
-    for from in candidates {
-        let Some(shard) = from.shards.iter().rev().copied().find(|shard| is_movable(*shard)) else { continue };
-        for to in candidates.iter().filter(|to| to.settled) {
+    for (from, from_total) in candidates.iter().zip(&totals) {
+        if !from.shards.iter().any(|shard| is_movable(*shard)) {
+            continue;
+        }
+        for (to, to_total) in candidates.iter().zip(&totals).filter(|(to, _)| to.settled) {
             let brokers = from.shards.len().saturating_sub(to.shards.len());
             let zones = if from.zone == to.zone { 0 } else { zone_load(from).saturating_sub(zone_load(to)) };
             let breaks_tie = to.is_controller_with(0) || (zones >= 2 && !from.is_controller_with(1));
             let better = brokers >= 2 || (brokers == 1 && breaks_tie);
-            let rank = (brokers, zones, -to.id);
+            let rank = (brokers >= 2, from_total.saturating_sub(*to_total), brokers, zones, -to.id);
             if better && best.is_none_or(|(best, _, _)| rank > best) {
-                best = Some((rank, shard, to.incarnation));
+                best = Some((rank, from, to.incarnation));
             }
         }
     }
-    best.map(|(_, shard, to)| (shard, to))
+    let ((_, difference, ..), from, to) = best?;
+    let movable = from.shards.iter().rev().filter(|shard| is_movable(**shard));
+    movable.min_by_key(|shard| (difference.abs_diff(2 * size(shard)), size(shard))).map(|shard| (*shard, to))
 }
 
 #[cfg(test)]
@@ -114,6 +130,15 @@ mod tests {
         assert_eq!(choose_broker(&cluster, None), Some(incarnation(2)));
         assert_eq!(choose_move(&brokers(&[("a", &[1, 2]), ("b", &[0])]), |_| true), Some((2, incarnation(1))));
         assert_eq!(choose_move(&brokers(&[("a", &[0, 1]), ("a", &[2]), ("b", &[3])]), |_| true), None);
+    }
+
+    #[test]
+    fn restarted_broker_gets_a_shard_with_partitions_and_a_new_one_an_empty_shard() {
+        let sizes = BTreeMap::from([(1, 8), (2, 8), (3, 8)]);
+        let moved = |cluster| choose_move_by_size(&brokers(cluster), |shard| shard != CATALOG_SHARD, &sizes);
+        assert_eq!(moved(&[("a", &[0, 1, 4]), ("b", &[2, 3]), ("c", &[])]), Some((3, incarnation(2))));
+        assert_eq!(moved(&[("a", &[0, 1, 4]), ("b", &[2]), ("c", &[3])]), Some((4, incarnation(1))));
+        assert_eq!(moved(&[("a", &[0, 1]), ("b", &[2, 3]), ("c", &[4])]), None, "sizes alone move nothing");
     }
 
     #[test]

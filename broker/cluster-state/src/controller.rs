@@ -53,6 +53,8 @@ pub(super) struct ControllerState {
     pub(super) answers_due: BTreeSet<Incarnation>,
     /// Whether another broker was ever registered.
     pub(super) had_followers: bool,
+    /// See [`Event::ShardSizes`](super::Event::ShardSizes).
+    pub(super) shard_sizes: Arc<BTreeMap<ShardId, u64>>,
 }
 
 impl ControllerState {
@@ -92,6 +94,7 @@ impl ControllerState {
             last_order: 0,
             answers_due: BTreeSet::new(),
             had_followers: false,
+            shard_sizes: Arc::default(),
         };
         state.set_data_shards(data_shards);
         state

@@ -1,5 +1,6 @@
 //! Inputs and outputs of the state machine [`ClusterNode`](super::ClusterNode).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::features::FeatureSet;
@@ -92,6 +93,8 @@ pub enum Event {
     DataShards {
         count: u32,
     },
+    /// The number of clients' partitions in each shard. It decides only which shards move when their numbers are uneven.
+    ShardSizes(Arc<BTreeMap<ShardId, u64>>),
     /// The catalog shows that these features were activated, perhaps before all brokers stopped.
     FeaturesStored(FeatureSet),
 

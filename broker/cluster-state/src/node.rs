@@ -1,6 +1,6 @@
 //! One broker's state machine: takes events, returns effects, and knows what may be served.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::clock_monitor::ClockMonitor;
@@ -42,6 +42,7 @@ pub struct ClusterNode {
     pub(super) broker_lease: Option<Lease>,
     pub(super) catalog_version: u64,
     data_shards: u32,
+    shard_sizes: Arc<BTreeMap<ShardId, u64>>,
     pub(super) stored_features: FeatureSet,
     pub(super) requests: u64,
     pub(super) store_clock_due: ActiveTime,
@@ -75,6 +76,7 @@ impl ClusterNode {
             broker_lease: None,
             catalog_version: 0,
             data_shards,
+            shard_sizes: Arc::default(),
             stored_features: FeatureSet::default(),
             requests: 0,
             store_clock_due: ActiveTime::default(),
@@ -165,6 +167,12 @@ impl ClusterNode {
                     state.set_data_shards(self.data_shards);
                 }
             }
+            Event::ShardSizes(sizes) => {
+                if let Some(state) = &mut self.controller_state {
+                    state.shard_sizes = sizes.clone();
+                }
+                self.shard_sizes = sizes;
+            }
             Event::FeaturesStored(features) => self.stored_features = features,
             Event::StoreClockRead { wall_ms } => {
                 if let Some(store_ms) = wall_ms {
@@ -236,7 +244,9 @@ impl ClusterNode {
         if self.election.object_created(at, object) {
             self.ownership.confirm_catalog();
             let (timing, view) = (self.timing.clone(), self.view.clone());
-            let state = ControllerState::new(at, timing, object.clone(), view, predecessor.as_ref(), self.data_shards);
+            let mut state =
+                ControllerState::new(at, timing, object.clone(), view, predecessor.as_ref(), self.data_shards);
+            state.shard_sizes = self.shard_sizes.clone();
             self.controller_state = Some(state);
             self.heartbeat_due = at.active_time;
             effects.push(Effect::BecameController { epoch: object.epoch });

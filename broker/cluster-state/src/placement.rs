@@ -123,7 +123,7 @@ impl ControllerState {
 
     fn next_unbalanced_shard(&self, at: &Moment, candidates: &[PlacementCandidate]) -> Option<ShardId> {
         let is_movable = |shard| shard != CATALOG_SHARD && !self.was_moved(at, shard);
-        balance::choose_move(candidates, is_movable).map(|(shard, _)| shard)
+        balance::choose_move_by_size(candidates, is_movable, &self.shard_sizes).map(|(shard, _)| shard)
     }
 
     fn was_moved(&self, at: &Moment, shard: ShardId) -> bool {

@@ -12,7 +12,7 @@ use futures_util::future::{BoxFuture, join_all};
 use kafka_protocol::ResponseError;
 use lockgate_balancer::{Balancer, BalancerTiming, Cluster, Decision, LoadReports, Move};
 use lockgate_catalog::moves::{MoveCause, MoveRequest};
-use lockgate_cluster_state::Epoch;
+use lockgate_cluster_state::{Epoch, Event};
 use lockgate_common::clock::Clock;
 use lockgate_service::{ClusterServices, ControlError, MoveError};
 use parking_lot::Mutex;
@@ -79,6 +79,22 @@ impl Balancing {
             () = stop.cancelled() => {}
             () = self.balance() => {}
             () = self.count_finished_moves() => {}
+            () = self.report_shard_sizes(), if self.is_enabled => {}
+        }
+    }
+
+    /// On all brokers, because any of them may become the controller.
+    async fn report_shard_sizes(&self) {
+        let (mut versions, mut reported) = (self.cluster.catalog.watch(), Arc::default());
+        loop {
+            let image = self.cluster.catalog.image();
+            if image.has_format_6 && !Arc::ptr_eq(&reported, &image.shard_loads) {
+                reported = image.shard_loads.clone();
+                self.handle.send_event(Event::ShardSizes(Arc::new(input::shard_sizes(&image))));
+            }
+            if versions.changed().await.is_err() {
+                return;
+            }
         }
     }
 

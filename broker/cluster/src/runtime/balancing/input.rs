@@ -1,10 +1,12 @@
 //! Translates the catalog, the view and the brokers' reports for the balancer.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lockgate_balancer::{Broker, Cluster, Load, Partition, PartitionKey};
 use lockgate_catalog::CatalogImage;
-use lockgate_cluster_state::{ClusterDescription, View};
+use lockgate_cluster_state::{ClusterDescription, ShardId, View};
+use lockgate_coordinator::CoordinatorKind;
 use lockgate_storage::log::PartitionTraffic;
 use lockgate_storage::store::PartitionId;
 use uuid::Uuid;
@@ -51,4 +53,14 @@ pub(super) fn loads(report: &TrafficReport) -> Vec<(PartitionKey, Load)> {
         writes: traffic.writes as f64 / seconds,
     };
     report.partitions.iter().map(|(id, traffic)| (key(*id), load(traffic))).collect()
+}
+
+/// The partitions of each shard, without those of coordinators, which all shards have.
+pub(super) fn shard_sizes(image: &CatalogImage) -> BTreeMap<ShardId, u64> {
+    let mut sizes: BTreeMap<_, _> =
+        image.shard_loads.iter().map(|(shard, count)| (*shard, count.unsigned_abs())).collect();
+    for topic in CoordinatorKind::ALL.iter().filter_map(|kind| image.topic(kind.topic().name)) {
+        topic.shards.iter().for_each(|shard| *sizes.entry(*shard).or_default() -= 1);
+    }
+    sizes
 }
