@@ -43,8 +43,9 @@ fn from_3_to_12_brokers_and_back_takes_two_minutes_each() {
             assert_eq!(simulated.above_bound("abc"), [], "{context}: {:?}", simulated.leaders(topic));
             assert_eq!((simulated.cluster.shards, simulated.written_shards()), (12, 12), "{context}");
             assert_eq!(simulated.zone_difference(topic), 0, "{context}");
-            // Nine brokers need 72 partitions.
-            assert!(simulated.moves.len() - before <= 76, "{context}: {} moves", simulated.moves.len() - before);
+            // Nine brokers need 72 partitions. A shard that has gone to another zone sends its last 8 back, too.
+            let (moves, most) = (simulated.moves.len() - before, if zones == "aaa" { 76 } else { 72 + 2 * 8 });
+            assert!(moves <= most, "{context}: {moves} moves");
             simulated.assert_stable(LONG, &context);
             for id in (3..12).rev() {
                 simulated.leave(id);
