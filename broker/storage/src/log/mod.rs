@@ -31,6 +31,7 @@ mod shards;
 mod slices;
 #[cfg(test)]
 mod tests;
+mod traffic;
 #[cfg(test)]
 mod transaction_tests;
 mod transactions;
@@ -50,6 +51,7 @@ pub use marker::{DecodedBatch, EndMarker, decode_batches};
 pub use partition::Partition;
 pub use producer_state::ActiveProducer;
 pub use slices::{read_slice, read_slice_blocking};
+pub use traffic::PartitionTraffic;
 pub use validate::{BadRecord, RecordFault};
 
 use crate::store::{BatchSlice, DurableEnd, Offset, PartitionStore, StoreError};

@@ -19,6 +19,7 @@ use super::handle::PartitionHandle;
 use super::header::BatchHeader;
 use super::producer_state::ActiveProducer;
 use super::shards::ShardLocation;
+use super::traffic::TrafficCounters;
 use super::{EpochEnd, LogBounds, LogError, refusal};
 use crate::store::{DurableEnd, Offset, PartitionId, PartitionOptions, Store, StoreError};
 
@@ -36,6 +37,7 @@ pub struct Partition {
     pub(super) maintenance: tokio::sync::Mutex<MaintenanceState>,
     /// Wakes the maintenance task when the handle has failed.
     failure_signal: Arc<Notify>,
+    pub(super) traffic: TrafficCounters,
 }
 
 enum PartitionPhase {
@@ -158,6 +160,7 @@ impl Partition {
             phase: RwLock::new(phase),
             maintenance: tokio::sync::Mutex::new(maintenance),
             failure_signal,
+            traffic: TrafficCounters::default(),
         }
     }
 
