@@ -2,6 +2,15 @@
 url: ""
 replicas: 3
 
+# Lets the number of brokers follow their load, instead of `replicas`. Needs the metrics API, such as that of metrics-server.
+autoscaling:
+  enabled: false
+  # With a journal at least 3.
+  min: 3
+  max: 12
+  # Target for the pods' average CPU use, in percent of resources.requests.cpu.
+  cpuPercent: 50
+
 # What producers with acks=all wait for: bucket, or journal for the memory of three brokers. Empty means bucket.
 acknowledge: ""
 # Time after which a shard is opened without its silent journal members (ms). With 0, it waits for an operator when all pods were lost.

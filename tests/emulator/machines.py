@@ -1,6 +1,7 @@
 """machines.py PORT FOLDER: does what the machines of a cluster do at their first start, with the emulator at PORT. A broker downloads and
-installs its package, and a jump host publishes its host key. The shell scripts are those in the machines' user data, with the emulator's
-address instead of AWS's. Standard input is the output of `terraform show -json`, and FOLDER is created for the machines' files.
+installs its package and gets the zones of subnets, and a jump host publishes its host key. The shell scripts are those in the machines' user
+data, with the emulator's address instead of AWS's. Standard input is the output of `terraform show -json`, and FOLDER is created for the
+machines' files.
 """
 
 import base64
@@ -28,10 +29,13 @@ def one(kind, ending=""):
     return next(found["values"] for found in resources(state["root_module"]) if found["type"] == kind and found["address"].endswith(ending))
 
 
+def content(user_data, path):
+    return next(file["content"] for file in yaml.safe_load(base64.b64decode(user_data))["write_files"] if file["path"] == path)
+
+
 def script(user_data, path, role):
     """A file of the machine, with other addresses."""
-    files = yaml.safe_load(base64.b64decode(user_data))["write_files"]
-    text = next(file["content"] for file in files if file["path"] == path)
+    text = content(user_data, path)
     text = text.replace("http://169.254.169.254", f"http://{role}@127.0.0.1:{port}").replace("/etc/ssh/", f"{folder}/").replace("/etc/lockgate/", f"{folder}/")
     text, found = re.subn(r"https://s3\.[a-z0-9-]+\.amazonaws\.com", f"http://127.0.0.1:{port}", text)
     if not found or "169.254" in text:
@@ -64,6 +68,19 @@ if "403" not in written.stderr:
 changed = run(re.sub(r'echo "[0-9a-f]{64}', f'echo "{"0" * 64}', install))
 if "checksum" not in changed.stderr:
     sys.exit(f"A changed package is installed: {changed}")
+
+user_data = one("aws_launch_template")["user_data"]
+for name in ("lockgate.toml", "zones"):
+    (folder / name).write_text(content(user_data, f"/etc/lockgate/{name}"))
+offer = re.search(r"-c '(.*)'", content(user_data, "/etc/systemd/system/lockgate.service.d/zones.conf"))[1]
+offer = offer.replace("$$", "$").replace("/etc/lockgate/", f"{folder}/").replace("/run/", f"{folder}/")
+offered, subnet = run(offer), one("aws_subnet", ".this[0]")
+if offered.returncode or f"{subnet['cidr_block']}={subnet['availability_zone']}" not in (folder / "lockgate-zones").read_text():
+    sys.exit(f"The broker does not get the zones of the subnets: {offered}")
+# What an older release makes of the setting.
+(folder / "zones").write_text((folder / "zones").read_text().replace("ZONE_SUBNETS", "UNKNOWN"))
+if "is not a setting" not in run(offer).stderr or (folder / "lockgate-zones").exists():
+    sys.exit("The broker gets a setting that it does not know.")
 
 publish = script(jump["user_data_base64"], "/etc/ssh/publish", jump["iam_instance_profile"])
 published = run(publish)

@@ -3,8 +3,20 @@ kind: Deployment
 metadata:
   name: {{ .Release.Name }}
   labels: {{- include "lockgate.labels" . | nindent 4 }}
+{{- if not (.Values.autoscaling).enabled }}
 spec:
   replicas: {{ .Values.replicas }}
+{{- else }}
+{{- /* An upgrade that removes `replicas` would leave one broker. So a Deployment that was created with it keeps its current number. */}}
+{{- $live := lookup "apps/v1" "Deployment" .Release.Namespace .Release.Name }}
+{{- if and $live (not (dig "metadata" "annotations" "lockgate/replicas" "" $live)) }}
+spec:
+  replicas: {{ $live.spec.replicas }}
+{{- else }}
+  annotations: { lockgate/replicas: unset }
+spec:
+{{- end }}
+{{- end }}
   minReadySeconds: 5
   strategy:
     {{- if .Values.external.host }}

@@ -19,7 +19,7 @@ locals {
   bootstrap_servers = [for host in concat(var.dns[*].name, [aws_lb.this.dns_name]) : "${host}:${local.ports.clients}"]
 
   # Maximum number of brokers during a replacement, relative to the wanted number (%).
-  max_healthy_percentage = 100 + min(10, floor(100 / var.broker_count))
+  max_healthy_percentage = 100 + min(10, floor(100 / local.max_brokers))
 }
 
 module "bucket" {
@@ -30,6 +30,12 @@ module "bucket" {
   deletion_protection    = var.deletion_protection
   version_retention_days = var.version_retention_days
   tags                   = var.tags
+}
+
+data "aws_subnet" "clients" {
+  count = length(var.client_subnet_ids)
+
+  id = var.client_subnet_ids[count.index]
 }
 
 module "user_data" {
@@ -44,6 +50,8 @@ module "user_data" {
   bootstrap_servers = local.bootstrap_servers
   schema_registry   = var.schema_registry
   settings          = merge(var.settings, { "cluster.auto_scaling_group" = var.name })
+  # Brokers listen on IPv4 only.
+  zone_subnets = [for subnet in data.aws_subnet.clients : "${subnet.cidr_block}=${subnet.availability_zone}" if can(cidrnetmask(subnet.cidr_block))]
 
   # The group could replace machines that the load balancer reports as unhealthy. But the load balancer checks whether brokers are
   # ready, which none is while the bucket is unavailable. So each machine checks its own broker's health and shuts down if it
@@ -153,14 +161,16 @@ resource "aws_launch_template" "this" {
 
 resource "aws_autoscaling_group" "this" {
   name                = var.name
-  min_size            = var.broker_count
-  desired_capacity    = var.broker_count
-  max_size            = var.broker_count + 1
+  min_size            = local.min_brokers
+  max_size            = var.autoscaling == null ? var.broker_count + 1 : var.autoscaling.max
   vpc_zone_identifier = var.subnet_ids
   placement_group     = var.placement_group
   target_group_arns   = [for group in aws_lb_target_group.this : group.arn]
   health_check_type   = "EC2"
   enabled_metrics     = ["GroupInServiceInstances"]
+
+  # Without a value, the provider keeps the number that the scaling policies have chosen.
+  desired_capacity = var.autoscaling == null ? var.broker_count : null
 
   # Time until a new broker has its share of the shards (seconds).
   default_instance_warmup = 60
@@ -242,6 +252,8 @@ resource "terraform_data" "protection" {
   depends_on = [
     aws_autoscaling_lifecycle_hook.drained,
     aws_autoscaling_lifecycle_hook.ready,
+    aws_autoscaling_policy.scale_out,
+    aws_cloudwatch_metric_alarm.scale_in,
     aws_cloudwatch_metric_alarm.this,
     aws_lb_listener.this,
     module.jump_host,
@@ -251,7 +263,7 @@ resource "terraform_data" "protection" {
 
 check "shards" {
   assert {
-    condition     = var.broker_count <= try(var.settings["cluster.shards"], 4)
-    error_message = "There are fewer shards than brokers, so some brokers will be idle. Set \"cluster.shards\" in settings."
+    condition     = local.max_brokers <= local.max_busy_brokers
+    error_message = "There are fewer shards than brokers and balancing is off, so some brokers will be idle. Set \"cluster.shards\" in settings."
   }
 }

@@ -8,7 +8,7 @@ locals {
       metric      = "GroupInServiceInstances"
       statistic   = "Minimum"
       comparison  = "LessThanThreshold"
-      threshold   = var.broker_count
+      threshold   = local.min_brokers
       missing     = "breaching"
       dimensions  = { AutoScalingGroupName = aws_autoscaling_group.this.name }
     }

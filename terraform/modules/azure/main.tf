@@ -82,7 +82,7 @@ resource "azurerm_linux_virtual_machine_scale_set" "this" {
   resource_group_name = var.resource_group.name
   location            = var.resource_group.location
   sku                 = var.machine_type
-  instances           = var.broker_count
+  instances           = var.autoscaling == null ? var.broker_count : local.current_brokers
   source_image_id     = var.image
   custom_data         = base64encode(module.user_data.user_data)
   tags                = var.tags
@@ -222,6 +222,7 @@ resource "terraform_data" "protection" {
 
   depends_on = [
     azurerm_linux_virtual_machine_scale_set.this,
+    azurerm_monitor_autoscale_setting.this,
     azurerm_monitor_metric_alert.this,
     azurerm_resource_group_template_deployment.dns,
     module.jump_host,
@@ -232,7 +233,7 @@ resource "terraform_data" "protection" {
 
 check "shards" {
   assert {
-    condition     = var.broker_count <= try(var.settings["cluster.shards"], 4)
-    error_message = "There are fewer shards than brokers, so some brokers will be idle. Set \"cluster.shards\" in settings."
+    condition     = local.max_brokers <= local.max_busy_brokers
+    error_message = "There are fewer shards than brokers and balancing is off, so some brokers will be idle. Set \"cluster.shards\" in settings."
   }
 }

@@ -132,7 +132,8 @@ resource "google_compute_region_instance_group_manager" "this" {
   name               = var.name
   region             = local.subnet.region
   base_instance_name = var.name
-  target_size        = var.broker_count
+  # Without a value, the provider keeps the number that the autoscaler has chosen.
+  target_size = var.autoscaling == null ? var.broker_count : null
 
   # If a zone has no capacity or fails, new machines start in the others. Google requires this shape for that, and for the shape
   # that machines are not moved later.
@@ -188,12 +189,17 @@ resource "terraform_data" "protection" {
     command = self.input ? "echo The cluster is protected. Set deletion_protection = false and apply that first. && exit 1" : "exit 0"
   }
 
-  depends_on = [google_compute_region_instance_group_manager.this, google_compute_forwarding_rule.this, module.monitoring]
+  depends_on = [
+    google_compute_forwarding_rule.this,
+    google_compute_region_autoscaler.this,
+    google_compute_region_instance_group_manager.this,
+    module.monitoring,
+  ]
 }
 
 check "shards" {
   assert {
-    condition     = var.broker_count <= try(var.settings["cluster.shards"], 4)
-    error_message = "There are fewer shards than brokers, so some brokers will be idle. Set \"cluster.shards\" in settings."
+    condition     = local.max_brokers <= local.max_busy_brokers
+    error_message = "There are fewer shards than brokers and balancing is off, so some brokers will be idle. Set \"cluster.shards\" in settings."
   }
 }

@@ -16,7 +16,7 @@ resource "google_monitoring_alert_policy" "machines" {
         "metric.type = \"compute.googleapis.com/instance_group/size\"",
       ])
       comparison              = "COMPARISON_LT"
-      threshold_value         = var.broker_count
+      threshold_value         = local.min_brokers
       duration                = "600s"
       evaluation_missing_data = "EVALUATION_MISSING_DATA_ACTIVE"
 

@@ -8,6 +8,7 @@ output "cluster_url" {
     google_compute_firewall.out,
     google_compute_forwarding_rule.this,
     google_compute_instance.jump_host,
+    google_compute_region_autoscaler.this,
     google_compute_region_instance_group_manager.this,
     google_dns_record_set.this,
     google_storage_bucket_iam_member.names,

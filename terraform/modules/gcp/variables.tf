@@ -57,13 +57,50 @@ variable "subnet_id" {
 }
 
 variable "broker_count" {
-  description = "Number of brokers."
+  description = "Number of brokers, without `autoscaling`."
   type        = number
   default     = 3
 
   validation {
     condition     = var.broker_count >= 1 && var.broker_count <= 100 && floor(var.broker_count) == var.broker_count
     error_message = "broker_count must be an integer from 1 to 100."
+  }
+}
+
+variable "autoscaling" {
+  description = "Lets the number of brokers follow their load, instead of `broker_count`: the least and the greatest number, and the target for the machines' average CPU use (%, by default 50). With a journal, `min` is at least 3."
+  type = object({
+    min         = number
+    max         = number
+    cpu_percent = optional(number, 50)
+  })
+  default = null
+
+  validation {
+    condition = var.autoscaling == null || try(
+      var.autoscaling.min >= 1 && var.autoscaling.min <= var.autoscaling.max && var.autoscaling.max <= 100 &&
+      floor(var.autoscaling.min) == var.autoscaling.min && floor(var.autoscaling.max) == var.autoscaling.max,
+      false
+    )
+    error_message = "min and max must be integers from 1 to 100, and min must not be greater than max."
+  }
+
+  validation {
+    condition     = var.autoscaling == null || try(var.autoscaling.cpu_percent >= 10 && var.autoscaling.cpu_percent <= 90, false)
+    error_message = "cpu_percent must be from 10 to 90, such as 50."
+  }
+
+  # With cluster.journal_wait_ms, each topic can choose the journal.
+  validation {
+    condition = try(var.autoscaling.min >= 3, true) || (
+      try(var.settings["cluster.acknowledge"], "") != "journal" && !can(var.settings["cluster.journal_wait_ms"])
+    )
+    error_message = "min must be at least 3 with a journal, which keeps records in the memory of three brokers. Raise min, or remove cluster.acknowledge = \"journal\" and cluster.journal_wait_ms from settings."
+  }
+
+  validation {
+    condition     = try(var.autoscaling.max <= local.max_busy_brokers, true)
+    error_message = "With cluster.balance = false, brokers beyond the number of shards stay idle. Remove that setting, or set cluster.shards to at least max."
   }
 }
 

@@ -209,6 +209,37 @@ run "jump_host" {
   }
 }
 
+run "zones_of_clients" {
+  command = plan
+
+  variables {
+    client_subnet_ids = ["subnet-b", "subnet-ipv6"]
+  }
+
+  override_data {
+    target = data.aws_subnet.clients[0]
+    values = { cidr_block = "10.0.2.0/24", availability_zone = "eu-central-1b" }
+  }
+
+  override_data {
+    target = data.aws_subnet.clients[1]
+    values = { cidr_block = "" }
+  }
+
+  assert {
+    condition = contains(
+      yamldecode(base64decode(aws_launch_template.this.user_data)).write_files,
+      { path = "/etc/lockgate/zones", content = "LOCKGATE_CLUSTER__ZONE_SUBNETS=10.0.2.0/24=eu-central-1b\n" },
+    )
+    error_message = "Brokers do not get the zones of the subnets."
+  }
+
+  assert {
+    condition     = !strcontains(module.user_data.config, "zone_subnets")
+    error_message = "Brokers of older releases do not start."
+  }
+}
+
 run "many_brokers" {
   command = plan
 
@@ -228,6 +259,7 @@ run "more_brokers_than_shards" {
 
   variables {
     broker_count = 5
+    settings     = { "cluster.balance" = false }
   }
 
   expect_failures = [check.shards]

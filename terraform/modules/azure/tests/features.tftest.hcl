@@ -154,6 +154,7 @@ run "more_brokers_than_shards" {
 
   variables {
     broker_count = 5
+    settings     = { "cluster.balance" = false }
   }
 
   expect_failures = [check.shards]

@@ -79,12 +79,25 @@ locals {
   }
   broker_unit = var.package == null ? "lockgate.service" : "lockgate-install.service"
 
+  # A broker does not start with an unknown setting, and Terraform does not know its release. So the machine asks the broker first.
+  zone_subnets = sort(distinct(concat(var.zone_subnets, try(tolist(var.settings["cluster.zone_subnets"]), []))))
+  zones = length(var.zone_subnets) == 0 ? {} : {
+    "/etc/lockgate/zones" = "LOCKGATE_CLUSTER__ZONE_SUBNETS=${join(",", local.zone_subnets)}\n"
+
+    "/etc/systemd/system/lockgate.service.d/zones.conf" = <<-EOT
+      [Service]
+      ExecStartPre=+-/bin/sh -c 'rm -f /run/lockgate-zones; env "$$(cat /etc/lockgate/zones)" lockgate check-config /etc/lockgate/lockgate.toml && cp /etc/lockgate/zones /run/lockgate-zones'
+      EnvironmentFile=-/run/lockgate-zones
+    EOT
+  }
+
   files = merge(
     {
       "/etc/lockgate/lockgate.toml"                        = local.config
       "/etc/systemd/system/lockgate.service.d/report.conf" = local.report
     },
     local.installation,
+    local.zones,
     { for name, text in var.units : "/etc/systemd/system/${name}" => text },
     length(var.environment) == 0 ? {} : {
       "/etc/lockgate/environment" = join("", [for name, value in var.environment : "${name}=${value}\n"])

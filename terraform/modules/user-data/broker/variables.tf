@@ -47,6 +47,12 @@ variable "settings" {
   }
 }
 
+variable "zone_subnets" {
+  description = "Entries for cluster.zone_subnets, each as CIDR=zone, in addition to those in `settings`. Releases without this setting start without them."
+  type        = list(string)
+  default     = []
+}
+
 variable "package" {
   description = "Package that the machine installs on first boot: a shell command that downloads it to the file \"$1\", and its SHA-256 checksum. Without it, the image must contain the broker."
   type        = object({ download = string, sha256 = string })

@@ -11,6 +11,9 @@ module "cluster" {
   route_table_ids = local.network.route_table_ids
   client_cidrs    = local.network.client_cidrs
 
+  # Brokers count the bytes that cross zones for clients in these subnets.
+  client_subnet_ids = local.network.subnet_ids
+
   auto_scaling_endpoint = var.auto_scaling_endpoint
 
   # For clients outside of the network, such as Terraform on a laptop.

@@ -22,6 +22,7 @@ module "cluster" {
   subnet_ids      = local.foundation.network.subnet_ids
   bucket          = local.foundation.bucket
   broker_count    = var.broker_count
+  autoscaling     = var.autoscaling
   client_cidrs    = concat([local.foundation.network.cidr], var.client_cidrs)
   monitoring      = var.monitoring_image == null ? null : { image = var.monitoring_image }
   alarm_receivers = var.alarm_receivers
@@ -33,8 +34,7 @@ module "cluster" {
     subnet_id = local.foundation.network.public_subnet_id
   }
 
-  # More shards than brokers, so that brokers can be added: a broker leads whole shards. Each busy shard costs requests, so the
-  # flush interval is longer than the default.
+  # Each busy shard costs requests, so the flush interval is longer than the default.
   settings = {
     "cluster.shards"            = 6
     "cluster.flush_interval_ms" = 250

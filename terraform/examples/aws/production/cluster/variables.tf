@@ -28,6 +28,12 @@ variable "broker_count" {
   default     = 3
 }
 
+variable "autoscaling" {
+  description = "Lets the number of brokers follow their load, instead of broker_count: { min = 3, max = 12 }."
+  type        = object({ min = number, max = number, cpu_percent = optional(number) })
+  default     = null
+}
+
 variable "client_cidrs" {
   description = "Networks of clients, in addition to the cluster's own network."
   type        = list(string)

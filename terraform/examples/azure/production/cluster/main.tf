@@ -24,14 +24,14 @@ module "cluster" {
   subnet_id       = local.foundation.network.subnet_id
   bucket          = local.foundation.bucket
   broker_count    = var.broker_count
+  autoscaling     = var.autoscaling
   client_cidrs    = concat([local.foundation.network.cidr], var.client_cidrs)
   monitoring      = { image = var.monitoring_image, receiver = var.alert_receiver, secret = var.alert_secret }
   alarm_receivers = var.alarm_receivers
   shell_access    = true
   jump_host       = var.jump_host
 
-  # More shards than brokers, so that brokers can be added: a broker leads whole shards. Each busy shard costs requests, so the
-  # flush interval is longer than the default.
+  # Each busy shard costs requests, so the flush interval is longer than the default.
   settings = {
     "cluster.shards"            = 6
     "cluster.flush_interval_ms" = 250

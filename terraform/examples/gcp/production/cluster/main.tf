@@ -20,14 +20,14 @@ module "cluster" {
   subnet_id       = local.foundation.subnet.id
   bucket          = local.foundation.bucket
   broker_count    = var.broker_count
+  autoscaling     = var.autoscaling
   client_cidrs    = concat([local.foundation.subnet.cidr], var.client_cidrs)
   monitoring      = { image = var.monitoring_image, receiver = var.alert_receiver, secret = var.alert_secret }
   alarm_receivers = var.alarm_receivers
   jump_host       = var.jump_host
   shell_access    = true
 
-  # More shards than brokers, so that brokers can be added: a broker leads whole shards. Each busy shard costs requests, so the
-  # flush interval is longer than the default.
+  # Each busy shard costs requests, so the flush interval is longer than the default.
   settings = {
     "cluster.shards"            = 6
     "cluster.flush_interval_ms" = 250

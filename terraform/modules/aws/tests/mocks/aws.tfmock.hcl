@@ -54,6 +54,10 @@ mock_resource "aws_lb" {
   }
 }
 
+mock_resource "aws_autoscaling_policy" {
+  defaults = { arn = "arn:aws:autoscaling:eu-central-1:123456789012:scalingPolicy:made:autoScalingGroupName/made:policyName/made" }
+}
+
 mock_resource "aws_eip" {
   defaults = { public_ip = "203.0.113.7" }
 }

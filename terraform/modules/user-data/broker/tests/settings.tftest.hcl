@@ -79,3 +79,12 @@ run "a_registry" {
     error_message = "The broker does not serve the registry to other machines."
   }
 }
+
+run "no_zones" {
+  command = plan
+
+  assert {
+    condition     = !strcontains(output.user_data, "zones")
+    error_message = "Machines of existing clusters get other user data, and are replaced."
+  }
+}
