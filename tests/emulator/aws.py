@@ -25,7 +25,7 @@ with tempfile.TemporaryDirectory() as folder:
 import boto3
 import moto.elbv2.models as elb
 from moto import settings
-from moto.autoscaling.models import LifecycleHook
+from moto.autoscaling.models import FakeScalingPolicy, LifecycleHook
 from moto.autoscaling.responses import AutoScalingResponse
 from moto.core.authorization import ActionAuthenticatorMixin
 from moto.core.responses import ActionResult
@@ -127,6 +127,9 @@ AutoScalingResponse.create_auto_scaling_group = with_all_settings(AutoScalingRes
 # The emulator invents these attributes of lifecycle hooks.
 for invented in ("notification_target_arn", "role_arn"):
     setattr(LifecycleHook, invented, property(lambda hook: None, lambda hook, value: None))
+# The emulator invents an empty predictive configuration for scaling policies, and does not report that they are enabled.
+FakeScalingPolicy.predictive_scaling_configuration = property(lambda policy: None, lambda policy, value: None)
+FakeScalingPolicy.enabled = True
 LaunchTemplates.create_launch_template = without_own_tags(LaunchTemplates.create_launch_template)
 elb.ELBv2Backend.create_load_balancer = with_right_arn(elb.ELBv2Backend.create_load_balancer)
 # Also for rules that refer to a group.
