@@ -195,7 +195,7 @@ TUNED = GLIBC_TUNABLES=$$(sed -n 's/^Environment=GLIBC_TUNABLES=//p' packaging/l
 ROW_OPTIONS = $(if $(ROWS),--rows "$(ROWS)") $(if $(MIB),--mib $(MIB)) $(if $(MINUTES),--minutes $(MINUTES))
 
 .PHONY: bench
-bench: $(TEST_CACHE)/venv.done $(if $(filter cluster,$(PART)),kafka-deps $(RDKAFKA_PERFORMANCE)) $(if $(filter sustained,$(PART)),kafka-deps tools-deps) ## Measure the broker and a minimal program; MIB=256 for a short run, PART=groups (or throughput, latency, transactions, partitions, bucket, failover) for one part, PART=cluster for three brokers beside Apache Kafka, PART=sustained or catch-up (with ROWS, MIB, MINUTES) for a cluster under long loads
+bench: $(TEST_CACHE)/venv.done $(if $(filter zones,$(or $(PART),zones)),java-deps) $(if $(filter cluster,$(PART)),kafka-deps $(RDKAFKA_PERFORMANCE)) $(if $(filter sustained,$(PART)),kafka-deps tools-deps) ## Measure the broker and a minimal program; MIB=256 for a short run, PART=groups (or throughput, latency, transactions, partitions, bucket, failover, zones) for one part, PART=cluster for three brokers beside Apache Kafka, PART=sustained or catch-up (with ROWS, MIB, MINUTES) for a cluster under long loads
 	$(BUILD_RELEASE) --bin lockgate --bin bench --example slow_bucket
 	$(TUNED) target/release/bench $(PART) $(if $(filter sustained catch-up,$(PART)),$(ROW_OPTIONS),$(MIB))
 

@@ -42,6 +42,7 @@ pub struct Membership {
 struct ClusterView {
     view: ArcSwap<View>,
     departures: ArcSwap<Departures>,
+    zones: ArcSwap<zones::ShardZones>,
     may_read: LeaseCheck,
 }
 
@@ -79,7 +80,7 @@ impl Membership {
     /// A broker in a cluster, without a view yet.
     pub fn in_cluster(may_read: LeaseCheck) -> Arc<Self> {
         let departures = ArcSwap::from_pointee(Departures { last: Instant::now(), listed: BTreeMap::new() });
-        let cluster = ClusterView { view: ArcSwap::default(), departures, may_read };
+        let cluster = ClusterView { view: ArcSwap::default(), departures, zones: ArcSwap::default(), may_read };
         Arc::new(Self { id: AtomicI32::new(-1), cluster: Some(cluster) })
     }
 
@@ -89,6 +90,7 @@ impl Membership {
         let Some(cluster) = &self.cluster else { return 0 };
         let before = cluster.view.load_full();
         cluster.departures.store(Arc::new(cluster.departures.load().updated(&before, &view)));
+        cluster.update_zones(&view);
         cluster.view.store(view.clone());
         self.id.store(id.unwrap_or(-1), Ordering::Release);
         let is_in =
@@ -242,3 +244,4 @@ fn node_at(id: BrokerId, broker: &BrokerView, listener: &str) -> Option<Node> {
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod zones;

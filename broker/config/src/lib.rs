@@ -2,10 +2,12 @@
 
 mod difference;
 pub mod kafka_configs;
+mod limits;
 mod load;
 pub mod reference;
 mod schema_registry;
 mod validate;
+mod zone_subnet;
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -21,6 +23,7 @@ pub use lockgate_auth::sasl::SaslMechanism;
 pub use lockgate_auth::token::OauthBearerSettings;
 pub use schema_registry::SchemaRegistrySettings;
 pub use validate::host_and_port;
+pub use zone_subnet::{ZoneSubnet, ZoneSubnetError};
 
 /// Value of an address or a zone that the broker determines itself.
 pub const AUTO: &str = "auto";
@@ -100,6 +103,8 @@ pub struct ClusterSettings {
     pub node_id: Option<i32>,
     /// Availability zone, or [`AUTO`]. Clients see it as the rack.
     pub zone: String,
+    /// The zones of clients by their addresses, for the metrics.
+    pub zone_subnets: Vec<ZoneSubnet>,
     /// EC2 Auto Scaling group of this machine.
     pub auto_scaling_group: Option<String>,
     /// Number of data shards.
@@ -381,6 +386,7 @@ impl Default for ClusterSettings {
             bootstrap_servers: Vec::new(),
             node_id: None,
             zone: String::new(),
+            zone_subnets: Vec::new(),
             auto_scaling_group: None,
             shards: 4,
             acknowledge: Acknowledgement::Bucket,

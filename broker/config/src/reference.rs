@@ -90,6 +90,11 @@ const CLUSTER: &[Setting] = &[
          announces the machine's termination.",
     ),
     setting(
+        "zone_subnets",
+        "The zones of clients by their addresses, for the [metric of traffic between zones](zones.md#measure). Each \
+         entry is an IPv4 or IPv6 subnet with its zone, such as `10.0.1.0/24=eu-central-1a`. The longest prefix wins.",
+    ),
+    setting(
         "auto_scaling_group",
         "EC2 Auto Scaling group of this machine. The broker completes its lifecycle hooks `ready` and `drained`.",
     ),

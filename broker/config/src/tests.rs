@@ -319,6 +319,23 @@ fn auto_is_allowed_for_clusters_in_clouds() {
 }
 
 #[test]
+fn zone_subnets_are_loaded_and_checked() {
+    let variable = ("LOCKGATE_CLUSTER__ZONE_SUBNETS", "10.0.1.0/24=a,fd00::/8=b,10.0.1.0/24=a");
+    let subnets = load_text("", &[variable]).expect("valid").cluster.zone_subnets;
+    assert_eq!(subnets.iter().map(ZoneSubnet::to_string).collect::<Vec<_>>().join(","), variable.1);
+    let numbered = |count, zones| (0..count).map(|at: usize| format!("'fd00:{at}::/32={}',", at % zones)).collect();
+    for (entries, sentence) in [
+        ("'10.0.0.0/33=a'".to_owned(), ": invalid subnet \"10.0.0.0/33=a\": the prefix length must be from 0 to 32"),
+        ("'::/0=a', '::/0=b'".to_owned(), " has a subnet in two zones: ::/0=a and ::/0=b"),
+        (numbered(33, 33), " has 33 zones; the limit is 32"),
+        (numbered(1_025, 3), " has 1025 entries; the limit is 1024"),
+    ] {
+        let found = problem(&format!("[cluster]\nzone_subnets = [{entries}]"));
+        assert_eq!(found, format!("FILE: `cluster.zone_subnets`{sentence}"));
+    }
+}
+
+#[test]
 fn load_returns_all_problems() {
     let problems = load_text("node_id = -1\nlisteners = []", &[]).expect_err("two rules are broken");
     assert_eq!(problems.len(), 2);

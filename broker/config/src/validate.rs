@@ -1,5 +1,6 @@
 //! Checks of settings that types cannot express.
 
+use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 
 use lockgate_auth::mapping::MappingRules;
@@ -10,6 +11,7 @@ use lockgate_common::limits;
 use lockgate_coordinator::group::Assignor;
 use tracing_subscriber::EnvFilter;
 
+use super::limits::{MAX_SUBNET_ZONES, MAX_ZONE_SUBNETS};
 use super::load::SettingOrigins;
 use super::{AUTO, ClientCertificates, Config, ListenerSettings, SaslMechanism};
 
@@ -26,6 +28,7 @@ pub(super) fn find_problems(config: &Config, origin: &SettingOrigins) -> Vec<Str
         check_addresses(index, listener, &config.listeners[..index], &mut found);
     }
     check_cluster(config, &mut found);
+    check_zone_subnets(config, &mut found);
     check_oauthbearer(config, &mut found);
     check_http(config, &mut found);
     check_single_sign_on(config, &mut found);
@@ -111,6 +114,20 @@ fn check_security(section: &str, listener: &ListenerSettings, found: &mut Config
     found.require(!certificate || private_key, &key("key_file"), "is missing; certificate_file needs its private key");
     found.require(certificate || !private_key, &key("certificate_file"), "is missing; key_file needs its certificate");
     found.require(tls || !certificate, &key("certificate_file"), "needs a protocol with TLS: SASL_SSL or SSL");
+}
+
+fn check_zone_subnets(config: &Config, found: &mut ConfigProblems) {
+    let (subnets, key) = (&config.cluster.zone_subnets, "cluster.zone_subnets");
+    if subnets.len() > MAX_ZONE_SUBNETS {
+        return found.require(false, key, format!("has {} entries; the limit is {MAX_ZONE_SUBNETS}", subnets.len()));
+    }
+    let zones = subnets.iter().map(|subnet| &subnet.zone).collect::<HashSet<_>>().len();
+    found.require(zones <= MAX_SUBNET_ZONES, key, format!("has {zones} zones; the limit is {MAX_SUBNET_ZONES}"));
+    for (index, subnet) in subnets.iter().enumerate() {
+        if let Some(other) = subnets[..index].iter().find(|other| other.conflicts_with(subnet)) {
+            found.require(false, key, format!("has a subnet in two zones: {other} and {subnet}"));
+        }
+    }
 }
 
 fn check_cluster(config: &Config, found: &mut ConfigProblems) {

@@ -12,9 +12,11 @@ mod process;
 mod records;
 mod requests;
 mod totals;
+mod zones;
 
 use std::collections::HashSet;
 use std::fmt::{self, Write};
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
@@ -37,6 +39,7 @@ pub use process::ProcessUsage;
 pub use records::ObservedRecords;
 pub use requests::ObservedRequests;
 pub use totals::TrafficTotals;
+pub use zones::{ClientZone, ZoneTraffic};
 
 /// The label with a request's API key. The name is formatted at the scrape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -131,6 +134,8 @@ pub struct Metrics {
     sent: Family<ListenerLabels, Counter>,
     produced: Family<TopicLabels, Counter>,
     fetched: Family<TopicLabels, Counter>,
+    zone_bytes: zones::ZoneBytes,
+    zone_traffic: OnceLock<ZoneTraffic>,
     registry_requests: Family<StatusLabels, Counter>,
     /// Topics with counters, which are removed when a topic is deleted.
     topics: Mutex<HashSet<String>>,
@@ -165,6 +170,8 @@ impl Metrics {
             sent: Family::default(),
             produced: Family::default(),
             fetched: Family::default(),
+            zone_bytes: Default::default(),
+            zone_traffic: OnceLock::new(),
             registry_requests: Family::default(),
             topics: Mutex::default(),
             flush_seconds: duration_histogram(),
@@ -202,6 +209,7 @@ impl Metrics {
         registry.register_with_unit("lockgate_topic_produced", help, bytes.clone(), self.produced.clone());
         let help = "Bytes of record batches read by clients, by topic";
         registry.register_with_unit("lockgate_topic_fetched", help, bytes, self.fetched.clone());
+        self.zone_bytes.register(registry);
         let help = "Requests to the schema registry, by HTTP status";
         registry.register("lockgate_schema_registry_requests", help, self.registry_requests.clone());
         let help = "Time to make records durable";
@@ -263,6 +271,16 @@ impl Metrics {
     /// Counts bytes that a client read from an existing topic.
     pub fn count_fetched(&self, topic: &str, bytes: u64) {
         self.add_topic_bytes(&self.fetched, topic, bytes);
+    }
+
+    /// Starts to count bytes by zone, for a broker in this zone.
+    pub fn count_by_zone(&self, zone: &str) {
+        self.zone_traffic.get_or_init(|| self.zone_bytes.of(zone));
+    }
+
+    /// `None` for a broker without a zone.
+    pub fn zone_traffic(&self) -> Option<&ZoneTraffic> {
+        self.zone_traffic.get()
     }
 
     fn add_topic_bytes(&self, family: &Family<TopicLabels, Counter>, topic: &str, bytes: u64) {

@@ -46,7 +46,15 @@ pub(super) fn build(
     };
     let record_clock = joined.as_ref().map_or_else(|| clock.clone(), |joined| joined.record_clock.clone());
     let offsets = state_log(CoordinatorKind::Group);
-    let groups = group::GroupCoordinator::new(group_settings(config), record_clock.clone(), offsets, catalog.clone());
+    let zones = (!membership.is_single_broker()).then(|| {
+        let membership = membership.clone();
+        Arc::new(move || membership.shard_zones()) as group::ShardZoneSource
+    });
+    let groups =
+        group::GroupCoordinator::new(group_settings(config), record_clock.clone(), offsets, catalog.clone(), zones);
+    if !config.cluster.zone.is_empty() {
+        metrics.count_by_zone(&config.cluster.zone);
+    }
     let producer_ids = Arc::new(ProducerIdAllocator::new(catalog.clone()));
     let cluster = ClusterServices {
         id: trust.cluster_id().into(),

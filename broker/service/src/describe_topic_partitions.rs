@@ -18,7 +18,7 @@ use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::{CatalogImage, Topic, TopicName};
 use lockgate_common::limits;
 
-use super::{RequestContext, RequestHandler, Services, topics};
+use super::{RequestContext, RequestHandler, Services, topics, zones};
 
 impl RequestHandler for DescribeTopicPartitionsRequest {
     async fn handle(
@@ -134,8 +134,7 @@ fn partition(services: &Services, topic: &Topic, index: i32) -> PartitionRespons
             .with_replica_nodes(vec![BrokerId(leader.id)])
             .with_isr_nodes(vec![BrokerId(leader.id)]),
         None => {
-            let replicas: Vec<_> =
-                services.cluster.membership.replica_without_leader(index).map(BrokerId).into_iter().collect();
+            let replicas = zones::replicas_without_leader(services, topic, index);
             answer
                 .with_error_code(ResponseError::LeaderNotAvailable.code())
                 .with_leader_id(BrokerId(-1))

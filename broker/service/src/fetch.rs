@@ -17,6 +17,7 @@ use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::quota::QuotaKey;
 use lockgate_cluster_state::view::Node;
 use lockgate_common::limits;
+use lockgate_metrics::ClientZone;
 use lockgate_protocol::fetch::{FetchResponse, FetchedPartition, FetchedTopic, NodeEndpoint};
 use lockgate_storage::limits::STORED_RECORDS_WAIT;
 use lockgate_storage::log::{IsolationLevel, LogBounds, LogError, Partition};
@@ -26,7 +27,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::fetch_read_ahead::{ColdPartition, start_loads};
 use super::fetch_session::{FetchKey, FetchPlan, FetchPosition};
-use super::{RequestContext, Services};
+use super::{RequestContext, Services, zones};
 
 const QUOTA_KEY: QuotaKey = QuotaKey::ConsumerByteRate;
 /// First version with topic ids instead of names.
@@ -111,6 +112,8 @@ struct FetchReader<'a> {
     load_deadline: Instant,
     /// Notified when a load has ended.
     loaded: Arc<Notify>,
+    /// `None` if this broker has no zone.
+    client_zone: Option<ClientZone>,
 }
 
 /// The result of reading all partitions once.
@@ -152,6 +155,7 @@ impl<'a> FetchReader<'a> {
             deadline: now + wait,
             load_deadline: now + if wait.is_zero() { STORED_RECORDS_WAIT } else { wait },
             loaded: Arc::default(),
+            client_zone: zones::consumer_zone(services, context, &request.rack_id),
         }
     }
 
@@ -365,7 +369,7 @@ impl<'a> FetchReader<'a> {
             .collect();
         self.services.clients.fetch_sessions.record_response(&self.plan, &sent, result.last_served);
         let mut topics: Vec<FetchedTopic> = Vec::new();
-        let mut leaders = Vec::new();
+        let (mut leaders, mut bytes) = (Vec::new(), 0);
         for (at, fetched) in result.partitions.into_iter().enumerate() {
             let is_empty = fetched.error_code == 0 && fetched.diverging.is_none() && fetched.records.is_empty();
             if is_empty && self.plan.is_unchanged(at, fetched.high_watermark, fetched.log_start) {
@@ -374,12 +378,16 @@ impl<'a> FetchReader<'a> {
             leaders.extend(fetched.current_leader.map(|(id, _)| id));
             if let Some(topic) = self.topics[at].as_ref().filter(|_| !fetched.records.is_empty()) {
                 self.services.metrics.count_fetched(topic.name.as_str(), fetched.records.len() as u64);
+                bytes += fetched.records.len() as u64;
             }
             let key = &self.plan.partitions[at].0;
             match topics.last_mut() {
                 Some(topic) if topic.id == key.id && topic.name == key.name => topic.partitions.push(fetched),
                 _ => topics.push(FetchedTopic { name: key.name.clone(), id: key.id, partitions: vec![fetched] }),
             }
+        }
+        if let Some((traffic, client)) = self.services.metrics.zone_traffic().zip(self.client_zone.as_ref()) {
+            traffic.count_fetched(client, bytes);
         }
         FetchResponse {
             throttle_time_ms,

@@ -72,6 +72,7 @@ mod transactions;
 mod txn_offset_commit;
 mod verification;
 mod write_txn_markers;
+mod zones;
 
 use std::sync::Arc;
 

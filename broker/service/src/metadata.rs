@@ -16,7 +16,7 @@ use lockgate_catalog::{CatalogImage, Topic, TopicName};
 use uuid::Uuid;
 
 use super::topics::{self, NewTopic, TopicError};
-use super::{RequestContext, RequestHandler, Services};
+use super::{RequestContext, RequestHandler, Services, zones};
 
 /// The value of authorized operations that were not requested.
 const NOT_REQUESTED: i32 = i32::MIN;
@@ -186,8 +186,7 @@ impl TopicDescriber<'_> {
                 .with_replica_nodes(vec![BrokerId(leader.id)])
                 .with_isr_nodes(vec![BrokerId(leader.id)]),
             None => {
-                let replicas: Vec<_> =
-                    self.services.cluster.membership.replica_without_leader(index).map(BrokerId).into_iter().collect();
+                let replicas = zones::replicas_without_leader(self.services, topic, index);
                 partition
                     .with_error_code(ResponseError::LeaderNotAvailable.code())
                     .with_leader_id(BrokerId(-1))

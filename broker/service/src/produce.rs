@@ -27,7 +27,7 @@ use super::advice::ProduceSample;
 use super::back_pressure::BackPressure;
 use super::schemas::{SchemaBatch, SchemaRefusals};
 use super::verification::{TransactionVerification, VerifiedPartitions};
-use super::{RequestContext, Services};
+use super::{RequestContext, Services, zones};
 
 /// First version with topic ids instead of names.
 const TOPIC_IDS: i16 = 13;
@@ -205,9 +205,11 @@ fn append(
         leader_hints: Vec::new(),
         record_errors_left: lockgate_storage::limits::RECORD_ERRORS,
         seen: HashSet::new(),
+        appended_bytes: 0,
         sample: ProduceSample::start(services, context),
     };
     let responses = appender.append_topics(request);
+    zones::count_produced(services, context, appender.appended_bytes);
     let endpoints = appender.leader_endpoints();
     let response = ProduceResponse::default().with_responses(responses).with_node_endpoints(endpoints);
     PendingProduce { response, undurable: appender.undurable, acks: appender.acks, deadline, _sample: appender.sample }
@@ -228,6 +230,7 @@ struct BatchAppender<'a> {
     record_errors_left: usize,
     /// Partitions of the request so far.
     seen: HashSet<(Uuid, i32)>,
+    appended_bytes: u64,
     sample: Option<ProduceSample>,
 }
 
@@ -345,6 +348,7 @@ impl BatchAppender<'_> {
             AppendError { log_start: if has_log_start(&error) { partition.bounds().log_start } else { -1 }, error }
         })?;
         self.services.metrics.count_produced(topic.name.as_str(), bytes);
+        self.appended_bytes += bytes;
         if let Some(sample) = &mut self.sample {
             sample.add_batch(topic, data.index, bytes);
         }

@@ -45,7 +45,7 @@ fn describe(section: &str, name: &str, default: &str, found: &mut Vec<String>) {
             section => format!("[{section}]\n{name} = {value}"),
         };
         let problem = toml::from_str::<Config>(&text).err().map(|error| error.message().to_owned()).unwrap_or_default();
-        let of_this_type = ["unknown variant", "invalid socket address"];
+        let of_this_type = ["unknown variant", "invalid socket address", "invalid subnet"];
         if problem.is_empty() || of_this_type.iter().any(|start| problem.starts_with(start)) {
             found.push(format!("{key} takes {kind}"));
         }

@@ -15,6 +15,7 @@ pub(crate) fn entries() -> Vec<String> {
     metrics.count_registry_request(200);
     metrics.count_produced("orders", 1);
     metrics.count_fetched("orders", 1);
+    metrics.count_by_zone("a");
     let text = metrics.text(&observed());
     let mut types = BTreeMap::new();
     let mut found = Vec::new();

@@ -10,7 +10,6 @@ use lockgate_common::clock::Clock;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::GroupCoordinatorSettings;
 use super::changes::wait_until_durable;
 use super::limits::{MAX_GROUPS, MAX_NAME_BYTES, MAX_PROTOCOLS};
 use super::member::{JoinError, JoinRequest, JoinResult, MemberIdentity, SyncRequest, SyncResult};
@@ -19,6 +18,7 @@ use super::offsets::TopicPartition;
 use super::records::{OffsetCommitValue, OffsetsTopicKey};
 use super::state::{CurrentTime, Group, GroupChange, GroupKind};
 use super::timers::GroupTimers;
+use super::{GroupCoordinatorSettings, ShardZoneSource};
 use crate::runtime::{CoordinatorEntry, CoordinatorRuntime, StateLog};
 
 /// A group and its lock. The lock is never held across an await, nor while the partition's lock is taken.
@@ -31,6 +31,8 @@ pub struct GroupCoordinator {
     pub(super) runtime: CoordinatorRuntime<Mutex<Group>>,
     /// Has the topics whose partitions consumer groups assign.
     pub(super) catalog: Arc<Catalog>,
+    /// The zones that members with a rack are matched with.
+    pub(super) zones: Option<ShardZoneSource>,
     pub(super) timers: GroupTimers,
     pub(super) memory: Arc<GroupMemory>,
     /// When a partition of the topic was last without a lease.
@@ -43,12 +45,14 @@ impl GroupCoordinator {
         clock: Arc<dyn Clock>,
         log: Arc<dyn StateLog>,
         catalog: Arc<Catalog>,
+        zones: Option<ShardZoneSource>,
     ) -> Arc<Self> {
         Arc::new(Self {
             settings: Arc::new(settings),
             clock,
             runtime: CoordinatorRuntime::new(log),
             catalog,
+            zones,
             timers: GroupTimers::default(),
             memory: Arc::default(),
             without_lease: Mutex::default(),

@@ -42,6 +42,14 @@ pub const MAX_IMMEDIATE_ASSIGNMENT: u32 = 500;
 pub const ASSIGNMENT_INTERVAL_PER_ITEM: Duration = Duration::from_micros(50);
 /// Upper limit of that time, which is Kafka's default interval.
 pub const MAX_ASSIGNMENT_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which the zones of its partitions must stay the same before a group with racks is assigned again: longer
+/// than a failover, and than the steps of a rolling restart.
+pub const ZONE_SETTLE_TIME: Duration = Duration::from_secs(30);
+/// Time after which it is assigned again although they keep changing.
+pub const MAX_ZONE_SETTLE_TIME: Duration = Duration::from_secs(600);
+/// Pairs of a kind of partition (by subscribers and zone) and a class of members (by subscription and zone) in an
+/// assignment by zones. Its time grows with their square, to some ten milliseconds; a usual group has nine.
+pub const MAX_ZONE_LINKS: usize = 2_500;
 /// Minimum heartbeat interval of members that wait for their first assignment.
 pub const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(20);
 /// Characters of an unknown assignor's name that the error message repeats.

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 pub use consumer::{
     Assignor, ConsumerGroupDescription, ConsumerGroupMemberDescription, ConsumerHeartbeatRequest,
-    ConsumerHeartbeatResponse, GroupError, TopicIdPartitions,
+    ConsumerHeartbeatResponse, GroupError, ShardZoneSource, ShardZones, TopicIdPartitions,
 };
 pub use coordinator::GroupCoordinator;
 pub use member::{

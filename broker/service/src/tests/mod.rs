@@ -8,3 +8,4 @@ mod relay;
 mod test_broker;
 mod topics;
 mod transactions;
+mod zones;

@@ -21,9 +21,12 @@ use crate::{PendingProduce, ProduceProgress, fetch, produce};
 const NOT_LEADER: i16 = ResponseError::NotLeaderOrFollower.code();
 const UNKNOWN: i16 = ResponseError::UnknownTopicOrPartition.code();
 
-/// With topic `t`: this broker leads partition 0, broker 2 leads partition 1, and partition 2 has no leader.
 async fn broker_with_topic() -> TestBroker {
-    let broker = TestBroker::new().await;
+    with_topic(TestBroker::new().await).await
+}
+
+/// Adds topic `t`: this broker leads partition 0, broker 2 leads partition 1, and partition 2 has no leader.
+pub(super) async fn with_topic(broker: TestBroker) -> TestBroker {
     let topic = Topic {
         id: uuid::Uuid::from_u128(9),
         name: Name::parse("t").expect("a name"),
@@ -39,11 +42,11 @@ async fn broker_with_topic() -> TestBroker {
     broker
 }
 
-fn name() -> TopicName {
+pub(super) fn name() -> TopicName {
     TopicName(StrBytes::from_static_str("t"))
 }
 
-fn batch() -> Bytes {
+pub(super) fn batch() -> Bytes {
     let record = NewRecord { key: None, value: Some(Bytes::from_static(b"value")), timestamp: 1_000_000 };
     let (mut header, body) = build_batch(&[record]);
     header.attributes = lockgate_storage::log::header::Attributes::new(Codec::None, false);

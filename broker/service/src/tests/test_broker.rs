@@ -137,8 +137,13 @@ impl TestBroker {
             Arc::new(StateTopicLog::new(kind.topic(), catalog.clone(), logs.clone(), membership.lease_check(), 12))
         };
         let groups = group::GroupCoordinatorSettings::default();
-        let groups =
-            group::GroupCoordinator::new(groups, clock.clone(), state_log(CoordinatorKind::Group), catalog.clone());
+        let groups = group::GroupCoordinator::new(
+            groups,
+            clock.clone(),
+            state_log(CoordinatorKind::Group),
+            catalog.clone(),
+            None,
+        );
         let transactions = txn::TransactionCoordinator::new(
             txn::TransactionCoordinatorSettings::default(),
             clock.clone(),

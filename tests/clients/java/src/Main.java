@@ -15,6 +15,12 @@ public final class Main {
         SCENARIOS.put("group", Groups::classic);
         SCENARIOS.put("static_member", Groups::staticMember);
         SCENARIOS.put("consumer_protocol", Groups::consumerProtocol);
+        SCENARIOS.put("zones_produce", () -> Zones.produce(false));
+        SCENARIOS.put("zones_produce_rack", () -> Zones.produce(true));
+        SCENARIOS.put("zones_classic", () -> Zones.consume("classic", false));
+        SCENARIOS.put("zones_classic_rack", () -> Zones.consume("classic", true));
+        SCENARIOS.put("zones_consumer", () -> Zones.consume("consumer", false));
+        SCENARIOS.put("zones_consumer_rack", () -> Zones.consume("consumer", true));
         SCENARIOS.put("admin", Administration::all);
         SCENARIOS.put("transactions", Transactions::commitAndAbort);
         SCENARIOS.put("fencing", Transactions::fencing);

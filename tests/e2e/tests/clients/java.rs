@@ -17,6 +17,7 @@ use lockgate_harness::program::{ProgramEnvironment, java_client, run, workspace}
 use lockgate_harness::requests::{PRODUCE, produce_request, produced};
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, Login, tls_config};
+use lockgate_tools::bench::zones;
 
 const PREFIX: &str = "java-";
 const NEWEST: &str = "4.4.0";
@@ -131,6 +132,16 @@ fn preview_of_consumer_protocol_works() -> Result<()> {
 #[test]
 fn oldest_java_client_has_transactions_and_static_members() -> Result<()> {
     put_through(OLDEST, &[&["forms"][..], &TRANSACTIONS, &["static_member"]].concat())
+}
+
+#[test]
+fn clients_with_a_rack_stay_in_their_zone() -> Result<()> {
+    for share in zones::measure()? {
+        println!("{share:?}");
+        // Two thirds. Producers choose the partitions at random, with a standard deviation of about 3 %.
+        ensure!((0.45..0.88).contains(&share.by_default) && share.with_rack < 0.05, "{share:?}");
+    }
+    Ok(())
 }
 
 /// With tokens, and with passwords whose sessions expire, the client reauthenticates on its open connections.

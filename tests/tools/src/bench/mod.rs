@@ -21,6 +21,7 @@ mod sustained;
 mod throughput;
 pub mod transactions;
 mod upload_floor;
+pub mod zones;
 
 use anyhow::{Context, Result, bail};
 pub(crate) use measure::{decimal, fill_page_cache, mib};
@@ -54,6 +55,7 @@ pub fn run(args: &[String]) -> Result<()> {
         Some(("groups", rest)) => groups::run(number(MEMBERS, rest)?),
         Some(("partitions", rest)) => partitions::run(number(PARTITIONS, rest)?),
         Some(("failover", [])) => failover::run(),
+        Some(("zones", [])) => zones::run(),
         Some(("cluster", rest)) => cluster::run(number(cluster::MIB, rest)?),
         Some((first, _)) if first.parse::<usize>().is_err() => bail!(USAGE),
         _ => {
@@ -63,6 +65,7 @@ pub fn run(args: &[String]) -> Result<()> {
             groups::run(MEMBERS)?;
             partitions::run(PARTITIONS)?;
             bucket::run(bucket::MIB)?;
+            zones::run()?;
             failover::run()
         }
     }
@@ -75,7 +78,7 @@ fn in_filled_memory(part: impl FnOnce() -> Result<()>) -> Result<()> {
 }
 
 const USAGE: &str = "usage: bench [MIB] | throughput [MIB] | latency | transactions [TRANSACTIONS] | groups [MEMBERS] | \
-                     partitions [PARTITIONS] | bucket [MIB] | failover | cluster [MIB] | \
+                     partitions [PARTITIONS] | bucket [MIB] | failover | zones | cluster [MIB] | \
                      (sustained | catch-up) [--rows NAME,...] [--mib MIB] [--minutes MINUTES]";
 
 /// A thousand connections and more are open at the same time, on either side.

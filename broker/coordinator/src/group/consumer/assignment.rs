@@ -31,7 +31,6 @@ impl Assignment {
     }
 
     /// Number of partitions.
-    #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.0.values().map(BTreeSet::len).sum()
     }

@@ -9,7 +9,7 @@ use lockgate_catalog::CatalogImage;
 
 use super::heartbeat::{ConsumerHeartbeatRequest, ConsumerHeartbeatResponse, GroupError};
 use super::member::LEAVE_GROUP_EPOCH;
-use super::{ConsumerGroup, RequestContext};
+use super::{ConsumerGroup, RequestContext, ShardZones};
 use crate::group::changes::EncodedRecord;
 use crate::group::classic::ClassicGroup;
 use crate::group::coordinator::{GroupCoordinator, GroupEntry};
@@ -29,11 +29,15 @@ impl GroupCoordinator {
             0 => self.find_or_create(&request.group)?,
             _ => self.runtime.partitions.find(&request.group)?.ok_or_else(|| not_found(&request.group))?,
         };
-        let image = self.catalog.image();
-        let context = RequestContext { image: &image, may_describe };
+        let (image, zones) = (self.catalog.image(), self.shard_zones());
+        let context = RequestContext { image: &image, shard_zones: zones.as_ref(), may_describe };
         let (response, durability) = self.handle_heartbeat(&entry, &request, &context)?;
         durability.wait().await?;
         Ok(response)
+    }
+
+    fn shard_zones(&self) -> Option<ShardZones> {
+        self.zones.as_ref().and_then(|current| current())
     }
 
     fn handle_heartbeat(
@@ -222,8 +226,8 @@ impl GroupCoordinator {
         join: &JoinRequest,
     ) -> Option<Result<(JoinResponse, DurabilityWait), JoinError>> {
         let now = self.now();
-        let image = self.catalog.image();
-        let context = RequestContext { image: &image, may_describe: &|_| true };
+        let (image, zones) = (self.catalog.image(), self.shard_zones());
+        let context = RequestContext { image: &image, shard_zones: zones.as_ref(), may_describe: &|_| true };
         let mut group = entry.lock();
         let refused = |code| JoinError { code, member: Arc::clone(&join.member) };
         let consumer = match &mut group.kind {

@@ -217,6 +217,9 @@ impl ConsumerGroup {
         // As in Kafka, a subscription by names and regular expression has the names at once, and the matches after the
         // next heartbeat.
         let deferred = metadata.regex.clone().filter(|_| regex_changed && !metadata.names.is_empty());
+        if before.as_ref().is_some_and(|before| before.rack != metadata.rack) {
+            self.zone_changes.note_change(now);
+        }
         if before.as_ref() != Some(&metadata) {
             self.put(ConsumerRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
             if self.bytes() > MAX_GROUP_BYTES {
@@ -225,9 +228,12 @@ impl ConsumerGroup {
         }
         let matches_changed = self.refresh_regexes(deferred.as_ref(), context, now);
         self.update_epoch(names_changed || regex_changed || matches_changed, context.image);
+        if self.follow_zones(context, now) {
+            self.update_epoch(true, context.image);
+        }
         // A classic member without an assignment would join again and again.
         let is_classic = self.members.get(id).is_some_and(ConsumerMember::is_classic);
-        self.update_target_assignment(context.image, now, is_classic);
+        self.update_target_assignment(context, now, is_classic);
         Ok(())
     }
 

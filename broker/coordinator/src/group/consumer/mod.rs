@@ -21,6 +21,7 @@ mod subscriptions;
 mod target;
 #[cfg(test)]
 mod tests;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -38,10 +39,13 @@ use member::{ConsumerMember, CurrentAssignment, MemberDeadlines, MemberMetadata}
 pub use queries::{ConsumerGroupDescription, ConsumerGroupMemberDescription, TopicIdPartitions};
 use records::{ConsumerRecord, GroupEpoch, ResolvedRegex};
 use subscriptions::SubscriptionCounts;
+use zones::ZoneChanges;
+pub use zones::{ShardZoneSource, ShardZones};
 
 /// What a request needs besides the group.
 pub(super) struct RequestContext<'a> {
     pub(super) image: &'a CatalogImage,
+    pub(super) shard_zones: Option<&'a ShardZones>,
     /// Whether the client has access to a topic.
     pub(super) may_describe: &'a (dyn Fn(&str) -> bool + Sync),
 }
@@ -77,6 +81,7 @@ pub(super) struct ConsumerGroup {
     bytes: usize,
     /// Version of the catalog's image at the last check of the metadata hash. `None` after a load.
     hashed_image_version: Option<u64>,
+    zone_changes: ZoneChanges,
     pending: Vec<PendingRecord>,
 }
 
@@ -106,6 +111,7 @@ impl ConsumerGroup {
             next_assignment_at: None,
             bytes: 0,
             hashed_image_version: None,
+            zone_changes: ZoneChanges::default(),
             pending: Vec::new(),
         }
     }

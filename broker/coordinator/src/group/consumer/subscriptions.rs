@@ -11,6 +11,8 @@ use super::member::MemberMetadata;
 pub(super) struct SubscriptionCounts {
     names: BTreeMap<Arc<str>, usize>,
     regexes: BTreeMap<Arc<str>, usize>,
+    /// Members with a rack.
+    racks: usize,
 }
 
 impl SubscriptionCounts {
@@ -20,6 +22,12 @@ impl SubscriptionCounts {
         after.iter().flat_map(|metadata| &metadata.regex).for_each(|regex| add(&mut self.regexes, regex));
         before.iter().flat_map(|metadata| &metadata.names).for_each(|name| remove(&mut self.names, name));
         before.iter().flat_map(|metadata| &metadata.regex).for_each(|regex| remove(&mut self.regexes, regex));
+        let racks = |metadata: Option<&MemberMetadata>| metadata.iter().flat_map(|metadata| &metadata.rack).count();
+        self.racks = self.racks + racks(after) - racks(before);
+    }
+
+    pub(super) fn has_racks(&self) -> bool {
+        self.racks > 0
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &Arc<str>> {

@@ -111,13 +111,13 @@ impl ConsumerGroup {
     /// Computes the target assignment for the current group epoch. For large groups there is a minimum time between two
     /// assignments, as with Kafka's `group.consumer.assignment.interval.ms`. Otherwise each of many joining members
     /// would cause one. `at_once` ignores the time.
-    pub(super) fn update_target_assignment(&mut self, image: &CatalogImage, now: CurrentTime, at_once: bool) {
+    pub(super) fn update_target_assignment(&mut self, context: &RequestContext, now: CurrentTime, at_once: bool) {
         let has_to_wait =
             self.target_assignment_epoch > 0 && self.next_assignment_at.is_some_and(|until| now.at < until);
         if self.epoch.epoch <= self.target_assignment_epoch || (has_to_wait && !at_once) {
             return;
         }
-        let spec = self.spec(image);
+        let spec = self.spec(context);
         self.next_assignment_at = Some(now.at + assignment_interval(&spec));
         let assigned = self.preferred_assignor().assign(&spec);
         for (id, target) in assigned {
@@ -136,19 +136,21 @@ impl ConsumerGroup {
         self.next_assignment_at.filter(|_| is_missing).map(|until| until.saturating_duration_since(now.at))
     }
 
-    fn spec(&self, image: &CatalogImage) -> GroupSpec {
-        let topic = |name: &Arc<str>| image.topic(name).map(|topic| (topic.id, topic.partitions));
+    pub(super) fn spec(&self, context: &RequestContext) -> GroupSpec {
+        let topic = |name: &Arc<str>| context.image.topic(name).map(|topic| (topic.id, topic.partitions));
         let mut spec = GroupSpec::default();
         for (id, member) in &self.members {
             let topics: BTreeMap<_, _> = self.topics_of(&member.metadata).filter_map(topic).collect();
             let member = MemberSpec {
                 instance: member.metadata.instance.clone(),
+                zone: None,
                 topics: topics.keys().copied().collect(),
                 owned: self.target_assignments.get(id).cloned().unwrap_or_default(),
             };
             spec.topics.extend(topics);
             spec.members.insert(Arc::clone(id), member);
         }
+        self.add_zones(&mut spec, context);
         spec
     }
 

@@ -3,3 +3,4 @@
 mod fixture;
 mod scenario;
 mod schedule;
+mod zones;

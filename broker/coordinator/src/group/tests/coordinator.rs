@@ -36,7 +36,7 @@ impl CoordinatorFixture {
             ..GroupCoordinatorSettings::default()
         };
         let clock = Arc::new(ManualClock::at(1_000_000));
-        let coordinator = GroupCoordinator::new(settings, clock.clone(), log.clone(), catalog().await);
+        let coordinator = GroupCoordinator::new(settings, clock.clone(), log.clone(), catalog().await, None);
         let stop = CancellationToken::new();
         let task = tokio::spawn(Arc::clone(&coordinator).run(PartitionOwnership::All, stop.clone()));
         let fixture = Self { coordinator, clock, stop, task };
@@ -148,8 +148,13 @@ async fn groups_and_offsets_survive_restart() {
 #[tokio::test]
 async fn requests_before_load_are_refused() {
     let log = MemoryLog::new();
-    let coordinator =
-        GroupCoordinator::new(GroupCoordinatorSettings::default(), Arc::new(ManualClock::at(0)), log, catalog().await);
+    let coordinator = GroupCoordinator::new(
+        GroupCoordinatorSettings::default(),
+        Arc::new(ManualClock::at(0)),
+        log,
+        catalog().await,
+        None,
+    );
     assert_eq!(coordinator.heartbeat(&identity("m", 1)), Ok(()), "sessions start after the load");
     assert_eq!(coordinator.describe("g"), Err(ResponseError::CoordinatorLoadInProgress));
     let refused = coordinator.join(join("")).await.expect_err("refused");

@@ -53,7 +53,7 @@ impl Broker {
         let clock: Arc<dyn Clock> = Arc::new(ManualClock::at(1_000_000));
         let (catalog, logs, log) = open(folder, clock.clone()).await;
         let coordinator =
-            GroupCoordinator::new(GroupCoordinatorSettings::default(), clock, Arc::new(log), catalog.clone());
+            GroupCoordinator::new(GroupCoordinatorSettings::default(), clock, Arc::new(log), catalog.clone(), None);
         let stop = CancellationToken::new();
         let task = tokio::spawn(Arc::clone(&coordinator).run(PartitionOwnership::All, stop.clone()));
         while coordinator.list().1.is_some() {

@@ -1,10 +1,15 @@
 //! Kafka's server-side assignors, which distribute partitions among the members of a consumer group.
 
+mod flow;
+mod placement;
 mod range;
 #[cfg(test)]
 mod tests;
 mod uniform_heterogeneous;
 mod uniform_homogeneous;
+#[cfg(test)]
+mod zone_tests;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,13 +48,22 @@ impl Assignor {
 
     /// Returns an assignment for each member.
     pub(super) fn assign(self, spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
-        match self {
+        let plain = match self {
             Assignor::Range => range::assign(spec),
             Assignor::Uniform if spec.is_homogeneous() => uniform_homogeneous::assign(spec),
             Assignor::Uniform => uniform_heterogeneous::assign(spec),
-        }
+        };
+        let by_zone = match self {
+            _ if spec.zones.is_empty() => None,
+            Assignor::Range => zones::range(spec),
+            Assignor::Uniform => zones::uniform(spec, &plain),
+        };
+        by_zone.unwrap_or(plain)
     }
 }
+
+/// The number of a zone that has both members and shards.
+pub(super) type Zone = usize;
 
 /// Members and topics of a group, as the input of an assignor.
 #[derive(Debug, Default)]
@@ -57,11 +71,14 @@ pub(super) struct GroupSpec {
     pub(super) members: BTreeMap<Arc<str>, MemberSpec>,
     /// Partition counts of all subscribed topics.
     pub(super) topics: BTreeMap<Uuid, i32>,
+    /// The zone of each partition of these topics. Empty if no member has a zone.
+    pub(super) zones: BTreeMap<Uuid, Vec<Option<Zone>>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct MemberSpec {
     pub(super) instance: Option<Arc<str>>,
+    pub(super) zone: Option<Zone>,
     /// Existing topics only.
     pub(super) topics: BTreeSet<Uuid>,
     /// The current target assignment.
@@ -78,5 +95,18 @@ impl GroupSpec {
 
     fn partitions(&self, topic: Uuid) -> i32 {
         self.topics.get(&topic).copied().unwrap_or(0)
+    }
+
+    fn zone(&self, topic: Uuid, partition: i32) -> Option<Zone> {
+        *self.zones.get(&topic)?.get(usize::try_from(partition).ok()?)?
+    }
+
+    /// The number of partitions that are in the zone of their member.
+    pub(super) fn local_partitions(&self, assigned: &BTreeMap<Arc<str>, Assignment>) -> usize {
+        let of_member = |(id, assignment): (&Arc<str>, &Assignment)| {
+            let zone = self.members.get(id)?.zone?;
+            Some(assignment.partitions().filter(|(topic, index)| self.zone(*topic, *index) == Some(zone)).count())
+        };
+        assigned.iter().filter_map(of_member).sum()
     }
 }

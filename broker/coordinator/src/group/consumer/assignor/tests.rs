@@ -17,6 +17,7 @@ fn spec(topics: &[(u128, i32)], members: &[Member]) -> GroupSpec {
     let member = |(id, instance, topics, owned): &Member| {
         let spec = MemberSpec {
             instance: instance.map(Arc::from),
+            zone: None,
             topics: topics.iter().map(|number| topic(*number)).collect(),
             owned: partitions(owned),
         };
@@ -25,6 +26,7 @@ fn spec(topics: &[(u128, i32)], members: &[Member]) -> GroupSpec {
     GroupSpec {
         members: members.iter().map(member).collect(),
         topics: topics.iter().map(|(number, count)| (topic(*number), *count)).collect(),
+        zones: BTreeMap::new(),
     }
 }
 
@@ -180,9 +182,12 @@ fn random_assignments_are_complete() {
             let wanted: BTreeSet<_> = topics.keys().copied().filter(|_| random.random_bool(0.7)).collect();
             let take = random.random_range(0..=free.len());
             let owned = free.split_off(free.len() - take).into_iter().collect();
-            members.insert(Arc::from(format!("m{number}")), MemberSpec { instance: None, topics: wanted, owned });
+            members.insert(
+                Arc::from(format!("m{number}")),
+                MemberSpec { instance: None, zone: None, topics: wanted, owned },
+            );
         }
-        let spec = GroupSpec { members, topics };
+        let spec = GroupSpec { members, topics, zones: BTreeMap::new() };
         for assignor in Assignor::ALL {
             let assigned = assignor.assign(&spec);
             let mut given: Vec<_> = assigned.values().flat_map(Assignment::partitions).collect();

@@ -14,7 +14,7 @@ use crate::group::consumer::assignment::Assignment;
 use crate::group::consumer::member::ConsumerMember;
 use crate::group::consumer::records::{ConsumerRecord, GroupEpoch, ResolvedRegex};
 use crate::group::consumer::{
-    ConsumerGroup, ConsumerHeartbeatRequest, ConsumerHeartbeatResponse, GroupError, RequestContext,
+    ConsumerGroup, ConsumerHeartbeatRequest, ConsumerHeartbeatResponse, GroupError, RequestContext, ShardZones,
 };
 use crate::group::member::{JoinError, JoinRequest, JoinResponse};
 use crate::group::state::CurrentTime;
@@ -22,6 +22,7 @@ use crate::group::state::CurrentTime;
 pub(super) struct ConsumerGroupFixture {
     pub(super) group: ConsumerGroup,
     pub(super) image: CatalogImage,
+    pub(super) zones: ShardZones,
     pub(super) now: CurrentTime,
     /// All appended records, oldest first.
     pub(super) log: Vec<ConsumerRecord>,
@@ -64,6 +65,7 @@ impl ConsumerGroupFixture {
         let mut fixture = Self {
             group: ConsumerGroup::new("g".into(), Arc::new(settings)),
             image: CatalogImage::default(),
+            zones: ShardZones::default(),
             now: CurrentTime { at: Instant::now(), wall_ms: 1_000_000 },
             log: Vec::new(),
             fails_appends: false,
@@ -75,13 +77,19 @@ impl ConsumerGroupFixture {
         fixture
     }
 
-    /// Creates a topic, or changes its number of partitions.
+    /// Creates a topic, or changes its number of partitions. They are in the shards 1, 2 and 3 in turn.
     pub(super) fn set_topic(&mut self, name: &str, partitions: i32) {
         let id = self.image.topic(name).map_or_else(Uuid::new_v4, |topic| topic.id);
         let name = TopicName::parse(name).expect("a name");
-        let topic = Topic { id, name, partitions, replication_factor: 1, configs: BTreeMap::new(), shards: Vec::new() };
+        let shards = (1..=3).cycle().take(partitions as usize).collect();
+        let topic = Topic { id, name, partitions, replication_factor: 1, configs: BTreeMap::new(), shards };
         self.image.apply(&CatalogRecord::Topic(topic));
         self.image.version += 1;
+    }
+
+    /// Sets the zones of the shards 1, 2 and 3.
+    pub(super) fn set_zones(&mut self, zones: [&str; 3]) {
+        self.zones = Arc::new((1..).zip(zones.map(Arc::from)).collect());
     }
 
     pub(super) fn delete_topic(&mut self, name: &str) {
@@ -120,7 +128,8 @@ impl ConsumerGroupFixture {
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         request.check(&self.group.settings.consumer)?;
         let (image, hidden) = (self.image.clone(), self.hidden.clone());
-        let context = RequestContext { image: &image, may_describe: &|topic| !hidden.iter().any(|name| name == topic) };
+        let may_describe = &|topic: &str| !hidden.iter().any(|name| name == topic);
+        let context = RequestContext { image: &image, shard_zones: Some(&self.zones), may_describe };
         let response = match request.is_leaving() {
             true => self.group.leave(request, &context),
             false => self.group.heartbeat(request, &context, self.now),
@@ -130,8 +139,8 @@ impl ConsumerGroupFixture {
 
     pub(super) fn classic_join(&mut self, join: &JoinRequest) -> Result<JoinResponse, JoinError> {
         let image = self.image.clone();
-        let joined =
-            self.group.classic_join(join, &RequestContext { image: &image, may_describe: &|_| true }, self.now);
+        let context = RequestContext { image: &image, shard_zones: Some(&self.zones), may_describe: &|_| true };
+        let joined = self.group.classic_join(join, &context, self.now);
         let refused = JoinError { code: ResponseError::CoordinatorNotAvailable, member: join.member.clone() };
         self.append_pending(joined, refused)
     }
@@ -199,6 +208,7 @@ impl ConsumerGroupFixture {
 pub(super) struct Client {
     pub(super) id: Arc<str>,
     pub(super) instance: Option<Arc<str>>,
+    pub(super) rack: Option<Arc<str>>,
     pub(super) epoch: i32,
     pub(super) names: Vec<Arc<str>>,
     pub(super) regex: Option<Arc<str>>,
@@ -220,7 +230,7 @@ impl Client {
             member: self.id.clone(),
             epoch: self.epoch,
             instance: self.instance.clone(),
-            rack: None,
+            rack: self.rack.clone(),
             rebalance_timeout_ms: 60_000,
             client_id: "client".into(),
             client_host: "/::1".into(),

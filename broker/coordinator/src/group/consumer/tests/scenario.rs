@@ -74,7 +74,7 @@ fn assignments_of_many_joining_members_are_combined() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 2_000)]);
     let mut clients: Vec<_> = (0..MEMBERS).map(|index| Client::new(&format!("m{index}"), &["t"])).collect();
     let image = fixture.image.clone();
-    let context = RequestContext { image: &image, may_describe: &|_| true };
+    let context = RequestContext { image: &image, shard_zones: None, may_describe: &|_| true };
     let (mut assignments, mut round) = (0, 0);
     while sizes(&clients) != [2; MEMBERS] {
         round += 1;
@@ -489,7 +489,7 @@ fn group_without_consumer_protocol_members_is_downgraded() {
     let classic = fixture.group.to_classic(&[a], &fixture.image, fixture.now);
     assert_eq!((classic.members.len(), classic.generation, classic.protocol.as_deref()), (1, 2, Some("range")));
     // An upgrade restores members, epochs and partitions.
-    let context = RequestContext { image: &fixture.image, may_describe: &|_| true };
+    let context = RequestContext { image: &fixture.image, shard_zones: None, may_describe: &|_| true };
     let again = super::super::ConsumerGroup::from_classic(&classic, &context).expect("upgraded");
     assert_eq!((again.epoch.epoch, again.target_assignment_epoch, again.members.len()), (2, 2, 1));
     assert_eq!(again.members["old"].current.assigned, fixture.group.members["old"].current.assigned);

@@ -1,4 +1,4 @@
-//! Random schedules: members join, leave, stop and lose responses, topics change, appends fail and the broker restarts.
+//! Random schedules: members join, leave, stop and lose responses, topics and zones change, appends fail and the broker restarts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use super::fixture::{Client, ConsumerGroupFixture, settle, stored_state};
 use crate::group::consumer::ConsumerGroupState;
 
 const TOPICS: [&str; 3] = ["t", "u", "v"];
+const ZONES: [&str; 3] = ["a", "b", "c"];
 const STEPS: usize = 150;
 
 #[test]
@@ -60,8 +61,15 @@ impl RandomSchedule {
             25..29 => self.fixture.restart(),
             29..33 => self.fixture.fails_appends = !self.fixture.fails_appends,
             33..37 => self.subscribe(),
+            37..40 if self.has_zones() => {
+                self.fixture.set_zones([(); 3].map(|()| ZONES[self.random.random_range(0..3)]))
+            }
             _ => self.heartbeat(),
         }
+    }
+
+    fn has_zones(&self) -> bool {
+        self.seed % 2 == 1
     }
 
     fn join(&mut self) {
@@ -73,6 +81,9 @@ impl RandomSchedule {
         }
         if self.random.random_bool(0.3) {
             client.assignor = Some("range".into());
+        }
+        if self.has_zones() {
+            client.rack = ZONES.get(self.random.random_range(0..4)).map(|zone| (*zone).into());
         }
         self.clients.push(client);
     }

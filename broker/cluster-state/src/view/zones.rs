@@ -1,0 +1,75 @@
+//! The zones of shards. A shard without an owner stays in the zone of its last one: groups with racks rebalance when
+//! the zone of a partition changes, and would otherwise do so twice for each failover.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{ClusterView, Membership};
+use crate::{BrokerId, ShardId, View};
+
+/// The zone of each shard's current or last owner. Shards whose owner has no zone are absent.
+pub(super) type ShardZones = BTreeMap<ShardId, Arc<str>>;
+
+impl ClusterView {
+    pub(super) fn update_zones(&self, view: &View) {
+        let before = self.zones.load();
+        let mut zones = ShardZones::clone(&before);
+        for (shard, owner) in view.shards.iter().filter_map(|(id, shard)| Some((*id, view.brokers.get(&shard.owner)?)))
+        {
+            match owner.zone.is_empty() {
+                true => zones.remove(&shard),
+                false => zones.insert(shard, Arc::clone(&owner.zone)),
+            };
+        }
+        // Readers recognize unchanged zones by the pointer.
+        if zones != **before {
+            self.zones.store(Arc::new(zones));
+        }
+    }
+}
+
+impl Membership {
+    /// The zone of each shard's current or last owner. `None` for a single broker.
+    pub fn shard_zones(&self) -> Option<Arc<ShardZones>> {
+        self.cluster.as_ref().map(|cluster| cluster.zones.load_full())
+    }
+
+    /// A broker in Metadata that is in the zone of the shard's current or last owner.
+    pub fn broker_in_zone_of(&self, shard: ShardId) -> Option<BrokerId> {
+        let cluster = self.cluster.as_ref()?;
+        let (zones, view, departures) = (cluster.zones.load(), cluster.view.load(), cluster.departures.load());
+        let zone = zones.get(&shard)?;
+        let lost = departures.listed.iter().map(|(id, (broker, _))| (id, broker));
+        view.brokers.iter().chain(lost).find(|(_, broker)| broker.zone == *zone).map(|(id, _)| *id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ShardView;
+    use crate::view::testing::{broker_1_of_3, view};
+
+    #[test]
+    fn shard_stays_in_its_zone_until_it_has_a_new_owner() {
+        let membership = broker_1_of_3();
+        let zones = || membership.shard_zones().expect("a cluster");
+        let first = zones();
+        assert_eq!(*first, ShardZones::from([(1, "a".into()), (2, "b".into())]));
+        assert_eq!([1, 2, 3].map(|shard| membership.broker_in_zone_of(shard)), [Some(1), Some(2), None]);
+
+        let mut next = (*view()).clone();
+        let shard = next.shards.remove(&2).expect("broker 2 owns it");
+        next.brokers.remove(&2);
+        membership.update(Some(1), Arc::new(next.clone()));
+        assert!(Arc::ptr_eq(&first, &zones()));
+        assert_eq!(membership.broker_in_zone_of(2), Some(2), "the lost broker is still in Metadata");
+
+        for (owner, zone, broker) in [(1, Some("a"), Some(1)), (3, None, None)] {
+            next.shards.insert(2, ShardView { owner, ..shard });
+            membership.update(Some(1), Arc::new(next.clone()));
+            assert_eq!((zones().get(&2).map(|zone| &**zone), membership.broker_in_zone_of(2)), (zone, broker));
+        }
+        assert_eq!(Membership::single_broker(1).shard_zones(), None);
+    }
+}

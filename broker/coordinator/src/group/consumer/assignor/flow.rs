@@ -1,0 +1,109 @@
+//! A flow of minimum cost through a small network, by successive shortest paths.
+
+use std::collections::VecDeque;
+use std::ops::{Add, Neg};
+
+pub(super) const SOURCE: usize = 0;
+pub(super) const SINK: usize = 1;
+
+/// What an assignment should avoid, in the order of importance.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Cost {
+    pub(super) imbalance: i64,
+    pub(super) remote_partitions: i64,
+    pub(super) moves: i64,
+}
+
+impl Add for Cost {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            imbalance: self.imbalance + other.imbalance,
+            remote_partitions: self.remote_partitions + other.remote_partitions,
+            moves: self.moves + other.moves,
+        }
+    }
+}
+
+impl Neg for Cost {
+    type Output = Self;
+
+    fn neg(self) -> Self {
+        Self { imbalance: -self.imbalance, remote_partitions: -self.remote_partitions, moves: -self.moves }
+    }
+}
+
+struct Edge {
+    to: usize,
+    /// The capacity that is left.
+    room: usize,
+    cost: Cost,
+}
+
+pub(super) struct Network {
+    /// In pairs: `edge ^ 1` is the reverse of `edge`.
+    edges: Vec<Edge>,
+    /// The edges that leave each node.
+    outgoing: Vec<Vec<usize>>,
+}
+
+impl Network {
+    /// A network with [`SOURCE`] and [`SINK`].
+    pub(super) fn new() -> Self {
+        Self { edges: Vec::new(), outgoing: vec![Vec::new(); 2] }
+    }
+
+    pub(super) fn add_node(&mut self) -> usize {
+        self.outgoing.push(Vec::new());
+        self.outgoing.len() - 1
+    }
+
+    /// Returns the number of the edge. `cost` is that of one unit.
+    pub(super) fn add_edge(&mut self, from: usize, to: usize, capacity: usize, cost: Cost) -> usize {
+        let edge = self.edges.len();
+        self.edges.extend([Edge { to, room: capacity, cost }, Edge { to: from, room: 0, cost: -cost }]);
+        self.outgoing[from].push(edge);
+        self.outgoing[to].push(edge ^ 1);
+        edge
+    }
+
+    pub(super) fn flow(&self, edge: usize) -> usize {
+        self.edges[edge ^ 1].room
+    }
+
+    /// Sends as much as possible from the source to the sink, at the lowest cost.
+    pub(super) fn fill(&mut self) {
+        while let Some(path) = self.cheapest_path() {
+            let amount = path.iter().map(|edge| self.edges[*edge].room).min().expect("the sink is not the source");
+            for edge in path {
+                self.edges[edge].room -= amount;
+                self.edges[edge ^ 1].room += amount;
+            }
+        }
+    }
+
+    /// Bellman-Ford with a queue, because reverse edges have negative costs.
+    fn cheapest_path(&self) -> Option<Vec<usize>> {
+        let nodes = self.outgoing.len();
+        let (mut costs, mut reached_by, mut is_queued) = (vec![None; nodes], vec![0; nodes], vec![false; nodes]);
+        costs[SOURCE] = Some(Cost::default());
+        let mut queue = VecDeque::from([SOURCE]);
+        while let Some(node) = queue.pop_front() {
+            is_queued[node] = false;
+            let so_far = costs[node].expect("queued nodes have been reached");
+            for &edge in &self.outgoing[node] {
+                let Edge { to, room, cost } = self.edges[edge];
+                if room > 0 && costs[to].is_none_or(|known| so_far + cost < known) {
+                    (costs[to], reached_by[to]) = (Some(so_far + cost), edge);
+                    if to != SINK && !std::mem::replace(&mut is_queued[to], true) {
+                        queue.push_back(to);
+                    }
+                }
+            }
+        }
+        let previous = |edge: &usize| Some(self.edges[edge ^ 1].to).filter(|node| *node != SOURCE);
+        let path = std::iter::successors(Some(reached_by[SINK]), |edge| previous(edge).map(|node| reached_by[node]));
+        costs[SINK].map(|_| path.collect())
+    }
+}

@@ -1,0 +1,192 @@
+//! Places units of partitions on members: evenly first, then in the member's zone, then where they are.
+//!
+//! Members with the same subscription and zone form a *class*, and units with the same subscribers and zones a *kind*.
+//! A flow of minimum cost decides how many units of each kind go to each class. The network is small for any size of
+//! group: nine links for one subscription in three zones. Then the members of each class share its units evenly.
+
+use std::collections::BTreeMap;
+
+use super::Zone;
+use super::flow::{Cost, Network, SINK, SOURCE};
+use crate::group::limits::MAX_ZONE_LINKS;
+
+pub(super) struct Member {
+    /// Members with the same number subscribe to the same topics.
+    pub(super) subscription: usize,
+    pub(super) zone: Option<Zone>,
+    /// Its number of units in a balanced assignment that ignores zones, or one less.
+    pub(super) share: usize,
+}
+
+/// Partitions that go to one member together.
+pub(super) struct Unit {
+    /// Index of the subscriptions that include it, in the `audiences` of [`place`].
+    pub(super) audience: usize,
+    /// The zones of its partitions, sorted. Zones without members are left out.
+    pub(super) zones: Vec<Zone>,
+    /// Index of the member that has it.
+    pub(super) owner: Option<usize>,
+}
+
+/// Indexes of a kind and of a class that subscribes to it.
+type Link = (usize, usize);
+
+/// Returns the member for each unit; `None` with more than [`MAX_ZONE_LINKS`] links.
+pub(super) fn place(members: &[Member], units: &[Unit], audiences: &[Vec<usize>]) -> Option<Vec<usize>> {
+    let classes = Grouping::by(members.iter().map(|member| (member.subscription, member.zone)));
+    let kinds = Grouping::by(units.iter().map(|unit| (unit.audience, &unit.zones)));
+    let mut placement = Placement { members, units, classes, kinds, owned: BTreeMap::new() };
+    placement.count_owned(audiences)?;
+    let amounts = placement.amounts();
+    placement.distribute(amounts)
+}
+
+/// Items, grouped by equal keys.
+pub(super) struct Grouping {
+    /// The items of each group, in order.
+    pub(super) items: Vec<Vec<usize>>,
+    pub(super) group_of: Vec<usize>,
+}
+
+impl Grouping {
+    pub(super) fn by<K: Ord>(keys: impl Iterator<Item = K>) -> Self {
+        let mut groups = BTreeMap::new();
+        let mut grouping = Self { items: Vec::new(), group_of: Vec::new() };
+        for (item, key) in keys.enumerate() {
+            let group = *groups.entry(key).or_insert_with(|| {
+                grouping.items.push(Vec::new());
+                grouping.items.len() - 1
+            });
+            grouping.items[group].push(item);
+            grouping.group_of.push(group);
+        }
+        grouping
+    }
+}
+
+struct Placement<'a> {
+    members: &'a [Member],
+    units: &'a [Unit],
+    classes: Grouping,
+    kinds: Grouping,
+    /// All links, each with the units of the kind that the class has.
+    owned: BTreeMap<Link, usize>,
+}
+
+impl Placement<'_> {
+    fn count_owned(&mut self, audiences: &[Vec<usize>]) -> Option<()> {
+        let mut classes_of: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+        for (class, members) in self.classes.items.iter().enumerate() {
+            classes_of.entry(self.members[members[0]].subscription).or_default().push(class);
+        }
+        for (kind, units) in self.kinds.items.iter().enumerate() {
+            let subscriptions = &audiences[self.units[units[0]].audience];
+            let classes = subscriptions.iter().filter_map(|subscription| classes_of.get(subscription)).flatten();
+            self.owned.extend(classes.map(|class| ((kind, *class), 0)));
+            if self.owned.len() > MAX_ZONE_LINKS {
+                return None;
+            }
+        }
+        for unit in 0..self.units.len() {
+            if let Some((_, link)) = self.owner_of(unit) {
+                self.owned.entry(link).and_modify(|count| *count += 1);
+            }
+        }
+        Some(())
+    }
+
+    /// The member that has a unit, if it still subscribes to it.
+    fn owner_of(&self, unit: usize) -> Option<(usize, Link)> {
+        let owner = self.units[unit].owner?;
+        let link = (self.kinds.group_of[unit], self.classes.group_of[owner]);
+        self.owned.contains_key(&link).then_some((owner, link))
+    }
+
+    /// How many units of each kind go to each class.
+    fn amounts(&self) -> BTreeMap<Link, usize> {
+        let mut network = Network::new();
+        let mut kind_nodes = Vec::new();
+        for units in &self.kinds.items {
+            let node = network.add_node();
+            network.add_edge(SOURCE, node, units.len(), Cost::default());
+            kind_nodes.push(node);
+        }
+        let mut class_nodes = Vec::new();
+        for members in &self.classes.items {
+            let node = network.add_node();
+            // A member's n-th unit costs n. Balanced assignments differ by at most one unit for each member, so the
+            // units below that range are free, and there are none above it.
+            let share = members.iter().map(|member| self.members[*member].share).sum::<usize>() / members.len();
+            network.add_edge(node, SINK, members.len() * share.saturating_sub(1), Cost::default());
+            for nth in share.max(1)..=share + 1 {
+                network.add_edge(node, SINK, members.len(), Cost { imbalance: nth as i64, ..Cost::default() });
+            }
+            class_nodes.push(node);
+        }
+        let mut edges = Vec::with_capacity(self.owned.len());
+        for (&(kind, class), &owned) in &self.owned {
+            let (units, zone) = (&self.kinds.items[kind], self.members[self.classes.items[class][0]].zone);
+            let remote = self.units[units[0]].zones.iter().filter(|other| Some(**other) != zone).count();
+            let cost = |moves| Cost { imbalance: 0, remote_partitions: remote as i64, moves };
+            let (from, to) = (kind_nodes[kind], class_nodes[class]);
+            edges.push([network.add_edge(from, to, owned, cost(0)), network.add_edge(from, to, units.len(), cost(1))]);
+        }
+        network.fill();
+        let amounts = edges.into_iter().map(|[kept, moved]| network.flow(kept) + network.flow(moved));
+        self.owned.keys().copied().zip(amounts).collect()
+    }
+
+    /// Chooses the units and members for the amounts. `None` if they do not include all units.
+    fn distribute(&self, mut amounts: BTreeMap<Link, usize>) -> Option<Vec<usize>> {
+        let mut totals = vec![0; self.classes.items.len()];
+        amounts.iter().for_each(|((_, class), amount)| totals[*class] += amount);
+        let quota = |(total, members): (&usize, &Vec<usize>)| (total / members.len(), total % members.len());
+        // `extras`: how many members of a class still get one unit more than its quota.
+        let (quotas, mut extras): (Vec<_>, Vec<_>) = totals.iter().zip(&self.classes.items).map(quota).unzip();
+        let (mut placed, mut sizes) = (vec![None; self.units.len()], vec![0; self.members.len()]);
+
+        for (unit, owner, link) in self.owned_units(&amounts) {
+            let class = link.1;
+            let takes_extra = sizes[owner] == quotas[class] && extras[class] > 0;
+            let amount = amounts.entry(link).or_default();
+            if *amount > 0 && (sizes[owner] < quotas[class] || takes_extra) {
+                *amount -= 1;
+                extras[class] -= usize::from(takes_extra);
+                sizes[owner] += 1;
+                placed[unit] = Some(owner);
+            }
+        }
+
+        // For each class, its members as often as they lack a unit.
+        let mut vacancies = Vec::new();
+        for (class, members) in self.classes.items.iter().enumerate() {
+            let mut of_class = Vec::new();
+            for &member in members {
+                let takes_extra = sizes[member] <= quotas[class] && extras[class] > 0;
+                extras[class] -= usize::from(takes_extra);
+                let lacking = (quotas[class] + usize::from(takes_extra)).saturating_sub(sizes[member]);
+                of_class.extend(std::iter::repeat_n(member, lacking));
+            }
+            vacancies.push(of_class.into_iter());
+        }
+        let mut units_of: Vec<_> = self.kinds.items.iter().map(|units| units.iter()).collect();
+        for ((kind, class), amount) in amounts {
+            for member in vacancies[class].by_ref().take(amount) {
+                let unit = *units_of[kind].find(|unit| placed[**unit].is_none())?;
+                placed[unit] = Some(member);
+            }
+        }
+        placed.into_iter().collect()
+    }
+
+    /// Units with their owners, in the order in which they may stay: first the kinds of which a class keeps all, and
+    /// the members that have few, since those have no other unit to keep instead.
+    fn owned_units(&self, amounts: &BTreeMap<Link, usize>) -> Vec<(usize, usize, Link)> {
+        let with_owner = |unit| self.owner_of(unit).map(|(owner, link)| (unit, owner, link));
+        let mut owned: Vec<_> = (0..self.units.len()).filter_map(with_owner).collect();
+        let mut counts = vec![0; self.members.len()];
+        owned.iter().for_each(|(_, owner, _)| counts[*owner] += 1);
+        owned.sort_by_cached_key(|(_, owner, link)| (amounts[link] < self.owned[link], counts[*owner]));
+        owned
+    }
+}

@@ -1,0 +1,109 @@
+//! The assignors for groups with members in the zones of brokers (KIP-881). They are as balanced as the plain ones, and
+//! within that give members as many partitions of their own zone as possible.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::placement::{Grouping, Member, Unit, place};
+use super::{GroupSpec, MemberSpec};
+use crate::group::consumer::assignment::Assignment;
+
+/// Each partition is a unit. `balanced` is the result of the plain uniform assignor. Returns `None` if the group has too
+/// many different subscriptions and zones.
+pub(super) fn uniform(
+    spec: &GroupSpec,
+    balanced: &BTreeMap<Arc<str>, Assignment>,
+) -> Option<BTreeMap<Arc<str>, Assignment>> {
+    let group = NumberedGroup::new(spec);
+    let member = |(number, assignment): (usize, &Assignment)| group.member(number, assignment.len());
+    let members: Vec<_> = balanced.values().enumerate().map(member).collect();
+    let (mut partitions, mut units) = (Vec::new(), Vec::new());
+    for &(topic, audience) in &group.topics {
+        for index in 0..spec.partitions(topic) {
+            partitions.push((topic, index));
+            units.push(group.unit(audience, &[topic], index));
+        }
+    }
+    let mut assigned = vec![Assignment::default(); members.len()];
+    for ((topic, index), member) in partitions.into_iter().zip(place(&members, &units, &group.audiences)?) {
+        assigned[member].insert(topic, index);
+    }
+    Some(spec.members.keys().cloned().zip(assigned).collect())
+}
+
+/// Topics with the same subscribers and partition count are co-partitioned: their partitions with one index are a unit.
+/// Each such set of topics is balanced by itself.
+pub(super) fn range(spec: &GroupSpec) -> Option<BTreeMap<Arc<str>, Assignment>> {
+    let group = NumberedGroup::new(spec);
+    let mut sets: BTreeMap<(usize, i32), Vec<Uuid>> = BTreeMap::new();
+    for &(topic, audience) in &group.topics {
+        sets.entry((audience, spec.partitions(topic))).or_default().push(topic);
+    }
+    let mut assigned = vec![Assignment::default(); group.members.len()];
+    for ((audience, count), topics) in sets {
+        let of_subscription = |subscription: &usize| group.subscriptions.items[*subscription].iter().copied();
+        let mut subscribers: Vec<usize> = group.audiences[audience].iter().flat_map(of_subscription).collect();
+        subscribers.sort_unstable();
+        let unit = |index| {
+            let unit = group.unit(0, &topics, index);
+            Unit { owner: unit.owner.and_then(|owner| subscribers.binary_search(&owner).ok()), ..unit }
+        };
+        let units: Vec<_> = (0..count).map(unit).collect();
+        let share = units.len() / subscribers.len();
+        // Their other topics do not matter here.
+        let member = |number: &usize| Member { subscription: 0, ..group.member(*number, share) };
+        let members: Vec<_> = subscribers.iter().map(member).collect();
+        for (index, member) in (0..).zip(place(&members, &units, &[vec![0]])?) {
+            assigned[subscribers[member]].extend(topics.iter().map(|topic| (*topic, index)));
+        }
+    }
+    Some(spec.members.keys().cloned().zip(assigned).collect())
+}
+
+/// A group whose members are numbers, in the order of their ids.
+struct NumberedGroup<'a> {
+    spec: &'a GroupSpec,
+    members: Vec<&'a MemberSpec>,
+    /// The members, by their sets of topics.
+    subscriptions: Grouping,
+    /// The different sets of subscriptions that include a topic.
+    audiences: Vec<Vec<usize>>,
+    /// The subscribed topics with their audiences.
+    topics: Vec<(Uuid, usize)>,
+    owners: HashMap<(Uuid, i32), usize>,
+}
+
+impl<'a> NumberedGroup<'a> {
+    fn new(spec: &'a GroupSpec) -> Self {
+        let members: Vec<_> = spec.members.values().collect();
+        let subscriptions = Grouping::by(members.iter().map(|member| &member.topics));
+        let mut by_topic: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
+        for (subscription, numbers) in subscriptions.items.iter().enumerate() {
+            for topic in &members[numbers[0]].topics {
+                by_topic.entry(*topic).or_default().push(subscription);
+            }
+        }
+        let (ids, of_topics): (Vec<_>, Vec<_>) = by_topic.into_iter().unzip();
+        let equal = Grouping::by(of_topics.iter());
+        let audiences = equal.items.iter().map(|topics| of_topics[topics[0]].clone()).collect();
+        let topics = ids.into_iter().zip(equal.group_of).collect();
+        let mut owners = HashMap::new();
+        for (number, member) in members.iter().enumerate() {
+            owners.extend(member.owned.partitions().map(|partition| (partition, number)));
+        }
+        Self { spec, members, subscriptions, audiences, topics, owners }
+    }
+
+    fn member(&self, number: usize, share: usize) -> Member {
+        Member { subscription: self.subscriptions.group_of[number], zone: self.members[number].zone, share }
+    }
+
+    /// The partitions of these topics with one index.
+    fn unit(&self, audience: usize, topics: &[Uuid], index: i32) -> Unit {
+        let mut zones: Vec<_> = topics.iter().filter_map(|topic| self.spec.zone(*topic, index)).collect();
+        zones.sort_unstable();
+        Unit { audience, zones, owner: topics.iter().find_map(|topic| self.owners.get(&(*topic, index))).copied() }
+    }
+}

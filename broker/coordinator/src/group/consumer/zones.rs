@@ -1,0 +1,110 @@
+//! Keeps the partitions of a group with racks in the zones of their members, when partitions or members change their
+//! zone. Failovers and restarts do that for a moment, so the group waits until the zones have settled. It then gets a
+//! new epoch only if more partitions would be in their member's zone.
+//!
+//! Nothing of this is stored. A load counts as a change, so a new coordinator makes up for what the old one has missed.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+use lockgate_catalog::Topic;
+use tokio::time::Instant;
+
+use super::assignor::{GroupSpec, Zone};
+use super::{ConsumerGroup, RequestContext};
+use crate::group::limits::{MAX_ZONE_SETTLE_TIME, ZONE_SETTLE_TIME};
+use crate::group::state::CurrentTime;
+
+/// The zone of each shard that has one.
+pub type ShardZones = Arc<BTreeMap<u32, Arc<str>>>;
+/// Returns the current zones of the shards; `None` for a single broker.
+pub type ShardZoneSource = Arc<dyn Fn() -> Option<ShardZones> + Send + Sync>;
+
+#[derive(Debug, Default)]
+pub(super) struct ZoneChanges {
+    /// The version of the catalog's image and the zones of the shards, when `hash` was computed.
+    hashed: Option<(u64, ShardZones)>,
+    /// Of the zones of the subscribed partitions.
+    hash: Option<u64>,
+    /// The first and the last change that the target assignment may not reflect.
+    unchecked: Option<(Instant, Instant)>,
+}
+
+impl ZoneChanges {
+    pub(super) fn note_change(&mut self, now: CurrentTime) {
+        self.unchecked = Some((self.unchecked.map_or(now.at, |(first, _)| first), now.at));
+    }
+
+    fn is_check_due(&self, now: CurrentTime) -> bool {
+        self.unchecked
+            .is_some_and(|(first, last)| now.at >= (last + ZONE_SETTLE_TIME).min(first + MAX_ZONE_SETTLE_TIME))
+    }
+}
+
+impl ConsumerGroup {
+    /// Follows the zones of the subscribed partitions. Returns whether the group needs a new assignment for them.
+    pub(super) fn follow_zones(&mut self, context: &RequestContext, now: CurrentTime) -> bool {
+        let Some(shard_zones) = self.relevant_zones(context) else {
+            self.zone_changes = ZoneChanges::default();
+            return false;
+        };
+        let current = Some((context.image.version, Arc::clone(shard_zones)));
+        if self.zone_changes.hashed != current {
+            self.zone_changes.hashed = current;
+            let hash = self.hash_zones(context, shard_zones);
+            if self.zone_changes.hash.replace(hash) != Some(hash) {
+                self.zone_changes.note_change(now);
+            }
+        }
+        if !self.zone_changes.is_check_due(now) || self.epoch.epoch > self.target_assignment_epoch {
+            return false;
+        }
+        let spec = self.spec(context);
+        let assigned = self.preferred_assignor().assign(&spec);
+        let (before, after) = (spec.local_partitions(&self.target_assignments), spec.local_partitions(&assigned));
+        if after > before {
+            // The change stays unchecked, since the append of the new assignment may fail.
+            tracing::info!(group = %self.id, before, after, "group can have more partitions in its members' zones");
+        } else {
+            self.zone_changes.unchecked = None;
+        }
+        after > before
+    }
+
+    /// `None` unless both a member and a shard have a zone.
+    fn relevant_zones<'a>(&self, context: &RequestContext<'a>) -> Option<&'a ShardZones> {
+        context.shard_zones.filter(|zones| self.subscriptions.has_racks() && !zones.is_empty())
+    }
+
+    fn hash_zones(&self, context: &RequestContext, shard_zones: &ShardZones) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        for topic in self.subscribed_topics().into_iter().filter_map(|name| context.image.topic(name)) {
+            zones_of(topic, shard_zones).for_each(|zone| zone.hash(&mut hasher));
+        }
+        hasher.finish()
+    }
+
+    /// Gives the members and partitions of `spec` their zones, as far as both members and shards are in them.
+    pub(super) fn add_zones(&self, spec: &mut GroupSpec, context: &RequestContext) {
+        let Some(shard_zones) = self.relevant_zones(context) else { return };
+        let with_shards: HashSet<&Arc<str>> = shard_zones.values().collect();
+        let mut numbers: HashMap<&Arc<str>, Zone> = HashMap::new();
+        for (member, member_spec) in self.members.values().zip(spec.members.values_mut()) {
+            let rack = member.metadata.rack.as_ref().filter(|rack| with_shards.contains(rack));
+            let next = numbers.len();
+            member_spec.zone = rack.map(|rack| *numbers.entry(rack).or_insert(next));
+        }
+        if numbers.is_empty() {
+            return;
+        }
+        for topic in spec.topics.keys().filter_map(|id| context.image.topic_by_id(*id)) {
+            let zones = zones_of(topic, shard_zones).map(|zone| numbers.get(zone?).copied());
+            spec.zones.insert(topic.id, zones.collect());
+        }
+    }
+}
+
+fn zones_of<'a>(topic: &'a Topic, shard_zones: &'a ShardZones) -> impl Iterator<Item = Option<&'a Arc<str>>> {
+    (0..topic.partitions).map(move |index| shard_zones.get(&topic.shard(index)?))
+}
