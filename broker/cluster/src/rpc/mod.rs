@@ -13,6 +13,7 @@ mod journal;
 mod mesh;
 mod moves;
 mod queue;
+mod refusals;
 mod server;
 mod tls;
 mod transactions;
