@@ -33,7 +33,7 @@ pub(super) struct ControllerState {
     /// From then on, features can be activated: all running brokers have had time to register.
     activate_features_at: ActiveTime,
     /// The same for the features that no setting asks for. They wait for brokers that are rolled back.
-    delayed_features: [(Feature, ActiveTime); 2],
+    delayed_features: [(Feature, ActiveTime); 3],
     /// The active features, which the next view shows.
     features: FeatureSet,
     /// The first controller of a cluster does not have to wait for brokers.
@@ -59,6 +59,8 @@ pub(super) struct ControllerState {
     pub(super) answers_due: BTreeSet<Incarnation>,
     /// Whether another broker was ever registered.
     pub(super) had_followers: bool,
+    /// See [`Event::ShardSizes`](super::Event::ShardSizes).
+    pub(super) shard_sizes: Arc<BTreeMap<ShardId, u64>>,
 }
 
 impl ControllerState {
@@ -85,7 +87,8 @@ impl ControllerState {
             all_registered_at,
             place_shards_at,
             activate_features_at,
-            delayed_features: [Feature::BucketCheck, Feature::DataObjects].map(|feature| (feature, delayed_until)),
+            delayed_features: [Feature::BucketCheck, Feature::DataObjects, Feature::PartitionMoves]
+                .map(|feature| (feature, delayed_until)),
             features: view.features,
             is_first,
             registry: BrokerRegistry::default(),
@@ -101,6 +104,7 @@ impl ControllerState {
             last_order: 0,
             answers_due: BTreeSet::new(),
             had_followers: false,
+            shard_sizes: Arc::default(),
         };
         state.set_data_shards(data_shards);
         state

@@ -90,13 +90,23 @@ const CLUSTER: &[Setting] = &[
          announces the machine's termination.",
     ),
     setting(
+        "zone_subnets",
+        "The zones of clients by their addresses, for the [metric of traffic between zones](zones.md#measure). Each \
+         entry is an IPv4 or IPv6 subnet with its zone, such as `10.0.1.0/24=eu-central-1a`. The longest prefix wins.",
+    ),
+    setting(
         "auto_scaling_group",
         "EC2 Auto Scaling group of this machine. The broker completes its lifecycle hooks `ready` and `drained`.",
     ),
     setting(
         "shards",
-        "Shards that the partitions of new topics are spread over. A broker leads whole shards, so there should be at \
-         least as many as brokers. The cluster keeps the largest number that was ever configured.",
+        "Least number of shards; some may be empty. The controller adds more for brokers that need one, unless `balance` \
+         is off. The cluster keeps the largest number that it ever had.",
+    ),
+    setting(
+        "balance",
+        "Whether the controller [moves partitions and adds shards](balancing.md) by load. If not, new partitions are spread \
+         over all shards and move only on request. Use the same value on all brokers.",
     ),
     setting(
         "acknowledge",

@@ -6,10 +6,12 @@
 //! outcome is known.
 
 mod admin;
+mod balancer;
 mod bucket_check;
 mod connection;
 mod journal;
 mod mesh;
+mod moves;
 mod queue;
 mod refusals;
 mod server;
@@ -26,9 +28,11 @@ use std::time::Duration;
 use lockgate_cluster_state::Address;
 use thiserror::Error;
 
+pub use balancer::{BalancerHandler, TrafficReport};
 pub use bucket_check::BucketCheck;
 pub use journal::{JournalKeeper, JournalPart, TailError, TailRequest};
 pub use mesh::PeerMesh;
+pub use moves::{MoveBatch, MoveHandler, MoveStep, StepResults};
 pub use server::{PeerRequestHandler, serve};
 pub use tls::{PeerTls, PeerTlsError};
 pub use wire::JournalMembership;

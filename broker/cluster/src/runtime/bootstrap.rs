@@ -14,13 +14,14 @@ use lockgate_cluster_state::{
 };
 use lockgate_common::clock::Clock;
 use lockgate_config::Config;
+use lockgate_service::ClusterServices;
 use lockgate_service::acknowledgement::allows_journals;
 use lockgate_storage::log::LogManager;
 use lockgate_storage::store::PartitionId;
 use lockgate_storage::store::bucket::clock::ClusterClock;
 use lockgate_storage::store::bucket::probe::probe;
 use lockgate_storage::store::bucket::requests::{RequestStats, count_requests};
-use lockgate_storage::store::bucket::{BucketSettings, BucketStore, ShardEnvironment};
+use lockgate_storage::store::bucket::{BucketSettings, BucketStore, ColdReads, ShardEnvironment};
 use lockgate_trust as trust;
 use lockgate_trust::ClusterTrust;
 use tokio::net::TcpListener;
@@ -28,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::admin::ClusterAdmin;
+use super::balancing::Balancing;
 use super::catalog_follower::ControllerProposals;
 use super::driver::{self, DriverConfig, DriverHandle};
 use super::joined::JoinedCluster;
@@ -119,7 +121,22 @@ impl ClusterBootstrap {
         let store = bucket_store(catalog.clone());
         let record_clock = Arc::new(RecordClock(self.cluster_clock));
         let logs = LogManager::new(store.clone(), record_clock.clone());
+        let membership = membership(handle.clone());
+        let cluster = ClusterServices {
+            id: self.trust.cluster_id().into(),
+            catalog: catalog.clone(),
+            membership: membership.clone(),
+            logs: logs.clone(),
+            peers: Some(Arc::new(PeerClient(mesh.clone()))),
+        };
         let admin = Arc::new(ClusterAdmin {
+            balancing: Balancing::new(
+                handle.clone(),
+                mesh.clone(),
+                cluster,
+                self.clock.clone(),
+                config.cluster.balance,
+            ),
             handle: handle.clone(),
             mesh: mesh.clone(),
             catalog: catalog.clone(),
@@ -128,7 +145,7 @@ impl ClusterBootstrap {
             stopping: AtomicBool::new(false),
         });
         JoinedCluster {
-            membership: membership(handle.clone()),
+            membership,
             handle,
             notices,
             driver,
@@ -196,7 +213,7 @@ fn features(config: &Config) -> BrokerFeatures {
     let is_wanted = |feature: &Feature| match feature {
         Feature::Journal => allows_journals(config),
         Feature::SubjectAcls => config.schema_registry.enabled,
-        Feature::BucketCheck | Feature::DataObjects => true,
+        Feature::BucketCheck | Feature::DataObjects | Feature::PartitionMoves => true,
     };
     let all = Feature::ALL.iter().copied();
     BrokerFeatures { supported: all.clone().collect(), wanted: all.filter(is_wanted).collect() }
@@ -219,6 +236,7 @@ fn bucket_environment(
     let settings = settings.with_buffer_bytes(config.cluster.buffer_bytes);
     ShardEnvironment {
         journal: Some(journal_reader),
+        cold_reads: ColdReads::new(config.cluster.cache_bytes),
         ..ShardEnvironment::new(settings, clock, config.cluster.cache_bytes)
     }
 }

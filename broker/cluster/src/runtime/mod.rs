@@ -4,6 +4,7 @@
 //! tasks. The decisions come from the state machines in [`state`](super::state), which the [`driver`] runs.
 
 mod admin;
+mod balancing;
 mod bootstrap;
 mod catalog_follower;
 mod catalog_leader;
@@ -12,6 +13,7 @@ mod hanging_transactions;
 mod joined;
 mod journal_reader;
 mod journal_waits;
+mod moves;
 mod observer;
 mod peers;
 mod quotas;

@@ -9,6 +9,7 @@ use lockgate_metrics::{ObservedCluster, ObservedRecords, ObservedShard};
 use lockgate_storage::store::bucket::{BucketStore, ShardEnvironment};
 use lockgate_storage::store::{Offset, PartitionId};
 
+use super::balancing::Balancing;
 use super::journal_reader::PeerJournalReader;
 use super::watermarks::RemoteWatermarks;
 use crate::rpc::{JournalKeeper, PeerTls};
@@ -23,6 +24,7 @@ pub struct ClusterObserver {
     pub(super) journal_keeper: Arc<JournalKeeper>,
     pub(super) journal_reader: Arc<PeerJournalReader>,
     pub(super) watermarks: Arc<RemoteWatermarks>,
+    pub(super) balancing: Arc<Balancing>,
 }
 
 impl ClusterObserver {
@@ -45,12 +47,14 @@ impl ClusterObserver {
             journal_bytes: self.journal_keeper.bytes() as u64,
             journals_lost: self.journal_reader.lost.load(Ordering::Relaxed),
             shards: shards.collect(),
+            moves: self.balancing.observe(status.controller_epoch.is_some()),
         }
     }
 
     pub fn records(&self) -> ObservedRecords {
         let ShardEnvironment { stats, memory, .. } = &self.environment;
         let usages: Vec<_> = self.store.shards().iter().map(|shard| shard.data_object_usage()).collect();
+        let loans: Vec<_> = self.store.shards().iter().map(|shard| shard.loan_usage()).collect();
         ObservedRecords {
             inline_bytes: stats.inline_bytes(),
             object_bytes: stats.object_bytes(),
@@ -60,6 +64,8 @@ impl ClusterObserver {
             stored_objects: usages.iter().map(|usage| usage.objects).sum(),
             stored_object_bytes: usages.iter().map(|usage| usage.bytes).sum(),
             dead_object_bytes: usages.iter().map(|usage| usage.dead_bytes).sum(),
+            loans: loans.iter().map(|usage| usage.loans).sum(),
+            loan_bytes: loans.iter().map(|usage| usage.bytes).sum(),
         }
     }
 

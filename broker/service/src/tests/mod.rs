@@ -3,8 +3,10 @@
 mod acknowledgement;
 mod catch_up;
 mod coordinators;
+mod moves;
 mod partitions;
 mod relay;
 mod test_broker;
 mod topics;
 mod transactions;
+mod zones;

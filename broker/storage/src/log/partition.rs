@@ -18,6 +18,8 @@ use super::config::LogConfig;
 use super::handle::PartitionHandle;
 use super::header::BatchHeader;
 use super::producer_state::ActiveProducer;
+use super::shards::ShardLocation;
+use super::traffic::TrafficCounters;
 use super::{EpochEnd, LogBounds, LogError, refusal};
 use crate::store::{DurableEnd, Offset, PartitionId, PartitionOptions, Store, StoreError};
 
@@ -26,6 +28,8 @@ use crate::store::{DurableEnd, Offset, PartitionId, PartitionOptions, Store, Sto
 pub struct Partition {
     id: PartitionId,
     pub(super) store: Arc<dyn Store>,
+    /// If it is set, the partition is opened only there, and not where the store finds it.
+    pub(super) location: Option<ShardLocation>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) config: ArcSwap<LogConfig>,
     phase: RwLock<PartitionPhase>,
@@ -33,6 +37,7 @@ pub struct Partition {
     pub(super) maintenance: tokio::sync::Mutex<MaintenanceState>,
     /// Wakes the maintenance task when the handle has failed.
     failure_signal: Arc<Notify>,
+    pub(super) traffic: TrafficCounters,
 }
 
 enum PartitionPhase {
@@ -136,10 +141,11 @@ impl Partition {
         id: PartitionId,
         config: Arc<LogConfig>,
         store: Arc<dyn Store>,
+        location: Option<ShardLocation>,
         clock: Arc<dyn Clock>,
         failure_signal: Arc<Notify>,
     ) -> Self {
-        let opened = PartitionHandle::open(&*store, id, &config, clock.now_ms()).await;
+        let opened = PartitionHandle::open(&*store, location.as_ref(), id, &config, clock.now_ms()).await;
         let maintenance = MaintenanceState { checkpointed_at: clock.now_ms(), ..MaintenanceState::default() };
         let phase = match opened {
             Ok(handle) => PartitionPhase::Open(Arc::new(handle)),
@@ -148,11 +154,13 @@ impl Partition {
         Self {
             id,
             store,
+            location,
             clock,
             config: ArcSwap::new(config),
             phase: RwLock::new(phase),
             maintenance: tokio::sync::Mutex::new(maintenance),
             failure_signal,
+            traffic: TrafficCounters::default(),
         }
     }
 
@@ -247,7 +255,8 @@ impl Partition {
     /// Opens the partition again: with recovery, a new leader epoch, and state rebuilt from the store.
     pub(super) async fn reopen(&self) -> Result<(), LogError> {
         let config = self.config.load_full();
-        let opened = PartitionHandle::open(&*self.store, self.id, &config, self.clock.now_ms()).await;
+        let opened =
+            PartitionHandle::open(&*self.store, self.location.as_ref(), self.id, &config, self.clock.now_ms()).await;
         let mut phase = self.phase.write();
         if !phase.may_reopen() {
             return Ok(());

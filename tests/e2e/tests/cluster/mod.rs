@@ -1,12 +1,14 @@
 //! Several brokers on one bucket.
 
 mod acknowledgement;
+mod balancing;
 mod bucket;
 mod failover;
 mod faults;
 mod joining;
 mod journal;
 mod lost_coordinator;
+mod moves;
 mod operating;
 mod store_proxy;
 mod url;

@@ -16,11 +16,13 @@ mod metered;
 pub mod partitions;
 mod rows;
 pub mod scaled_down;
+mod scaling;
 pub(crate) mod store;
 mod sustained;
 mod throughput;
 pub mod transactions;
 mod upload_floor;
+pub mod zones;
 
 use anyhow::{Context, Result, bail};
 pub(crate) use measure::{decimal, fill_page_cache, mib};
@@ -47,6 +49,7 @@ pub fn run(args: &[String]) -> Result<()> {
         Some(("upload-floor", [url])) => upload_floor::serve(url),
         Some(("sustained", rest)) => sustained::run(rest),
         Some(("catch-up", rest)) => catch_up::run(rest),
+        Some(("scaling", rest)) => scaling::run(rest),
         Some(("throughput", rest)) => throughput::run(number(MIB, rest)?),
         Some(("latency" | "lone", [])) => latency::run(),
         Some(("transactions", rest)) => in_filled_memory(|| transactions::run(number(transactions::COUNT, rest)?)),
@@ -54,6 +57,7 @@ pub fn run(args: &[String]) -> Result<()> {
         Some(("groups", rest)) => groups::run(number(MEMBERS, rest)?),
         Some(("partitions", rest)) => partitions::run(number(PARTITIONS, rest)?),
         Some(("failover", rest)) => failover::run(rest),
+        Some(("zones", [])) => zones::run(),
         Some(("cluster", rest)) => cluster::run(number(cluster::MIB, rest)?),
         Some((first, _)) if first.parse::<usize>().is_err() => bail!(USAGE),
         _ => {
@@ -63,6 +67,7 @@ pub fn run(args: &[String]) -> Result<()> {
             groups::run(MEMBERS)?;
             partitions::run(PARTITIONS)?;
             bucket::run(bucket::MIB)?;
+            zones::run()?;
             failover::run(&[])
         }
     }
@@ -75,8 +80,8 @@ fn in_filled_memory(part: impl FnOnce() -> Result<()>) -> Result<()> {
 }
 
 const USAGE: &str = "usage: bench [MIB] | throughput [MIB] | latency | transactions [TRANSACTIONS] | groups [MEMBERS] | \
-                     partitions [PARTITIONS] | bucket [MIB] | failover [TABLE ...] | cluster [MIB] | \
-                     (sustained | catch-up) [--rows NAME,...] [--mib MIB] [--minutes MINUTES]";
+                     partitions [PARTITIONS] | bucket [MIB] | failover [TABLE ...] | zones | cluster [MIB] | \
+                     (sustained | catch-up | scaling) [--rows NAME,...] [--mib MIB] [--minutes MINUTES]";
 
 /// A thousand connections and more are open at the same time, on either side.
 fn raise_open_files() -> Result<()> {

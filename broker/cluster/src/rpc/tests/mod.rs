@@ -1,9 +1,11 @@
 mod admin;
 mod authentication;
+mod balancer;
 mod bucket_check;
 mod catalog;
 mod journal;
 mod messages;
+mod moves;
 mod transactions;
 
 use std::ops::Range;
@@ -180,6 +182,14 @@ impl PeerRequestHandler for TestHandler {
 
     fn journal_keeper(&self) -> Arc<JournalKeeper> {
         self.journal.clone()
+    }
+
+    fn balancer(&self) -> Arc<dyn BalancerHandler> {
+        Arc::new(balancer::DryRunsOnly)
+    }
+
+    fn moves(&self) -> Arc<dyn MoveHandler> {
+        Arc::new(moves::OwnerOfShard1)
     }
 
     fn forget_broker(&self, address: Address, running: Option<Incarnation>) {

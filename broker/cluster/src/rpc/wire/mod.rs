@@ -3,9 +3,11 @@
 //! Encoding always succeeds. Decoding checks everything: missing fields, sizes and contradictions lead to
 //! [`MalformedMessage`].
 
+mod balancer;
 mod catalog;
 mod journal;
 mod message;
+mod moves;
 mod quotas;
 mod relayed;
 mod schemas;
