@@ -19,6 +19,8 @@ const TOPIC: &str = "bench-failover";
 const REQUEST: Duration = Duration::from_millis(30);
 /// Enough for every shard to have some.
 const PARTITIONS: i32 = 12;
+/// Spreads a topic over all shards, so that a broker leads partitions whichever shards it gets.
+const NO_BALANCING: &str = "balance = false";
 /// Time limit for all brokers to lead partitions again.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -74,7 +76,8 @@ fn print_pauses() -> Result<()> {
 
 /// Applies every change to three brokers, one after the other.
 pub fn measure() -> Result<Figures> {
-    let options = Options { real_timing: true, plaintext: true, ..Options::default() };
+    let options =
+        Options { real_timing: true, plaintext: true, cluster: vec![NO_BALANCING.to_owned()], ..Options::default() };
     let cluster = Cluster::start_with_latency(3, REQUEST, &options)?;
     Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS, &[])?;
     // Later rebalancing would count as pauses of the other partitions.

@@ -20,7 +20,7 @@ use lockgate_harness::wire::Connection;
 use super::super::cluster::start_kafka;
 use super::super::metered::JOURNAL;
 use super::super::store::{DataObjects, Delays, MeteredStore};
-use super::{PARTITIONS, REQUEST, TIMEOUT, TOPIC};
+use super::{NO_BALANCING, PARTITIONS, REQUEST, TIMEOUT, TOPIC};
 
 /// Topics of 1,000 partitions each, for 10,000 in all.
 const LARGE_TOPICS: usize = 10;
@@ -121,7 +121,7 @@ fn print_row(name: &str, takeover: &Takeover, goal_seconds: Option<u64>) {
 /// Three new brokers for each failure: the controller acts on one suspicion of an address in 30 s.
 pub(super) fn start_cluster(settings: Vec<String>) -> Result<(MeteredStore, Cluster)> {
     // The controller has two data shards, and the others three each.
-    let cluster = [vec!["shards = 8".to_owned()], settings].concat();
+    let cluster = [vec!["shards = 8".to_owned(), NO_BALANCING.to_owned()], settings].concat();
     let options = Options { real_timing: true, plaintext: true, cluster, ..Options::default() };
     // The S3 emulator is too slow to open several shards at the same time.
     let store = MeteredStore::start(Delays { write: REQUEST, read: REQUEST }, DataObjects::Keep)?;
