@@ -8,7 +8,7 @@ set -euo pipefail
 content() {
     lg consume moved -b -e -f '%p %o %k %v\n' | sort -k1,1n -k2,2n | tee records | wc -l
     sha256sum <records
-    lg --json group describe noted | jq -c '[.. | objects | select(has("partition")) | {partition, offset}] | unique'
+    lg --json group describe noted | jq -r '.[].offsets[] | "\(.partition) \(.committed)"' | sort
 }
 
 write() { # round
@@ -52,7 +52,7 @@ make)
     move moved 1
     write 3
     content >"$folder/cluster.txt"
-    kill -9 $second
+    { kill -9 $second && wait $second; } 2>/dev/null || true
     stop KILL
     pack
     ;;

@@ -93,6 +93,8 @@ impl Partition {
         }
         let (id, failure) = (self.id(), self.failure_reason());
         match self.reopen().await {
+            // It was sealed for a move or deleted meanwhile.
+            Ok(()) if self.handle().is_err() => {}
             Ok(()) => {
                 maintenance.reopen = ReopenBackoff::default();
                 let (epoch, reason) = (self.leader_epoch(), failure.as_deref());

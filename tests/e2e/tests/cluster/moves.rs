@@ -1,6 +1,6 @@
 //! Partitions move between brokers while clients use them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -110,17 +110,23 @@ fn move_under_load(cluster: &mut Cluster) -> Result<()> {
 fn move_to_a_broker_that_fails(cluster: &mut Cluster, partitions: &[Partition], killed: usize) -> Result<()> {
     let survivor = until(TIMEOUT, "a new controller", || cluster.controller().ok().filter(|now| *now != killed))?;
     let (victim, mut connection) = (3 - killed - survivor, cluster.connect(survivor)?);
-    let port = cluster.brokers[victim].address().port();
-    let before = until(TIMEOUT, "all partitions have leaders", || leaders(&mut connection, partitions))?;
-    let target = *before.ports.iter().find(|(_, other)| **other == port).context("the victim is not listed")?.0;
-    let moves: Vec<_> = partitions.iter().map(|partition| (partition.clone(), vec![target])).collect();
+    let brokers = ClusterMetadata::of(&mut connection)?.ports;
+    let all_to = |broker: usize| -> Result<Vec<_>> {
+        let port = cluster.brokers[broker].address().port();
+        let (id, _) = brokers.iter().find(|(_, other)| **other == port).context("a broker is not listed")?;
+        Ok(partitions.iter().map(|partition| (partition.clone(), vec![*id])).collect())
+    };
+    let (gather, moves) = (all_to(survivor)?, all_to(victim)?);
+    let before = until(TIMEOUT, "one broker leads all partitions", || {
+        reassign(&mut connection, &gather).ok().filter(BTreeMap::is_empty)?;
+        in_progress(&mut connection).ok().filter(BTreeSet::is_empty)?;
+        leaders(&mut connection, partitions)
+    })?;
     cluster.brokers[victim].pause()?;
-    // On a busy machine, the cluster may notice the failure first.
     let refused = reassign(&mut connection, &moves)?;
     cluster.brokers[victim].kill()?;
-    let moves =
-        |partition: &&Partition| before.leaders[*partition].broker != target && !refused.contains_key(partition);
-    let moving: Vec<_> = partitions.iter().filter(moves).cloned().collect();
+    // On a busy machine, the cluster may notice the failure first.
+    let moving: Vec<_> = partitions.iter().filter(|partition| !refused.contains_key(partition)).cloned().collect();
     println!("{} partitions move to a failed broker", moving.len());
     finished(&mut connection, &moving, &before).map(drop)
 }
@@ -136,7 +142,7 @@ fn start_moves(connection: &mut Connection, partitions: &[Partition]) -> Result<
     let before = until(TIMEOUT, "all partitions have leaders", || leaders(connection, partitions))?;
     let next = |partition: &Partition| (partition.clone(), before.next_broker(partition).into_iter().collect());
     let moves: Vec<_> = partitions.iter().map(next).collect();
-    let mut refused = Default::default();
+    let mut refused = BTreeMap::new();
     let accepted = until(TIMEOUT, "the moves are accepted", || {
         refused = reassign(connection, &moves).ok()?;
         refused.is_empty().then_some(())
