@@ -1,6 +1,6 @@
 //! One broker's state machine: takes events, returns effects, and knows what may be served.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::clock_monitor::ClockMonitor;
@@ -42,6 +42,7 @@ pub struct ClusterNode {
     pub(super) broker_lease: Option<Lease>,
     pub(super) catalog_version: u64,
     data_shards: u32,
+    shard_sizes: Arc<BTreeMap<ShardId, u64>>,
     pub(super) stored_features: FeatureSet,
     pub(super) requests: u64,
     pub(super) store_clock_due: ActiveTime,
@@ -75,6 +76,7 @@ impl ClusterNode {
             broker_lease: None,
             catalog_version: 0,
             data_shards,
+            shard_sizes: Arc::default(),
             stored_features: FeatureSet::default(),
             requests: 0,
             store_clock_due: ActiveTime::default(),
@@ -127,6 +129,10 @@ impl ClusterNode {
             Event::Tick => {}
             Event::Received { from, message } => self.receive(at, from, message, effects),
             Event::ControllerReached => self.liveness.delivered(at),
+            Event::PeerSuspected { address } => match &mut self.controller_state {
+                Some(state) => state.registry.connections_refused(at, &address),
+                None => self.election.connections_refused(&address),
+            },
             Event::LivenessRead(LivenessObject::Request, request) => {
                 if self.vouches_for_controller(at) {
                     self.liveness.request_read(at, request, self.view.brokers.len(), effects);
@@ -164,6 +170,12 @@ impl ClusterNode {
                 if let Some(state) = &mut self.controller_state {
                     state.set_data_shards(self.data_shards);
                 }
+            }
+            Event::ShardSizes(sizes) => {
+                if let Some(state) = &mut self.controller_state {
+                    state.shard_sizes = sizes.clone();
+                }
+                self.shard_sizes = sizes;
             }
             Event::FeaturesStored(features) => self.stored_features = features,
             Event::StoreClockRead { wall_ms } => {
@@ -231,12 +243,14 @@ impl ClusterNode {
 
     /// A controller object was created or found.
     fn controller_object_found(&mut self, at: &Moment, object: &ControllerRef, effects: &mut Vec<Effect>) {
-        let predecessor = self.election.controller.clone();
+        let predecessor = self.election.controller.clone().map(|known| (known, self.election.known_since));
         let wanted = self.election.is_creating();
         if self.election.object_created(at, object) {
             self.ownership.confirm_catalog();
             let (timing, view) = (self.timing.clone(), self.view.clone());
-            let state = ControllerState::new(at, timing, object.clone(), view, predecessor.as_ref(), self.data_shards);
+            let mut state =
+                ControllerState::new(at, timing, object.clone(), view, predecessor, self.data_shards);
+            state.shard_sizes = self.shard_sizes.clone();
             self.controller_state = Some(state);
             self.heartbeat_due = at.active_time;
             effects.push(Effect::BecameController { epoch: object.epoch });
@@ -352,7 +366,7 @@ impl ClusterNode {
         self.ownership.shards().filter_map(move |shard| Some((shard, self.read_lease(shard, now)?)))
     }
 
-    /// Whether the local catalog is complete enough to rely on. Otherwise new connections are refused.
+    /// Whether the local catalog is complete enough to rely on. Otherwise new connections are not served.
     pub fn has_lease(&self, now: ClockReading) -> bool {
         self.broker_lease.is_some_and(|lease| lease.holds(now)) && !self.stopped
     }

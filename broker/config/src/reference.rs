@@ -90,13 +90,23 @@ const CLUSTER: &[Setting] = &[
          announces the machine's termination.",
     ),
     setting(
+        "zone_subnets",
+        "The zones of clients by their addresses, for the [metric of traffic between zones](zones.md#measure). Each \
+         entry is an IPv4 or IPv6 subnet with its zone, such as `10.0.1.0/24=eu-central-1a`. The longest prefix wins.",
+    ),
+    setting(
         "auto_scaling_group",
         "EC2 Auto Scaling group of this machine. The broker completes its lifecycle hooks `ready` and `drained`.",
     ),
     setting(
         "shards",
-        "Shards that the partitions of new topics are spread over. A broker leads whole shards, so there should be at \
-         least as many as brokers. The cluster keeps the largest number that was ever configured.",
+        "Least number of shards; some may be empty. The controller adds more for brokers that need one, unless `balance` \
+         is off. The cluster keeps the largest number that it ever had.",
+    ),
+    setting(
+        "balance",
+        "Whether the controller [moves partitions and adds shards](balancing.md) by load. If not, new partitions are spread \
+         over all shards and move only on request. Use the same value on all brokers.",
     ),
     setting(
         "acknowledge",
@@ -116,6 +126,12 @@ const CLUSTER: &[Setting] = &[
          opened without its newest writes (milliseconds, at least 1000). Needs `accept_journal_loss`. Without it, a shard \
          waits for `lockgate broker forget`. Set 120000 unless you have a reason. See [Journal \
          loss](durability.md#journal-loss).",
+    ),
+    setting(
+        "suspect_after_ms",
+        "Time without a heartbeat after which other brokers begin to open a broker's shards (milliseconds, from 1500 to \
+         6000). The controller gets 0.5 s more, up to 6 s. Raise it if machines pause for seconds. Set it on all brokers; \
+         see [Failover](cluster-operations.md#failover).",
     ),
     setting(
         "flush_interval_ms",

@@ -308,6 +308,7 @@ fn auto_is_allowed_for_clusters_in_clouds() {
             "url = 's3://b/p'\njournal_wait_ms = 120",
             "`cluster.journal_wait_ms` must be at least 1000; leave it out to wait without a limit",
         ),
+        ("url = 's3://b/p'\nsuspect_after_ms = 3", "`cluster.suspect_after_ms` must be from 1500 to 6000"),
         ("url = 'gs://b/p'\nauto_scaling_group = 'g'", "`cluster.auto_scaling_group` needs a cluster on s3://"),
         (
             "url = 's3://b/p'\nbootstrap_servers = ['lb']",
@@ -315,6 +316,23 @@ fn auto_is_allowed_for_clusters_in_clouds() {
         ),
     ] {
         assert_eq!(problem(&format!("{cluster}{more}")), format!("FILE: {sentence}"));
+    }
+}
+
+#[test]
+fn zone_subnets_are_loaded_and_checked() {
+    let variable = ("LOCKGATE_CLUSTER__ZONE_SUBNETS", "10.0.1.0/24=a,fd00::/8=b,10.0.1.0/24=a");
+    let subnets = load_text("", &[variable]).expect("valid").cluster.zone_subnets;
+    assert_eq!(subnets.iter().map(ZoneSubnet::to_string).collect::<Vec<_>>().join(","), variable.1);
+    let numbered = |count, zones| (0..count).map(|at: usize| format!("'fd00:{at}::/32={}',", at % zones)).collect();
+    for (entries, sentence) in [
+        ("'10.0.0.0/33=a'".to_owned(), ": invalid subnet \"10.0.0.0/33=a\": the prefix length must be from 0 to 32"),
+        ("'::/0=a', '::/0=b'".to_owned(), " has a subnet in two zones: ::/0=a and ::/0=b"),
+        (numbered(33, 33), " has 33 zones; the limit is 32"),
+        (numbered(1_025, 3), " has 1025 entries; the limit is 1024"),
+    ] {
+        let found = problem(&format!("[cluster]\nzone_subnets = [{entries}]"));
+        assert_eq!(found, format!("FILE: `cluster.zone_subnets`{sentence}"));
     }
 }
 

@@ -63,9 +63,8 @@ pub const MAX_SHARD_REQUEST_PARTITIONS: usize = 512;
 /// Loads for consumers that a broker runs at the same time. With 256 KiB and 100 ms each, they give 640 MiB/s.
 pub const COLD_READS: usize = 256;
 
-/// Requests for records that a broker sends to the bucket at the same time, for each processor from two to eight. Their
-/// responses arrive together, and producers wait while these are processed.
-pub const COLD_REQUESTS: usize = 16;
+/// Requests for records that a broker sends to the bucket at the same time. Each needs a connection.
+pub const COLD_REQUESTS: usize = 128;
 
 /// Size of the first load at a new position in a partition, and of the largest one (bytes).
 pub const FIRST_READ_AHEAD_BYTES: usize = 32 << 10;
@@ -84,3 +83,6 @@ pub const MIN_FETCH_READ_AHEAD_BYTES: usize = 8 << 20;
 /// How long a fetch with a `max_wait_ms` of 0 waits for its first stored records. Such clients ask not to wait for new records,
 /// and may take an empty response for the end of the log.
 pub const STORED_RECORDS_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// State of a shard's partitions that is read in one scan when the shard is opened (bytes).
+pub const PRELOADED_STATE_BYTES: usize = 32 << 20;

@@ -15,6 +15,7 @@ pub(crate) fn entries() -> Vec<String> {
     metrics.count_registry_request(200);
     metrics.count_produced("orders", 1);
     metrics.count_fetched("orders", 1);
+    metrics.count_by_zone("a");
     let text = metrics.text(&observed());
     let mut types = BTreeMap::new();
     let mut found = Vec::new();
@@ -47,6 +48,11 @@ fn observed() -> ObservedState {
         certificates: vec![("clients".to_owned(), 1)],
         cluster: ObservedCluster {
             shards: vec![ObservedShard { shard: 0, epoch: 1, lease_ms: 1, undurable_ms: 1 }],
+            moves: lockgate_metrics::ObservedMoves {
+                finished: vec![("balancer", 1)],
+                started: vec![("uneven-load", 1)],
+                ..Default::default()
+            },
             ..ObservedCluster::default()
         },
         advice: vec![("orders".to_owned(), "small_batches")],

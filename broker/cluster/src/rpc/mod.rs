@@ -6,12 +6,14 @@
 //! outcome is known.
 
 mod admin;
+mod balancer;
 mod bucket_check;
 mod connection;
 mod journal;
 mod mesh;
 mod moves;
 mod queue;
+mod refusals;
 mod server;
 mod tls;
 mod transactions;
@@ -26,6 +28,7 @@ use std::time::Duration;
 use lockgate_cluster_state::Address;
 use thiserror::Error;
 
+pub use balancer::{BalancerHandler, TrafficReport};
 pub use bucket_check::BucketCheck;
 pub use journal::{JournalKeeper, JournalPart, TailError, TailRequest};
 pub use mesh::PeerMesh;

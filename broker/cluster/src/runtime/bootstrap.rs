@@ -14,13 +14,14 @@ use lockgate_cluster_state::{
 };
 use lockgate_common::clock::Clock;
 use lockgate_config::Config;
+use lockgate_service::ClusterServices;
 use lockgate_service::acknowledgement::allows_journals;
 use lockgate_storage::log::LogManager;
 use lockgate_storage::store::PartitionId;
 use lockgate_storage::store::bucket::clock::ClusterClock;
 use lockgate_storage::store::bucket::probe::probe;
 use lockgate_storage::store::bucket::requests::{RequestStats, count_requests};
-use lockgate_storage::store::bucket::{BucketSettings, BucketStore, ShardEnvironment};
+use lockgate_storage::store::bucket::{BucketSettings, BucketStore, ColdReads, ShardEnvironment};
 use lockgate_trust as trust;
 use lockgate_trust::ClusterTrust;
 use tokio::net::TcpListener;
@@ -28,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::admin::ClusterAdmin;
+use super::balancing::Balancing;
 use super::catalog_follower::ControllerProposals;
 use super::driver::{self, DriverConfig, DriverHandle};
 use super::joined::JoinedCluster;
@@ -102,7 +104,7 @@ impl ClusterBootstrap {
         let environment = bucket_environment(config, self.cluster_clock.clone(), journal_reader.clone());
         let driver_config = DriverConfig {
             identity: self.identity(config, &advertised),
-            timing: timing(),
+            timing: timing(config),
             // The number comes with the catalog.
             data_shards: 0,
             bucket: self.bucket,
@@ -112,13 +114,29 @@ impl ClusterBootstrap {
         };
         let (handle, notices, driver) = driver::start(driver_config, stop);
         let driver = tokio::spawn(driver);
+        tokio::spawn(disconnect.clone().run_until_cancelled_owned(handle.clone().suspect(mesh.refusals())));
         tokio::spawn(journal_reader.waits.clone().follow(handle.status(), disconnect.clone()));
         let catalog =
             Catalog::for_cluster(Arc::new(ControllerProposals { handle: handle.clone(), mesh: mesh.clone() }));
         let store = bucket_store(catalog.clone());
         let record_clock = Arc::new(RecordClock(self.cluster_clock));
         let logs = LogManager::new(store.clone(), record_clock.clone());
+        let membership = membership(handle.clone());
+        let cluster = ClusterServices {
+            id: self.trust.cluster_id().into(),
+            catalog: catalog.clone(),
+            membership: membership.clone(),
+            logs: logs.clone(),
+            peers: Some(Arc::new(PeerClient(mesh.clone()))),
+        };
         let admin = Arc::new(ClusterAdmin {
+            balancing: Balancing::new(
+                handle.clone(),
+                mesh.clone(),
+                cluster,
+                self.clock.clone(),
+                config.cluster.balance,
+            ),
             handle: handle.clone(),
             mesh: mesh.clone(),
             catalog: catalog.clone(),
@@ -127,7 +145,7 @@ impl ClusterBootstrap {
             stopping: AtomicBool::new(false),
         });
         JoinedCluster {
-            membership: membership(handle.clone()),
+            membership,
             handle,
             notices,
             driver,
@@ -218,6 +236,7 @@ fn bucket_environment(
     let settings = settings.with_buffer_bytes(config.cluster.buffer_bytes);
     ShardEnvironment {
         journal: Some(journal_reader),
+        cold_reads: ColdReads::new(config.cluster.cache_bytes),
         ..ShardEnvironment::new(settings, clock, config.cluster.cache_bytes)
     }
 }
@@ -253,9 +272,9 @@ impl Clock for RecordClock {
 
 /// In a development build, end-to-end tests shorten the times of failure detection with `LOCKGATE_TEST_TIME_SCALE`, and
 /// the time for a rollback with `LOCKGATE_TEST_ROLLBACK_MS`.
-fn timing() -> ClusterTiming {
+fn timing(config: &Config) -> ClusterTiming {
     let variable = |name| cfg!(debug_assertions).then(|| std::env::var(name).ok()).flatten();
-    let mut timing = ClusterTiming::default();
+    let mut timing = ClusterTiming { suspect_after_ms: config.cluster.suspect_after_ms, ..ClusterTiming::default() };
     if let Some(rollback_ms) = variable("LOCKGATE_TEST_ROLLBACK_MS") {
         timing.rollback_ms = rollback_ms.parse().expect("LOCKGATE_TEST_ROLLBACK_MS must be a number");
     }

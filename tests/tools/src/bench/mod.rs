@@ -22,6 +22,7 @@ mod sustained;
 mod throughput;
 pub mod transactions;
 mod upload_floor;
+pub mod zones;
 
 use anyhow::{Context, Result, bail};
 pub(crate) use measure::{decimal, fill_page_cache, mib};
@@ -55,7 +56,8 @@ pub fn run(args: &[String]) -> Result<()> {
         Some(("bucket", rest)) => bucket::run(number(bucket::MIB, rest)?),
         Some(("groups", rest)) => groups::run(number(MEMBERS, rest)?),
         Some(("partitions", rest)) => partitions::run(number(PARTITIONS, rest)?),
-        Some(("failover", [])) => failover::run(),
+        Some(("failover", rest)) => failover::run(rest),
+        Some(("zones", [])) => zones::run(),
         Some(("cluster", rest)) => cluster::run(number(cluster::MIB, rest)?),
         Some((first, _)) if first.parse::<usize>().is_err() => bail!(USAGE),
         _ => {
@@ -65,7 +67,8 @@ pub fn run(args: &[String]) -> Result<()> {
             groups::run(MEMBERS)?;
             partitions::run(PARTITIONS)?;
             bucket::run(bucket::MIB)?;
-            failover::run()
+            zones::run()?;
+            failover::run(&[])
         }
     }
 }
@@ -77,7 +80,7 @@ fn in_filled_memory(part: impl FnOnce() -> Result<()>) -> Result<()> {
 }
 
 const USAGE: &str = "usage: bench [MIB] | throughput [MIB] | latency | transactions [TRANSACTIONS] | groups [MEMBERS] | \
-                     partitions [PARTITIONS] | bucket [MIB] | failover | cluster [MIB] | \
+                     partitions [PARTITIONS] | bucket [MIB] | failover [TABLE ...] | zones | cluster [MIB] | \
                      (sustained | catch-up | scaling) [--rows NAME,...] [--mib MIB] [--minutes MINUTES]";
 
 /// A thousand connections and more are open at the same time, on either side.

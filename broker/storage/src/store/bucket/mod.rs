@@ -33,6 +33,7 @@ mod moves;
 mod objects;
 mod partition;
 mod partition_handle;
+mod preload;
 pub mod probe;
 mod reading;
 mod registry;

@@ -8,6 +8,7 @@ mod fencing;
 mod journal;
 mod merges;
 mod moves;
+mod preload;
 mod probe;
 mod retention;
 mod writing;
