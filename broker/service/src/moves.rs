@@ -1,6 +1,6 @@
 //! Starts moves of partitions. Any broker can store their intent in the catalog; the controller does the rest.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,8 +87,7 @@ impl ClusterServices {
         let (started, mut has_added) = (Instant::now(), false);
         loop {
             let (view, count) = (self.membership.view().unwrap_or_default(), self.catalog.image().data_shards);
-            let lacks_shard = |id: &&BrokerId| !view.shards.values().any(|shard| shard.owner == **id);
-            let lacking: Vec<_> = brokers.iter().filter(lacks_shard).copied().collect();
+            let lacking: Vec<_> = brokers.iter().copied().filter(|id| !has_shard(&view, *id)).collect();
             if lacking.is_empty() || started.elapsed() >= limits::SHARD_WAIT {
                 return Ok(view);
             }
@@ -106,20 +105,21 @@ impl ClusterServices {
     }
 }
 
-/// How many new shards it takes for one to go to `broker`: the controller gives each to a broker with the fewest shards, its
-/// own shard 0 included. None if an even spread of the existing ones gives it one, unless that is overdue: shards are never
-/// removed.
+/// How many new shards it takes for one to go to `broker`: they go to the brokers without one, and last to the controller,
+/// which has shard 0. None if an even spread of the existing ones gives it one, unless that is overdue: shards are never removed.
 fn shards_to_add(view: &View, broker: BrokerId, is_overdue: bool) -> u32 {
-    let accepting = view.brokers.iter().filter(|(_, broker)| !broker.draining);
-    let mut counts: BTreeMap<_, u32> = accepting.map(|(id, _)| (*id, 0)).collect();
-    for owner in view.shards.values().map(|shard| shard.owner).chain(view.controller_id) {
-        counts.entry(owner).and_modify(|count| *count += 1);
-    }
-    let Some(own) = counts.get(&broker).copied() else { return 0 };
-    if !is_overdue && counts.values().sum::<u32>() >= counts.len() as u32 * (own + 1) {
+    let is_controller = |id: BrokerId| view.controller_id == Some(id);
+    let accepting: Vec<_> = view.brokers.iter().filter(|(_, broker)| !broker.draining).map(|(id, _)| *id).collect();
+    let is_enough = view.shards.len() + usize::from(!is_controller(broker)) >= accepting.len();
+    if !accepting.contains(&broker) || (is_enough && !is_overdue) {
         return 0;
     }
-    counts.iter().map(|(id, count)| (own + u32::from(*id <= broker)).saturating_sub(*count)).sum()
+    let comes_first = |id: BrokerId| (is_controller(id), id) <= (is_controller(broker), broker);
+    accepting.into_iter().filter(|id| comes_first(*id) && !has_shard(view, *id)).count() as u32
+}
+
+fn has_shard(view: &View, broker: BrokerId) -> bool {
+    view.shards.values().any(|shard| shard.owner == broker)
 }
 
 #[cfg(test)]
@@ -133,7 +133,7 @@ mod tests {
         let mut view = View::clone(&view());
         assert_eq!((shards_to_add(&view, 3, true), shards_to_add(&view, 3, false)), (1, 0));
         view.shards.remove(&2);
-        assert_eq!(shards_to_add(&view, 2, false), 3, "for brokers 3 and 1, and then for the controller");
+        assert_eq!(shards_to_add(&view, 2, false), 2, "for broker 3, and then for the controller");
         assert_eq!(shards_to_add(&view, 9, true), 0, "it has left");
     }
 }
