@@ -8,7 +8,7 @@ set -euo pipefail
 content() {
     lg consume moved -b -e -f '%p %o %k %v\n' | sort -k1,1n -k2,2n | tee records | wc -l
     sha256sum <records
-    lg --json group describe noted | jq -c '[.. | objects | select(has("partition")) | {partition, offset}] | unique'
+    lg --json group describe noted | jq -r '.[].offsets[] | "\(.partition) \(.committed)"' | sort
 }
 
 write() { # round
@@ -36,7 +36,7 @@ PYTHON
 
 case $1 in
 make)
-    start 'replay_bytes = 1024'
+    start 'replay_bytes = 1024' 'balance = false'
     sed -e "s/:$peers\"/:$((registry + 1))\"/" -e "s/:$port\"/:$((registry + 2))\"/" -e "s/:$http\"/:0\"/" -e "s/:$registry\"/:0\"/" \
         lockgate.toml >second.toml
     "$LOCKGATE" serve --config second.toml 2>second.log &
@@ -52,7 +52,7 @@ make)
     move moved 1
     write 3
     content >"$folder/cluster.txt"
-    kill -9 $second
+    { kill -9 $second && wait $second; } 2>/dev/null || true
     stop KILL
     pack
     ;;
