@@ -36,7 +36,7 @@ PYTHON
 
 case $1 in
 make)
-    start 'replay_bytes = 1024'
+    start 'replay_bytes = 1024' 'balance = false'
     sed -e "s/:$peers\"/:$((registry + 1))\"/" -e "s/:$port\"/:$((registry + 2))\"/" -e "s/:$http\"/:0\"/" -e "s/:$registry\"/:0\"/" \
         lockgate.toml >second.toml
     "$LOCKGATE" serve --config second.toml 2>second.log &

@@ -248,8 +248,7 @@ impl ClusterNode {
         if self.election.object_created(at, object) {
             self.ownership.confirm_catalog();
             let (timing, view) = (self.timing.clone(), self.view.clone());
-            let mut state =
-                ControllerState::new(at, timing, object.clone(), view, predecessor, self.data_shards);
+            let mut state = ControllerState::new(at, timing, object.clone(), view, predecessor, self.data_shards);
             state.shard_sizes = self.shard_sizes.clone();
             self.controller_state = Some(state);
             self.heartbeat_due = at.active_time;

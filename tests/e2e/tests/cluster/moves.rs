@@ -33,7 +33,9 @@ const TRANSACTION_RECORDS: usize = 1_000;
 /// Two data shards leave the controller without one, until a partition is to move there.
 #[test]
 fn clients_lose_nothing_while_partitions_move_and_brokers_are_killed() -> Result<()> {
-    let options = Options { plaintext: true, cluster: vec!["shards = 2".to_owned()], ..Options::default() };
+    // Kafka's tool refuses to start while the balancer moves a partition.
+    let settings = ["shards = 2", "balance = false"].map(str::to_owned).into();
+    let options = Options { plaintext: true, cluster: settings, ..Options::default() };
     let mut cluster = Cluster::start(3, &options)?;
     cluster.settled()?;
     let operator = Operator::of(&cluster.brokers[0])?;

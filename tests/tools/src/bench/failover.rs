@@ -74,7 +74,9 @@ fn print_pauses() -> Result<()> {
 
 /// Applies every change to three brokers, one after the other.
 pub fn measure() -> Result<Figures> {
-    let options = Options { real_timing: true, plaintext: true, ..Options::default() };
+    // With balancing, a new broker would get an empty shard, and no partitions of this nearly idle topic.
+    let settings = vec!["balance = false".to_owned()];
+    let options = Options { real_timing: true, plaintext: true, cluster: settings, ..Options::default() };
     let cluster = Cluster::start_with_latency(3, REQUEST, &options)?;
     Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS, &[])?;
     // Later rebalancing would count as pauses of the other partitions.

@@ -49,8 +49,13 @@ const COMMANDS: &[&str] = &[
     "cluster rotate-ca request",
     "cluster rotate-ca begin",
 ];
-/// Commands that need brokers on a bucket.
-const CLUSTER: &[&str] = &["cluster status --wait-balanced --brokers 1", "cluster metrics-token", "broker resume 0"];
+/// Commands that need brokers on a bucket. The first one waits until loads are known, so that the status always has them.
+const CLUSTER: &[&str] = &[
+    "cluster rebalance --dry-run",
+    "cluster status --wait-balanced --brokers 1",
+    "cluster metrics-token",
+    "broker resume 0",
+];
 /// Commands that connect to no cluster.
 const OFFLINE_COMMANDS: &[&str] =
     &["check-config docs/lockgate.toml", "init aws --output FOLDER/aws --modules terraform/modules"];

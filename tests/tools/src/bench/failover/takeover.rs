@@ -120,8 +120,8 @@ fn print_row(name: &str, takeover: &Takeover, goal_seconds: Option<u64>) {
 
 /// Three new brokers for each failure: the controller acts on one suspicion of an address in 30 s.
 pub(super) fn start_cluster(settings: Vec<String>) -> Result<(MeteredStore, Cluster)> {
-    // The controller has two data shards, and the others three each.
-    let cluster = [vec!["shards = 8".to_owned()], settings].concat();
+    // The controller has two data shards, and the others three each. Balancing would use only one of each broker.
+    let cluster = [vec!["shards = 8".to_owned(), "balance = false".to_owned()], settings].concat();
     let options = Options { real_timing: true, plaintext: true, cluster, ..Options::default() };
     // The S3 emulator is too slow to open several shards at the same time.
     let store = MeteredStore::start(Delays { write: REQUEST, read: REQUEST }, DataObjects::Keep)?;
