@@ -18,6 +18,7 @@ locals {
     "cluster.node_id",
     "cluster.replay_bytes",
     "cluster.shards",
+    "cluster.suspect_after_ms",
     "cluster.url",
     "cluster.zone",
     "cluster.zone_subnets",
