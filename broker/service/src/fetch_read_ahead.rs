@@ -61,7 +61,6 @@ pub(super) fn linger(partitions: &[ColdPartition], bytes: usize, max_bytes: usiz
 }
 
 #[cfg(test)]
-
 mod tests {
     use super::*;
 
