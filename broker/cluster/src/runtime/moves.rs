@@ -185,7 +185,8 @@ impl Mover {
             to_broker,
             cause = moved.cause.as_str(),
             reason = moved.reason.as_str(),
-            ms = finished_ms.saturating_sub(moved.started_ms),
+            // The start is from the clock of the broker that took the request, which may be ahead.
+            ms = finished_ms.saturating_sub(moved.started_ms).max(0),
             "partition moved"
         );
         self.audit.log_move(finished);
