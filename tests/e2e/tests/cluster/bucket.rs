@@ -204,7 +204,9 @@ fn fill(kcat: &Kcat, shards: &Path) -> Result<u64> {
         writeln!(lines, "{}", random_line())?;
     }
     let file = lines.path().to_string_lossy();
-    let written = kcat.command(&["-P", "-t", TOPIC, "-X", "partitioner=random", "-l", &file]).output()?;
+    // The sticky partitioner may leave a partition empty.
+    let spread = "sticky.partitioning.linger.ms=0";
+    let written = kcat.command(&["-P", "-t", TOPIC, "-X", "partitioner=random", "-X", spread, "-l", &file]).output()?;
     ensure!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
     let full = bytes_below(shards)?;
     ensure!(full > FILL_RECORDS as u64 * 1_000, "{full} bytes are too few for what was written");
