@@ -308,7 +308,10 @@ fn auto_is_allowed_for_clusters_in_clouds() {
             "url = 's3://b/p'\njournal_wait_ms = 120",
             "`cluster.journal_wait_ms` must be at least 1000; leave it out to wait without a limit",
         ),
-        ("url = 's3://b/p'\nsuspect_after_ms = 3", "`cluster.suspect_after_ms` must be from 1500 to 6000"),
+        (
+            "url = 's3://b/p'\nsuspect_after_ms = 3",
+            "`cluster.suspect_after_ms` must be from 1500 to 6000; a broker that is silent for 6 s counts as failed in any case",
+        ),
         ("url = 'gs://b/p'\nauto_scaling_group = 'g'", "`cluster.auto_scaling_group` needs a cluster on s3://"),
         (
             "url = 's3://b/p'\nbootstrap_servers = ['lb']",

@@ -183,7 +183,7 @@ fn space_of_expired_records_is_freed() -> Result<()> {
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let shards = cluster.bucket().join("shards");
     let full = fill(&kcat, &shards)?;
-    move_half(&cluster, &kcat)?;
+    let end = move_half(&cluster, &kcat)?;
     // Only now, so that the records expire after the moves on a slow machine too.
     let changes = vec![("retention.ms".to_owned(), ConfigChange::Set("15000".to_owned()))];
     let alteration = Alteration { resource: ConfigResource::Topic(TOPIC.to_owned()), changes };
@@ -193,7 +193,7 @@ fn space_of_expired_records_is_freed() -> Result<()> {
     ensure!(left.is_empty(), "{} expired records were not deleted", left.len());
     kcat.produce(TOPIC, 0, "none", "key:new\n")?;
     let offset = kcat.read(TOPIC)?.first().context("the unexpired record is missing")?.offset;
-    ensure!(offset > 0, "offsets are reused");
+    ensure!(end > 0 && offset == end, "the partition ended at {end}, and its next record got offset {offset}");
     Ok(())
 }
 
@@ -214,15 +214,17 @@ fn fill(kcat: &Kcat, shards: &Path) -> Result<u64> {
 }
 
 /// Moves one of the topic's four partitions, and another one away and back. Their records stay where they were written.
-fn move_half(cluster: &Cluster, kcat: &Kcat) -> Result<()> {
+/// Returns the end offset of the first.
+fn move_half(cluster: &Cluster, kcat: &Kcat) -> Result<i64> {
     let mut connection = cluster.connect(0)?;
     for index in [0, 1, 1] {
         move_and_wait(&mut connection, &(TOPIC.to_owned(), index)).with_context(|| cluster.log_tails())?;
     }
-    let offsets = kcat.command(&["-C", "-t", TOPIC, "-o", "beginning", "-e", "-q", "-f", "%o\\n"]).output()?;
-    let found = String::from_utf8(offsets.stdout)?.lines().count();
+    let read = kcat.command(&["-C", "-t", TOPIC, "-o", "beginning", "-e", "-q", "-f", "%p\\n"]).output()?;
+    let partitions = String::from_utf8(read.stdout)?;
+    let found = partitions.lines().count();
     ensure!(found == FILL_RECORDS, "{found} records were read after the moves");
-    Ok(())
+    Ok(partitions.lines().filter(|partition| *partition == "0").count() as i64)
 }
 
 /// Waits until the shards take less than a tenth of this (bytes). Meanwhile it writes to other topics, because the last
