@@ -95,8 +95,8 @@ async fn catching_up_on_100_sorted_runs_reads_only_files_with_the_wanted_offsets
     let cold = cold.restart(4 << 20).await;
     cold.store.held.send_replace(true);
     let release = async {
-        // As many filters as the limit allows are requested in the first round trip.
-        until(|| cold.store.waiting.load(Ordering::SeqCst) >= 2 * COLD_REQUESTS).await;
+        // The filters of all files are requested in the first round trip.
+        until(|| cold.store.waiting.load(Ordering::SeqCst) >= 100).await;
         cold.store.held.send_replace(false);
     };
     let (first, ()) = tokio::join!(cold.partitions[3].read(range(0, 200, 1)), release);
@@ -206,9 +206,8 @@ async fn loads_stay_within_their_limits_and_the_end_of_the_log_does_not_wait_for
     let (mut cold, mut logs) = (ColdShard::open(Arc::default(), 1, CACHE_BYTES).await, [Vec::new()]);
     write_group(&cold, &mut logs, 1_500, 8).await;
     let log = &logs[0];
-    let processors = std::thread::available_parallelism().map_or(1, usize::from).clamp(2, 8);
     // The first load of a consumer reserves 40 KiB.
-    for (cache_bytes, max_requests) in [(CACHE_BYTES, COLD_REQUESTS * processors), (800 << 10, 10)] {
+    for (cache_bytes, max_requests) in [(CACHE_BYTES, COLD_REQUESTS), (800 << 10, 10)] {
         cold = cold.restart(cache_bytes).await;
         let (partition, loaded) = (&*cold.partitions[0], Arc::new(Notify::new()));
         partition.read(range(14_990, 15_000, 1)).await.expect("the index is cached");
