@@ -218,7 +218,7 @@ simulate: ## Test the cluster's logic with simulated time and networks, 10,000 s
 
 SEEDS ?= 1-20
 # Number of parallel runs; they mostly wait. SIDE_BY_SIDE is its former name.
-JOBS ?= $(or $(SIDE_BY_SIDE),4)
+JOBS ?= $(or $(SIDE_BY_SIDE),3)
 
 .PHONY: faults
 faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load with random faults, moves and changing numbers of brokers; SEEDS=1-200, or one; JOURNAL=1 for `cluster.acknowledge = "journal"` in all seeds, not only the even ones; WRITE=1 stores the results in tests/faults/tally
