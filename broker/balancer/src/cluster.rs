@@ -33,7 +33,7 @@ impl Load {
         }
     }
 
-    /// Bytes in and out. The bound keeps sums from overflowing, whatever a broker reports.
+    /// Bytes in and out. The bound keeps sums from overflowing for any report.
     pub(crate) fn bytes(self) -> u64 {
         ((self.bytes_in + self.bytes_out).round() as u64).min(1 << 36)
     }

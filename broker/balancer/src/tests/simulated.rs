@@ -64,7 +64,7 @@ impl SimulatedCluster {
         self.cluster.owners.retain(|_, owner| *owner != id);
     }
 
-    /// Spreads the shards by their number, whatever they hold, and finishes the moves.
+    /// Spreads the shards by their number, not by their content, and finishes the moves.
     pub(super) fn settle(&mut self) {
         let mut held: BTreeMap<_, Vec<_>> = self.cluster.serving().map(|broker| (broker.id, Vec::new())).collect();
         let mut free = Vec::new();
@@ -110,7 +110,7 @@ impl SimulatedCluster {
         topic
     }
 
-    /// Runs the controller's loop. Whatever changes in the cluster takes one interval.
+    /// Runs the controller's loop. Each change in the cluster takes one interval.
     pub(super) fn run(&mut self, seconds: u64) {
         for _ in 0..seconds / LOAD_POLL_INTERVAL.as_secs() {
             self.step();
