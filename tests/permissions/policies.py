@@ -43,6 +43,9 @@ def matches(patterns: str | list[str], value: str) -> bool:
 
 
 class Aws(Policies):
+    """From the section "Permissions" of each operation in the S3 API Reference, and the Service Authorization Reference."""
+
+    MULTIPART = ["s3:PutObject", "kms:GenerateDataKey", "kms:Decrypt"]
     NEEDS = {
         "get": ["s3:GetObject", "kms:Decrypt"],
         "head": ["s3:GetObject"],
@@ -50,9 +53,9 @@ class Aws(Policies):
         "put": ["s3:PutObject", "kms:GenerateDataKey"],
         "delete": ["s3:DeleteObject"],
         "delete_objects": ["s3:DeleteObject"],
-        "start_upload": ["s3:PutObject", "kms:GenerateDataKey"],
-        "upload_part": ["s3:PutObject", "kms:Decrypt"],
-        "complete_upload": ["s3:PutObject", "kms:Decrypt"],
+        "start_upload": MULTIPART,
+        "upload_part": MULTIPART,
+        "complete_upload": MULTIPART,
         "abort_upload": ["s3:AbortMultipartUpload"],
     }
     KEY = "arn:aws:kms:eu-central-1:123456789012:key/acme"
@@ -94,6 +97,8 @@ def evaluate(expression: str) -> bool:
 
 
 class Azure(Policies):
+    """From the table "Permissions for Blob service operations" in the Azure Storage REST API reference."""
+
     CONTAINERS = "Microsoft.Storage/storageAccounts/blobServices/containers"
     BLOBS = f"{CONTAINERS}/blobs"
     NEEDS = {
