@@ -185,6 +185,14 @@ pub struct LogBounds {
 }
 
 impl LogBounds {
+    /// One past the last offset that consumers with this isolation level get.
+    pub fn visible_end(&self, isolation: IsolationLevel) -> Offset {
+        match isolation {
+            IsolationLevel::ReadUncommitted => self.high_watermark,
+            IsolationLevel::ReadCommitted => self.last_stable,
+        }
+    }
+
     /// Offsets that consumers with `read_uncommitted` may read.
     pub fn readable(&self) -> Range<Offset> {
         self.log_start..self.high_watermark
