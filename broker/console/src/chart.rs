@@ -1,6 +1,7 @@
-//! Line charts, as the values of `templates/charts.html`.
+//! Line charts.
 
-use serde_json::{Value, json};
+use askama::Template;
+use askama::filters::HtmlSafe;
 
 use super::render;
 
@@ -8,10 +9,31 @@ use super::render;
 const WIDTH: f64 = 1_000.0;
 const HEIGHT: f64 = 100.0;
 
+#[derive(Template)]
+#[template(path = "charts.html")]
+pub(crate) struct Charts {
+    pub(crate) charts: Vec<Chart>,
+}
+
+impl HtmlSafe for Charts {}
+
+pub(crate) struct Chart {
+    title: &'static str,
+    now: String,
+    line: Option<Line>,
+}
+
+struct Line {
+    points: String,
+    peak: String,
+    from: String,
+    to: String,
+}
+
 /// `points` are times (ms since 1970) in order, with their values.
-pub(super) fn chart(title: &str, points: &[(i64, f64)], format: impl Fn(f64) -> String) -> Value {
+pub(super) fn chart(title: &'static str, points: &[(i64, f64)], format: impl Fn(f64) -> String) -> Chart {
     let (Some(&(first, _)), Some(&(last, now))) = (points.first(), points.last()) else {
-        return json!({"title": title, "now": "–", "line": ""});
+        return Chart { title, now: "–".to_owned(), line: None };
     };
     let peak = points.iter().map(|(_, value)| *value).fold(0.0, f64::max);
     let y = |value: f64| HEIGHT * (1.0 - 0.9 * value / peak.max(f64::MIN_POSITIVE));
@@ -19,7 +41,7 @@ pub(super) fn chart(title: &str, points: &[(i64, f64)], format: impl Fn(f64) -> 
         format!("{:.1},{:.1} ", WIDTH * (at - first) as f64 / (last - first).max(1) as f64, y(*value))
     };
     // A single value is a level line.
-    let line = points.iter().map(place).collect::<String>() + &format!("{WIDTH},{:.1}", y(now));
+    let points = points.iter().map(place).collect::<String>() + &format!("{WIDTH},{:.1}", y(now));
     let [from, to] = [first, last].map(|at| render::time(at).get(11..19).unwrap_or_default().to_owned());
-    json!({"title": title, "now": format(now), "peak": format(peak), "line": line, "from": from, "to": to})
+    Chart { title, now: format(now), line: Some(Line { points, peak: format(peak), from, to }) }
 }

@@ -11,9 +11,9 @@ use lockgate_connection as connection;
 use lockgate_connection::{ConnectionInfo, MemoryBudget};
 use lockgate_service::Services;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 
 use super::queries::{self, Query};
+use super::view::{Paging, Search};
 use super::{Console, PageError, PageRequest, render};
 
 const ROWS_PER_PAGE: usize = 100;
@@ -92,6 +92,10 @@ impl PageContext {
         (answers, notes)
     }
 
+    pub(super) fn search(&self) -> Search {
+        Search { path: self.request.path.clone(), text: self.request.field("search").to_owned() }
+    }
+
     /// Whether the search field selects a name.
     pub(super) fn matches(&self, name: &str) -> bool {
         name.to_lowercase().contains(&self.request.field("search").trim().to_lowercase())
@@ -106,12 +110,14 @@ impl PageContext {
         )
     }
 
-    /// The items of the requested page, and the values of `templates/paging.html`.
-    pub(super) fn page_of<'a, T>(&self, items: &'a [T]) -> Result<(&'a [T], Value), PageError> {
+    /// The items of the requested page, and the links to the others.
+    pub(super) fn page_of<'a, T>(&self, items: &'a [T]) -> Result<(&'a [T], Paging), PageError> {
         let pages = items.len().div_ceil(ROWS_PER_PAGE).max(1);
         let page = self.request.number("page")?.unwrap_or(1).clamp(1, pages);
         let link = |page: usize| (1..=pages).contains(&page).then(|| self.link_with("page", &page.to_string()));
-        let paging = json!({"page": page, "pages": pages, "total": items.len(), "previous": link(page - 1), "next": link(page + 1)});
+        let (previous, next) = (link(page - 1), link(page + 1));
+        let is_search = !self.request.field("search").is_empty();
+        let paging = Paging { page, pages, total: items.len(), previous, next, is_search };
         Ok((items.chunks(ROWS_PER_PAGE).nth(page - 1).unwrap_or_default(), paging))
     }
 }

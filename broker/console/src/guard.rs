@@ -5,19 +5,21 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use askama::Template;
 use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_TYPE, COOKIE, HOST, HeaderValue, LOCATION, ORIGIN, SET_COOKIE};
+use hyper::header::{CONTENT_DISPOSITION, CONTENT_TYPE, COOKIE, HOST, HeaderValue, LOCATION, ORIGIN, SET_COOKIE};
 use hyper::http::uri::Authority;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 
 use super::session_path::{self, SessionPath};
-use super::{MAX_FORM_BYTES, PageError, PageRequest, PageResponse, ROOT, render};
+use super::view::{Frame, View};
+use super::{MAX_FORM_BYTES, PageError, PageRequest, PageResponse, ROOT, assets};
 
 const SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3_600);
 const LINK_LIFETIME: Duration = Duration::from_secs(600);
@@ -198,12 +200,12 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
     {
         let answer = async {
             let request = self.check(request).await?;
+            if let Some((media_type, content)) = assets::find(&request.page.path) {
+                return Ok(response(200, media_type, content));
+            }
             match (request.page.is_post, request.page.path.as_str()) {
-                (false, "console.css") => Ok(response(200, "text/css", include_str!("assets/console.css"))),
-                (false, "console.js") => Ok(response(200, "text/javascript", include_str!("assets/console.js"))),
-                (false, "icon.svg") => Ok(response(200, "image/svg+xml", include_str!("assets/icon.svg"))),
                 // Programs that only preview the link must not use it up.
-                (false, "link") => Ok(render::repost(&request.page).into()),
+                (false, "link") => Ok(repost(&request.page).into()),
                 (true, "link") => match self.links.take(request.page.field("secret")) {
                     Some(user) => Ok(self.log_in(&request, user)),
                     None => Err(PageError::new(
@@ -215,11 +217,13 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
                 _ => {
                     let user = self.sessions.get(request.cookie(SESSION_COOKIE));
                     let Some(path) = request.session_path() else { return pages(request, user).await };
-                    Ok(pages(request, user).await.unwrap_or_else(|error| path.apply(render::error(&error, "")).into()))
+                    Ok(pages(request, user)
+                        .await
+                        .unwrap_or_else(|error| path.apply(Frame::default().error(&error)).into()))
                 }
             }
         };
-        answer.await.unwrap_or_else(|error| render::error(&error, "").into())
+        answer.await.unwrap_or_else(|error| Frame::default().error(&error).into())
     }
 
     async fn check(&self, request: Request<Incoming>) -> Result<BrowserRequest, PageError> {
@@ -255,6 +259,17 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
     }
 }
 
+#[derive(Template)]
+#[template(path = "repost.html")]
+struct Repost<'a> {
+    request: &'a PageRequest,
+}
+
+/// A page that repeats a request as a POST.
+pub(super) fn repost(request: &PageRequest) -> PageResponse {
+    Frame::default().page(200, &View::new("Log in", &Repost { request }))
+}
+
 fn response(status: u16, media_type: &'static str, body: impl Into<Bytes>) -> HttpResponse {
     let mut response = Response::new(Full::new(body.into()));
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -274,6 +289,15 @@ impl From<PageResponse> for HttpResponse {
                 response
                     .headers_mut()
                     .insert(LOCATION, HeaderValue::try_from(location).unwrap_or(HeaderValue::from_static(ROOT)));
+                response
+            }
+            PageResponse::File { name, base64 } => {
+                let mut response =
+                    response(200, "application/octet-stream", BASE64_STANDARD.decode(base64).unwrap_or_default());
+                let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric() && !"-_.".contains(letter), "_");
+                let disposition =
+                    HeaderValue::try_from(format!("attachment; filename=\"{name}\"")).expect("the name is ASCII");
+                response.headers_mut().insert(CONTENT_DISPOSITION, disposition);
                 response
             }
         }

@@ -4,6 +4,7 @@
 //! Kafka connection over which `lockgate console` passes requests. Pages read and change the cluster with Kafka's requests, so the
 //! same ACL checks apply. [`queries`] has what those requests cannot tell.
 
+mod assets;
 mod changes;
 mod chart;
 mod context;
@@ -15,6 +16,7 @@ mod pages;
 mod queries;
 pub(crate) mod render;
 mod session_path;
+mod view;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -82,6 +84,11 @@ impl Console {
     }
 }
 
+/// What pages call the cluster.
+fn cluster_name(services: &Services) -> &str {
+    &services.cluster.id
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PageRequest {
     pub is_post: bool,
@@ -107,6 +114,7 @@ impl PageRequest {
 pub enum PageResponse {
     Html { status: u16, body: String },
     Redirect(String),
+    File { name: String, base64: String },
 }
 
 #[derive(Debug, Serialize, Deserialize)]

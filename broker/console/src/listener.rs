@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use askama::Template;
 use hyper::Request;
 use hyper::body::Incoming;
 use lockgate_auth::credentials::HttpCredentials;
@@ -12,10 +13,10 @@ use lockgate_auth::{Principal, Session};
 use lockgate_config::Config;
 use lockgate_service::Services;
 use parking_lot::Mutex;
-use serde_json::json;
 
-use super::guard::{BrowserGuard, BrowserRequest, HttpResponse};
-use super::{Console, PageError, ROOT, login, oauth, pages, render};
+use super::guard::{BrowserGuard, BrowserRequest, HttpResponse, repost};
+use super::view::{Frame, View};
+use super::{Console, PageError, ROOT, login, oauth, pages};
 
 /// Failed logins within [`FAILURE_WINDOW`]: for one name from one address, from one address, and of all.
 const MAX_FAILURES: [usize; 3] = [5, 30, 1_000];
@@ -71,7 +72,7 @@ impl ConsoleListener {
             match (request.page.is_post, request.page.path.as_str(), user) {
                 (true, "oauth-start", _) => oauth::start(&services.config.single_sign_on(), &request),
                 // The request from the issuer's site has no cookies.
-                (false, "oauth", _) => Ok(render::repost(&request.page).into()),
+                (false, "oauth", _) => Ok(repost(&request.page).into()),
                 (true, "login" | "oauth", _) => Ok(match self.log_in(services, &request, &peer).await {
                     Ok(user) => request.with_cookie(self.guard.log_in(&request, user), oauth::COOKIE, "", ROOT),
                     Err(error) => login_page(&services.config, &error),
@@ -127,14 +128,18 @@ impl ConsoleListener {
     }
 }
 
+#[derive(Template)]
+#[template(path = "login.html")]
+struct LoginForm {
+    passwords: bool,
+    oauth: bool,
+}
+
 fn login_page(config: &Config, error: &PageError) -> HttpResponse {
     let oauth = config.single_sign_on().console_client_id.is_some();
-    render::page(
-        "login",
-        error.status,
-        json!({"title": "Log in", "problem": error.message, "passwords": takes_passwords(config), "oauth": oauth}),
-    )
-    .into()
+    let view = View::new("Log in", &LoginForm { passwords: takes_passwords(config), oauth });
+    let problem = Some(error.message.clone()).filter(|message| !message.is_empty());
+    Frame::default().page(error.status, &view.problem(problem)).into()
 }
 
 #[cfg(test)]

@@ -1,15 +1,17 @@
 //! Login at the token issuer, by authorization code with PKCE (RFC 7636). The verifier is in a cookie, so nothing is stored here.
 
+use askama::Template;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use lockgate_auth::token::issuer_client;
 use lockgate_config::OauthBearerSettings;
-use serde_json::{Value, json};
+use serde_json::Value;
 use sha2::{Digest, Sha256};
 use url::Url;
 
 use super::guard::{BrowserRequest, HttpResponse, random_secret};
-use super::{PageError, ROOT, render};
+use super::view::{Frame, View};
+use super::{PageError, ROOT};
 
 pub(super) const COOKIE: &str = "verifier";
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
@@ -36,6 +38,12 @@ fn endpoint(
     Ok((url, [("client_id", client_id), ("redirect_uri", format!("{}{ROOT}/oauth", request.origin()))]))
 }
 
+#[derive(Template)]
+#[template(path = "continue.html")]
+struct Continue<'a> {
+    link: &'a str,
+}
+
 /// A page with a link: the content security policy does not let a form lead to another site.
 pub(super) fn start(settings: &OauthBearerSettings, request: &BrowserRequest) -> Result<HttpResponse, PageError> {
     let (mut url, client) = endpoint(&settings.console_authorization_url, settings, request)?;
@@ -51,7 +59,7 @@ pub(super) fn start(settings: &OauthBearerSettings, request: &BrowserRequest) ->
     ];
     url.query_pairs_mut().extend_pairs(client).extend_pairs(own);
     Ok(request.with_cookie(
-        render::page("continue", 200, json!({"title": "Log in", "link": url.as_str()})).into(),
+        Frame::default().page(200, &View::new("Log in", &Continue { link: url.as_str() })).into(),
         COOKIE,
         &verifier,
         ROOT,

@@ -1,87 +1,9 @@
-//! Templates, and the formats of numbers and times in them. Tera escapes every value; no template turns that off.
+//! Links, and the formats of numbers and times.
 
-use std::sync::LazyLock;
-
-use serde_json::{Value, json};
-use tera::{Context, Kwargs, State, Tera};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::{PageError, PageRequest, PageResponse, ROOT, pages};
-
-/// A file in `templates`, compiled into the program.
-#[derive(Clone, Copy)]
-pub(super) struct Template {
-    /// The file's name without `.html`.
-    pub(super) name: &'static str,
-    pub(super) source: &'static str,
-}
-
-macro_rules! template {
-    ($name:literal) => {
-        Template {
-            name: $name,
-            source: include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/src/templates/", $name, ".html")),
-        }
-    };
-}
-pub(super) use template;
-
-/// The layout, the parts that pages include, and the responses that have no row in the list of pages.
-const SHARED_TEMPLATES: &[Template] = &[
-    template!("base"),
-    template!("charts"),
-    template!("paging"),
-    template!("search"),
-    template!("topic_head"),
-    template!("error"),
-    template!("login"),
-    template!("continue"),
-];
-
-/// Parsed for the first page.
-static TERA: LazyLock<Tera> = LazyLock::new(|| {
-    let mut tera = Tera::default();
-    tera.register_filter("url", |text: &str, _: Kwargs, _: &State| {
-        url::form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>()
-    });
-    tera.register_filter("bytes", |value: f64, _: Kwargs, _: &State| bytes(value));
-    tera.register_filter("count", |value: i64, _: Kwargs, _: &State| count(value));
-    tera.register_filter("time", |value: i64, _: Kwargs, _: &State| time(value));
-    let templates = SHARED_TEMPLATES.iter().copied().chain(pages::templates());
-    let templates = templates.map(|template| (format!("{}.html", template.name), template.source));
-    tera.add_raw_templates(templates).expect("the templates are valid");
-    tera
-});
-
-/// `values` has a `title`, and what the template needs.
-pub(super) fn page(template: &str, status: u16, mut values: Value) -> PageResponse {
-    values["navigation"] = pages::navigation();
-    values["needs_login"] = (status == 401).into();
-    match Context::from_serialize(&values).and_then(|context| TERA.render(&format!("{template}.html"), &context)) {
-        Ok(body) => PageResponse::Html { status, body },
-        Err(error) => {
-            tracing::error!(template, %error, "console page not rendered");
-            PageResponse::Html { status: 500, body: "The page cannot be shown. The broker's log says why.".to_owned() }
-        }
-    }
-}
-
-/// `user` is empty before the login.
-pub(super) fn error(error: &PageError, user: &str) -> PageResponse {
-    let title = match error.status {
-        401 | 403 | 421 => "Not allowed",
-        404 => "Not found",
-        500.. => "Not available",
-        _ => "Refused",
-    };
-    page("error", error.status, json!({"title": title, "problem": error.message, "user": user, "section": ""}))
-}
-
-/// A page that repeats a request as a POST.
-pub(super) fn repost(request: &PageRequest) -> PageResponse {
-    page("continue", 200, json!({"title": "Log in", "path": request.path, "fields": request.fields}))
-}
+use super::{PageError, ROOT};
 
 pub(super) fn link<'a>(path: &str, fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     format!("{ROOT}/{path}?{}", url::form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish())

@@ -33,9 +33,10 @@ impl SessionPath {
                 let moved = |body: String, attribute: &str| {
                     body.replace(&format!(" {attribute}=\"{ROOT}"), &format!(" {attribute}=\"{}", self.0))
                 };
-                PageResponse::Html { status, body: ["href", "action"].into_iter().fold(body, moved) }
+                PageResponse::Html { status, body: ["href", "action", "formaction"].into_iter().fold(body, moved) }
             }
             PageResponse::Redirect(location) => PageResponse::Redirect(location.replacen(ROOT, &self.0, 1)),
+            file @ PageResponse::File { .. } => file,
         }
     }
 }
@@ -49,7 +50,8 @@ pub(super) fn page_of(path: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{PageError, render};
+    use crate::PageError;
+    use crate::view::Frame;
 
     #[test]
     fn pages_are_found_with_and_without_the_path() {
@@ -64,11 +66,11 @@ mod tests {
     #[test]
     fn links_move_and_text_stays() {
         let own = SessionPath::of("secret");
-        let page = render::error(&PageError::new(404, r#"a href="/console/text""#), "alice");
+        let page = Frame { user: "alice", ..Frame::default() }.error(&PageError::new(404, r#"a href="/console/text""#));
         let PageResponse::Html { body, .. } = own.apply(page) else { panic!("not a page") };
         for link in ["href=\"{}/topics\"", "href=\"{}\"", "action=\"{}/logout\""] {
             assert!(body.contains(&link.replace("{}", own.as_str())), "{link}: {body}");
         }
-        assert!(body.contains("a href=&quot;/console/text&quot;"), "{body}");
+        assert!(body.contains("a href=&#34;/console/text&#34;"), "{body}");
     }
 }

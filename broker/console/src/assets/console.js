@@ -1,19 +1,7 @@
-// Continues logins, leads bookmarks to the session, and keeps the parts with data-live up to date. All pages work without it.
+// Keeps the parts with data-live up to date. All pages work without it.
 "use strict";
 
 const REFRESH_MS = 10000;
-
-document.getElementById("continue")?.click();
-
-// The session's cookie is only sent below the session's path. Unlike cookies, localStorage is private to this port.
-function followSession() {
-  const [, root, page] = location.pathname.match(/^(\/console(?:\/~[^/]*)?)(.*)$/);
-  if (document.querySelector("header nav")) return localStorage.setItem("session", root);
-  const known = localStorage.getItem("session");
-  if (!known || !("needsLogin" in document.body.dataset) || ["/login", "/oauth"].includes(page)) return;
-  if (known === root) localStorage.removeItem("session");
-  else location.replace(known + page + location.search);
-}
 
 async function refresh() {
   const response = await fetch(location.href);
@@ -26,6 +14,7 @@ async function refresh() {
     const isInUse = hasFocus || isSelected || part.querySelector("details[open]");
     if (fresh && !isInUse && !fresh.isEqualNode(part)) part.replaceChildren(...fresh.childNodes);
   }
+  document.dispatchEvent(new Event("refreshed"));
 }
 
 async function keepFresh(live, staleness) {
@@ -39,6 +28,3 @@ async function keepFresh(live, staleness) {
 
 const live = document.getElementById("live");
 if (live) keepFresh(live, document.getElementById("staleness"));
-
-// Last, because browsers may refuse access to localStorage.
-followSession();

@@ -9,9 +9,8 @@ use lockgate_client::admin::{
 };
 use lockgate_client::{FIRST_USERS, Secret};
 use lockgate_common::hcl::HclExpression;
-use serde_json::json;
 
-use super::{ChangeKind, Plan, bare, command, required, resource, text};
+use super::{ChangeKind, Details, Plan, bare, command, required, resource, text};
 use crate::PageError;
 use crate::context::{PageContext, all};
 use crate::render::link;
@@ -134,7 +133,11 @@ async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
         summary,
         command,
         terraform: user_resource(user),
-        details: json!({"needs_password": true, "is_new": is_new}),
+        details: Details {
+            needs_password: true,
+            hidden: Vec::from_iter(is_new.then(|| ("is_new", "1".to_owned()))),
+            ..Details::default()
+        },
         next,
         apply: apply.boxed(),
     })
@@ -155,7 +158,7 @@ async fn delete_user(context: &PageContext) -> Result<Plan<'_>, PageError> {
         summary: format!("Delete the user {user}. Its ACLs and quotas stay."),
         command: command("user delete", &[], user),
         terraform: format!("# Remove this resource.\n{}", user_resource(user)),
-        details: json!({"is_final": true}),
+        details: Details { is_final: true, ..Details::default() },
         next: link("users", []),
         apply: apply.boxed(),
     })
@@ -227,7 +230,8 @@ async fn create_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
     command.extend((acl.pattern_type == AclPatternType::Prefixed).then(|| "--prefixed".to_owned()));
     command.extend((acl.permission == AclPermission::Deny).then(|| "--deny".to_owned()));
     let next = link("acls", [("search", acl.principal.as_str())]);
-    let details = json!({"warnings": LiteralStar::in_acl(&acl).map(|star| star.to_string()).collect::<Vec<_>>()});
+    let details =
+        Details { warnings: LiteralStar::in_acl(&acl).map(|star| star.to_string()).collect(), ..Details::default() };
     let apply = async move { all(context.admin.create_acls(&[acl]).await?.into_iter().enumerate()).map(drop) }.boxed();
     Ok(Plan { summary: format!("Create the ACL: {words}."), command, terraform, details, next, apply })
 }
@@ -240,7 +244,7 @@ async fn delete_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
         summary: format!("Delete the ACL: {words}."),
         command,
         terraform: format!("# Remove this operation, or the resource.\n{terraform}"),
-        details: json!({}),
+        details: Details::default(),
         next: link("acls", []),
         apply: async move {
             all(context.admin.delete_acls(&[AclFilter::exactly(&acl)]).await?.into_iter().enumerate()).map(drop)
@@ -299,7 +303,7 @@ async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
         summary,
         command,
         terraform,
-        details: json!({}),
+        details: Details::default(),
         next: link("quotas", []),
         apply: async move { all(context.admin.alter_quotas(&alteration, false).await?).map(drop) }.boxed(),
     })

@@ -7,7 +7,7 @@ use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_client::admin::{OffsetSpec, TopicPartition};
 use serde_json::{Value, json};
 
-use super::{ChangeKind, Plan, command, required};
+use super::{ChangeKind, Details, Plan, Reset, command, required};
 use crate::PageError;
 use crate::context::{PageContext, all};
 use crate::queries::require;
@@ -51,7 +51,11 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
             .collect(),
     };
     let (option, after) = targets(context, &partitions).await?;
-    let rows = after.iter().map(|(partition, after)| json!({"partition": partition, "before": before.get(partition).map(|before| before.offset), "after": after}));
+    let rows = after.iter().map(|(partition, after)| Reset {
+        partition: partition.clone(),
+        before: before.get(partition).map(|before| before.offset),
+        after: *after,
+    });
     let previewed: Value =
         after.iter().map(|(partition, offset)| json!([partition.topic, partition.partition, offset])).collect();
     Ok(Plan {
@@ -62,7 +66,11 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
             group,
         ),
         terraform: NO_RESOURCE.to_owned(),
-        details: json!({"resets": rows.collect::<Value>(), "offsets": previewed.to_string()}),
+        details: Details {
+            resets: rows.collect(),
+            hidden: vec![("offsets", previewed.to_string())],
+            ..Details::default()
+        },
         next: link("group", [("group", group)]),
         apply: commit_previewed(context, group).boxed(),
     })
@@ -109,7 +117,7 @@ async fn delete(context: &PageContext) -> Result<Plan<'_>, PageError> {
         summary: format!("Delete the group {group} with its offsets."),
         command: command("group delete", &[], group),
         terraform: NO_RESOURCE.to_owned(),
-        details: json!({"is_final": true}),
+        details: Details { is_final: true, ..Details::default() },
         next: link("groups", []),
         apply: async move { all(context.admin.delete_groups(&[group]).await?).map(drop) }.boxed(),
     })

@@ -4,13 +4,15 @@ mod access;
 mod groups;
 mod topics;
 
+use askama::Template;
 use futures_util::future::BoxFuture;
+use lockgate_client::admin::TopicPartition;
 use lockgate_common::hcl::{HclBlock, HclExpression, labels};
-use serde_json::{Value, json};
 
 use super::context::PageContext;
 use super::pages::Page;
-use super::{PageError, PageRequest, PageResponse};
+use super::view::{Reply, View};
+use super::{PageError, PageRequest};
 pub(super) use access::{acl_removal_link, quota_link};
 
 /// A kind of change, with its form.
@@ -28,12 +30,58 @@ struct Plan<'a> {
     /// Arguments of `lockgate`.
     command: Vec<String>,
     terraform: String,
-    /// Further values of the template.
-    details: Value,
+    details: Details,
     /// The page that shows the result.
     next: String,
     /// Only a POST awaits it.
     apply: BoxFuture<'a, Result<(), PageError>>,
+}
+
+/// What only some previews have.
+#[derive(Default)]
+struct Details {
+    /// The change cannot be undone.
+    is_final: bool,
+    warnings: Vec<String>,
+    resets: Vec<Reset>,
+    /// Fields that tell the POST what was previewed.
+    hidden: Vec<(&'static str, String)>,
+    needs_password: bool,
+}
+
+struct Reset {
+    partition: TopicPartition,
+    before: Option<i64>,
+    after: i64,
+}
+
+#[derive(Template)]
+#[template(path = "change.html")]
+struct Form<'a> {
+    kind: &'static str,
+    fields: Vec<Field<'a>>,
+    plan: Option<Preview>,
+}
+
+struct Field<'a> {
+    name: &'static str,
+    label: &'static str,
+    choices: Vec<Choice>,
+    value: &'a str,
+}
+
+struct Choice {
+    name: &'static str,
+    is_selected: bool,
+}
+
+struct Preview {
+    summary: String,
+    command: String,
+    terraform: String,
+    details: Details,
+    /// The link to the form.
+    back: String,
 }
 
 fn kind_of(request: &PageRequest) -> Result<&'static ChangeKind, PageError> {
@@ -45,28 +93,31 @@ fn kind_of(request: &PageRequest) -> Result<&'static ChangeKind, PageError> {
 
 pub(super) async fn form(context: &PageContext) -> Page {
     let (request, kind) = (&context.request, kind_of(&context.request)?);
-    let fields = kind.fields.iter().map(|(name, label, choices)| {
-        json!({"name": name, "label": label, "choices": choices.split_whitespace().collect::<Vec<_>>(), "value": request.field(name)})
+    let fields = kind.fields.iter().map(|&(name, label, choices)| {
+        let value = request.field(name);
+        let choices = choices.split_whitespace().map(|name| Choice { name, is_selected: name == value }).collect();
+        Field { name, label, choices, value }
     });
-    let mut page = json!({"title": kind.title, "kind": kind.name, "fields": fields.collect::<Value>()});
+    let (mut form, mut problem) = (Form { kind: kind.name, fields: fields.collect(), plan: None }, None);
     if !request.field("preview").is_empty() {
         match (kind.plan)(context).await {
             Ok(Plan { summary, command, terraform, details, .. }) => {
                 let command = command.iter().fold("lockgate".to_owned(), |line, word| line + " " + &shell_word(word));
-                page["plan"] = json!({"summary": summary, "command": command, "terraform": terraform, "details": details, "back": context.link_with("preview", "")});
+                form.plan =
+                    Some(Preview { summary, command, terraform, details, back: context.link_with("preview", "") });
             }
-            Err(error) => page["problem"] = error.message.into(),
+            Err(error) => problem = Some(error.message),
         }
     }
-    Ok(page)
+    Ok(View::new(kind.title, &form).problem(problem).into())
 }
 
-pub(super) async fn apply(context: &PageContext) -> Result<PageResponse, PageError> {
+pub(super) async fn apply(context: &PageContext) -> Page {
     let kind = kind_of(&context.request)?;
     let plan = (kind.plan)(context).await?;
     plan.apply.await?;
     context.services.clients.authorizer.audit().log_change(context.access.session(), kind.name, &plan.summary);
-    Ok(PageResponse::Redirect(format!("{}&done=1", plan.next)))
+    Ok(Reply::redirect(format!("{}&done=1", plan.next)))
 }
 
 fn required<'a>(context: &'a PageContext, name: &str) -> Result<&'a str, PageError> {

@@ -6,9 +6,8 @@ use futures_util::FutureExt;
 use lockgate_catalog::acl::Operation;
 use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource, NewTopic};
 use lockgate_common::hcl::{HclExpression, quoted};
-use serde_json::json;
 
-use super::{ChangeKind, Plan, bare, command, required, resource, text};
+use super::{ChangeKind, Details, Plan, bare, command, required, resource, text};
 use crate::PageError;
 use crate::context::{PageContext, all};
 use crate::render::link;
@@ -60,7 +59,7 @@ async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
         ),
         command: command("topic create", &[("partitions", &partitions.to_string())], name),
         terraform: topic_resource(name, partitions, None),
-        details: json!({}),
+        details: Details::default(),
         next: link("topics", [("search", name)]),
         apply: async move { all(context.admin.create_topics(&topic, false).await?).map(drop) }.boxed(),
     })
@@ -92,7 +91,7 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
         ),
         command: command(words, &[("topic", name)], &argument),
         terraform: topic_resource(name, topic.partitions, (!configs.is_empty()).then_some(("config", object))),
-        details: json!({}),
+        details: Details::default(),
         next: link("topic", [("topic", name)]),
         apply: async move { all(context.admin.alter_configs(&alteration, false).await?).map(drop) }.boxed(),
     })
@@ -107,7 +106,7 @@ async fn delete(context: &PageContext) -> Result<Plan<'_>, PageError> {
             "# Apply this, then remove the resource.\n{}",
             topic_resource(name, partitions, Some(("deletion_protection", bare(false))))
         ),
-        details: json!({"is_final": context.services.config.topic_deletion_grace_ms == 0}),
+        details: Details { is_final: context.services.config.topic_deletion_grace_ms == 0, ..Details::default() },
         next: link("topics", []),
         apply: async move { all(context.admin.delete_topics(&[name]).await?).map(drop) }.boxed(),
     })

@@ -4,18 +4,20 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use askama::Template;
 use lockgate_auth::acl::{ANY_USER, WILDCARD};
 use lockgate_auth::{GROUP_TYPE, Principal, Session};
 use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, Operation, PatternType, ResourceType};
 use lockgate_client::FIRST_USERS;
-use lockgate_client::admin::{AclFilter, QuotaEntity};
-use serde_json::{Value, json};
+use lockgate_client::admin::{Acl, AclFilter, AclPatternType, QuotaEntity};
 
 use super::Page;
-use super::topics::rights;
+use super::topics::TopicHead;
 use crate::changes::{acl_removal_link, quota_link};
 use crate::context::{PageContext, all};
 use crate::queries::require;
+use crate::render::link;
+use crate::view::{Action, Paging, Search, View};
 
 const TOPIC_OPERATIONS: [Operation; 7] = [
     Operation::Read,
@@ -31,25 +33,83 @@ fn is_super_user(context: &PageContext, principal: &str) -> bool {
     context.services.config.super_users.iter().any(|user| user == principal)
 }
 
+#[derive(Template)]
+#[template(path = "users.html")]
+struct Users<'a> {
+    search: Search,
+    users: Vec<UserRow<'a>>,
+    paging: Paging,
+    may_change: bool,
+}
+
+struct UserRow<'a> {
+    name: &'a str,
+    mechanisms: String,
+    is_super: bool,
+    is_first: bool,
+}
+
 pub(super) async fn users(context: &PageContext) -> Page {
     let mut users = all(context.admin.describe_users(None).await?)?;
     users.retain(|(name, _)| context.matches(name));
     let (users, paging) = context.page_of(&users)?;
     let rows = users.iter().map(|(name, credentials)| {
         let mechanisms: Vec<_> = credentials.iter().map(|credential| credential.mechanism.to_string()).collect();
-        json!({"name": name, "mechanisms": mechanisms.join(", "), "is_super": is_super_user(context, &format!("User:{name}")), "is_first": FIRST_USERS.contains(&name.as_str())})
+        UserRow {
+            name,
+            mechanisms: mechanisms.join(", "),
+            is_super: is_super_user(context, &format!("User:{name}")),
+            is_first: FIRST_USERS.contains(&name.as_str()),
+        }
     });
-    Ok(
-        json!({"title": "Users", "users": rows.collect::<Value>(), "paging": paging, "may_change": context.may_on_cluster(Operation::Alter)}),
-    )
+    let may_change = context.may_on_cluster(Operation::Alter);
+    let view = View::new("Users", &Users { search: context.search(), users: rows.collect(), paging, may_change });
+    Ok(view.action_if(may_change, Action::new("Create a user", link("change", [("kind", "set-password")]))).into())
+}
+
+#[derive(Template)]
+#[template(path = "acls.html")]
+struct Acls<'a> {
+    search: Search,
+    rows: Vec<AclRow<'a>>,
+    paging: Paging,
+    may_change: bool,
+}
+
+struct AclRow<'a> {
+    acl: &'a Acl,
+    is_prefixed: bool,
+    removal: String,
 }
 
 pub(super) async fn acls(context: &PageContext) -> Page {
     let mut acls = context.admin.list_acls(&AclFilter::default()).await?;
     acls.retain(|acl| context.matches(&acl.principal) || context.matches(&acl.resource_name));
     let (acls, paging) = context.page_of(&acls)?;
-    let rows: Value = acls.iter().map(|acl| json!({"acl": acl, "removal": acl_removal_link(acl)})).collect();
-    Ok(json!({"title": "ACLs", "rows": rows, "paging": paging, "may_change": context.may_on_cluster(Operation::Alter)}))
+    let rows = acls.iter().map(|acl| AclRow {
+        acl,
+        is_prefixed: acl.pattern_type == AclPatternType::Prefixed,
+        removal: acl_removal_link(acl),
+    });
+    let may_change = context.may_on_cluster(Operation::Alter);
+    let view = View::new("ACLs", &Acls { search: context.search(), rows: rows.collect(), paging, may_change });
+    Ok(view.action_if(may_change, Action::new("Create an ACL", link("change", [("kind", "create-acl")]))).into())
+}
+
+#[derive(Template)]
+#[template(path = "quotas.html")]
+struct Quotas<'a> {
+    search: Search,
+    rows: Vec<QuotaRow<'a>>,
+    paging: Paging,
+    may_change: bool,
+}
+
+struct QuotaRow<'a> {
+    entity: &'a QuotaEntity,
+    key: &'a str,
+    value: &'a str,
+    change: String,
 }
 
 pub(super) async fn quotas(context: &PageContext) -> Page {
@@ -59,10 +119,36 @@ pub(super) async fn quotas(context: &PageContext) -> Page {
         .flat_map(|quota| quota.values.iter().map(|(key, value)| (&quota.entity, key, value.to_string())))
         .collect();
     let (values, paging) = context.page_of(&values)?;
-    let rows = values.iter().map(|(entity, key, value)| json!({"entity": entity.to_string(), "key": key, "value": value, "change": quota_link(entity, key, value)}));
-    Ok(
-        json!({"title": "Quotas", "rows": rows.collect::<Value>(), "paging": paging, "may_change": context.may_on_cluster(Operation::AlterConfigs)}),
-    )
+    let rows = values.iter().map(|(entity, key, value)| QuotaRow {
+        entity,
+        key,
+        value,
+        change: quota_link(entity, key, value),
+    });
+    let may_change = context.may_on_cluster(Operation::AlterConfigs);
+    let view = View::new("Quotas", &Quotas { search: context.search(), rows: rows.collect(), paging, may_change });
+    Ok(view.action_if(may_change, Action::new("Set a quota", link("change", [("kind", "set-quota")]))).into())
+}
+
+#[derive(Template)]
+#[template(path = "topic_access.html")]
+struct TopicAccess<'a> {
+    head: TopicHead,
+    operations: [String; TOPIC_OPERATIONS.len()],
+    rows: Vec<AccessRow<'a>>,
+    paging: Paging,
+    has_groups: bool,
+    own_groups: Vec<&'a str>,
+}
+
+struct AccessRow<'a> {
+    principal: &'a str,
+    is_any_user: bool,
+    is_group: bool,
+    /// `None` for all hosts.
+    host: Option<&'a str>,
+    allowed: [bool; TOPIC_OPERATIONS.len()],
+    reasons: Vec<String>,
 }
 
 /// The authorizer decides for each principal and host that the topic's ACLs name.
@@ -87,23 +173,39 @@ pub(super) fn of_topic(context: &PageContext) -> Page {
         let address = host.parse().unwrap_or(IpAddr::V4(Ipv4Addr::BROADCAST));
         let is_group = principal.starts_with(GROUP_TYPE);
         // A group's row shows a member who has no other ACLs.
-        let client = Principal::parse(if is_group { ANY_USER } else { principal }).with_groups(is_group.then(|| principal.to_owned()));
-        let access = context.services.access(&Arc::new(Session { principal: client, host: address, listener: Arc::default() }));
-        let applying = acls.iter().filter(|acl| [principal, ANY_USER].contains(&acl.principal.as_str()) && [host, WILDCARD].contains(&acl.host.as_str()));
-        json!({
-            "principal": principal, "host": host, "is_group": is_group,
-            "allowed": TOPIC_OPERATIONS.map(|operation| access.allows_unaudited(operation, ResourceType::Topic, name)),
-            "reasons": if is_super_user(context, principal) { vec!["Super user".to_owned()] } else { applying.map(|acl| reason(acl)).collect() },
-        })
+        let client = Principal::parse(if is_group { ANY_USER } else { principal })
+            .with_groups(is_group.then(|| principal.to_owned()));
+        let access =
+            context.services.access(&Arc::new(Session { principal: client, host: address, listener: Arc::default() }));
+        let applying = acls.iter().filter(|acl| {
+            [principal, ANY_USER].contains(&acl.principal.as_str()) && [host, WILDCARD].contains(&acl.host.as_str())
+        });
+        AccessRow {
+            principal,
+            is_any_user: principal == ANY_USER,
+            is_group,
+            host: Some(host).filter(|host| *host != WILDCARD),
+            allowed: TOPIC_OPERATIONS.map(|operation| access.allows_unaudited(operation, ResourceType::Topic, name)),
+            reasons: if is_super_user(context, principal) {
+                vec!["Super user".to_owned()]
+            } else {
+                applying.map(|acl| reason(acl)).collect()
+            },
+        }
     });
     let operations = TOPIC_OPERATIONS.map(|operation| format!("{operation:?}"));
     let has_groups = acls.iter().any(|acl| acl.principal.starts_with(GROUP_TYPE));
     let own = &context.access.session().principal;
-    let own_groups: Vec<_> =
-        own.groups().iter().filter(|group| acls.iter().any(|acl| acl.principal == ***group)).collect();
-    Ok(
-        json!({"title": name, "may": rights(context, name), "has_groups": has_groups, "own_groups": own_groups, "operations": operations, "rows": rows.collect::<Value>(), "paging": paging}),
-    )
+    let own_groups = own
+        .groups()
+        .iter()
+        .map(|group| &**group)
+        .filter(|group| acls.iter().any(|acl| acl.principal == *group))
+        .collect();
+    let head = TopicHead::new(context, name);
+    let view = View::new(name, &TopicAccess { head, operations, rows: rows.collect(), paging, has_groups, own_groups });
+    let grant = Action::new("Create an ACL", link("change", [("kind", "create-acl"), ("name", name)]));
+    Ok(view.action_if(context.may_on_cluster(Operation::Alter), grant).into())
 }
 
 fn reason(acl: &AclBinding) -> String {

@@ -1,11 +1,12 @@
 //! The list of mirrors, and a mirror's topics with their lag.
 
+use askama::Template;
 use lockgate_client::admin::{MirrorState, MirrorStatus, MirrorTopicStatus, mirror_lag, mirror_source_name};
-use serde_json::{Value, json};
 
 use super::Page;
 use crate::context::PageContext;
 use crate::render::{count, duration};
+use crate::view::{Paging, Search, View};
 
 const UNKNOWN: &str = "–";
 /// As in `lockgate.rules.yml`.
@@ -25,12 +26,53 @@ pub(super) fn alerts(mirror: &MirrorStatus) -> impl Iterator<Item = &'static str
     conditions.into_iter().filter_map(|(name, holds)| holds.then_some(name))
 }
 
+#[derive(Template)]
+#[template(path = "mirrors.html")]
+struct Mirrors<'a> {
+    search: Search,
+    mirrors: Vec<Summary<'a>>,
+    paging: Paging,
+}
+
+#[derive(Template)]
+#[template(path = "mirror.html")]
+struct MirrorDetails<'a> {
+    mirror: Summary<'a>,
+    topics: Vec<TopicRow<'a>>,
+    paging: Paging,
+}
+
+struct Summary<'a> {
+    name: &'a str,
+    state: &'a str,
+    source: String,
+    topics: String,
+    groups: String,
+    lag: Lag,
+    problems: String,
+}
+
+struct TopicRow<'a> {
+    name: &'a str,
+    source_name: &'a str,
+    state: &'a str,
+    exists: bool,
+    partitions: String,
+    lag: Lag,
+    notes: Vec<String>,
+}
+
+struct Lag {
+    records: String,
+    time: String,
+}
+
 pub(super) async fn list(context: &PageContext) -> Page {
     let mut mirrors = context.admin.list_mirrors().await?;
     mirrors.retain(|mirror| context.matches(&mirror.name));
     let (mirrors, paging) = context.page_of(&mirrors)?;
-    let rows: Value = mirrors.iter().map(summary).collect();
-    Ok(json!({"title": "Mirrors", "live": true, "mirrors": rows, "paging": paging}))
+    let content = Mirrors { search: context.search(), mirrors: mirrors.iter().map(summary).collect(), paging };
+    Ok(View::new("Mirrors", &content).live().into())
 }
 
 pub(super) async fn details(context: &PageContext) -> Page {
@@ -38,62 +80,61 @@ pub(super) async fn details(context: &PageContext) -> Page {
     // The first page has the topics that need attention.
     mirror.topics.sort_by_key(|topic| !has_problem(topic));
     let (topics, paging) = context.page_of(&mirror.topics)?;
-    Ok(details_values(&mirror, topics, &paging))
+    Ok(details_view(&mirror, topics, paging).into())
 }
 
-fn details_values(mirror: &MirrorStatus, topics: &[MirrorTopicStatus], paging: &Value) -> Value {
-    let notes: Vec<_> = mirror.error.iter().chain(&mirror.warnings).collect();
-    let topics: Value = topics.iter().map(topic_row).collect();
-    json!({
-        "title": mirror.name, "live": true, "notes": notes, "mirror": summary(mirror), "topics": topics, "paging": paging,
-    })
+fn details_view(mirror: &MirrorStatus, topics: &[MirrorTopicStatus], paging: Paging) -> View {
+    let notes = mirror.error.iter().chain(&mirror.warnings).cloned().collect();
+    let content = MirrorDetails { mirror: summary(mirror), topics: topics.iter().map(topic_row).collect(), paging };
+    View::new(&mirror.name, &content).live().notes(notes)
 }
 
 fn has_problem(topic: &MirrorTopicStatus) -> bool {
     matches!(topic.state, MirrorState::Stopped | MirrorState::Skipped) || topic.diverged.is_some()
 }
 
-fn lag((records, seconds): (Option<i64>, Option<u64>)) -> Value {
+fn lag((records, seconds): (Option<i64>, Option<u64>)) -> Lag {
     let unknown = || UNKNOWN.to_owned();
-    json!({"records": records.map_or_else(unknown, count), "time": seconds.map_or_else(unknown, duration)})
+    Lag { records: records.map_or_else(unknown, count), time: seconds.map_or_else(unknown, duration) }
 }
 
-fn summary(mirror: &MirrorStatus) -> Value {
-    json!({
-        "name": mirror.name, "state": mirror.state.name(), "source": mirror_source_name(&mirror.spec.source),
-        "topics": mirror.topics.iter().filter(|topic| topic.state != MirrorState::Skipped).count(),
-        "groups": mirror.groups, "lag": lag(mirror_lag(mirror)),
-        "problems": mirror.topics.iter().filter(|topic| has_problem(topic)).count() + mirror.error.iter().count(),
-    })
+fn summary(mirror: &MirrorStatus) -> Summary<'_> {
+    let topics = mirror.topics.iter().filter(|topic| topic.state != MirrorState::Skipped).count();
+    let problems = mirror.topics.iter().filter(|topic| has_problem(topic)).count() + mirror.error.iter().count();
+    Summary {
+        name: &mirror.name,
+        state: mirror.state.name(),
+        source: mirror_source_name(&mirror.spec.source),
+        topics: count(topics as i64),
+        groups: count(mirror.groups as i64),
+        lag: lag(mirror_lag(mirror)),
+        problems: count(problems as i64),
+    }
 }
 
-fn topic_row(topic: &MirrorTopicStatus) -> Value {
+fn topic_row(topic: &MirrorTopicStatus) -> TopicRow<'_> {
     let error = topic.partitions.iter().find_map(|partition| partition.error.clone());
     let diverged = topic.diverged.as_ref().map(|diverged| {
         format!("{} has diverged from the source; `lockgate mirror status` lists its own records.", diverged.name)
     });
-    let notes: Vec<_> = [topic.reason.clone(), error, diverged].into_iter().flatten().collect();
-    json!({
-        "name": topic.name, "source_name": topic.source_name, "state": topic.state.name(), "notes": notes,
-        "exists": topic.state != MirrorState::Skipped, "partitions": topic.partition_count,
-        "lag": lag((topic.lag_records, topic.lag_seconds)),
-    })
+    TopicRow {
+        name: &topic.name,
+        source_name: &topic.source_name,
+        state: topic.state.name(),
+        exists: topic.state != MirrorState::Skipped,
+        partitions: count(topic.partition_count.into()),
+        lag: lag((topic.lag_records, topic.lag_seconds)),
+        notes: [topic.reason.clone(), error, diverged].into_iter().flatten().collect(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::{PageResponse, render};
+    use serde_json::json;
 
-    fn rendered(template: &str, mut values: Value) -> String {
-        for name in ["user", "section", "path", "search"] {
-            values[name] = "".into();
-        }
-        let PageResponse::Html { status: 200, body } = render::page(template, 200, values) else {
-            panic!("{template} was not rendered")
-        };
-        body
-    }
+    use super::*;
+    use crate::PageResponse;
+    use crate::view::Frame;
 
     #[test]
     fn pages_show_the_lag_and_the_sources_text_as_text() {
@@ -105,9 +146,11 @@ mod tests {
             ],
         });
         let mirror: MirrorStatus = serde_json::from_value(mirror).expect("a status");
-        let paging = json!({"pages": 1, "total": 1});
-        let list = rendered("mirrors", json!({"title": "Mirrors", "mirrors": [summary(&mirror)], "paging": paging}));
-        let details = rendered("mirror", details_values(&mirror, &mirror.topics, &paging));
+        let list = Mirrors { search: Search::default(), mirrors: vec![summary(&mirror)], paging: Paging::default() };
+        let (list, details) = (list.to_string(), details_view(&mirror, &mirror.topics, Paging::default()));
+        let PageResponse::Html { body: details, .. } = Frame::default().page(200, &details) else {
+            panic!("not a page")
+        };
         for body in [&list, &details] {
             assert!(body.contains("1,200") && body.contains("3 min") && !body.contains("<b>"), "{body}");
         }

@@ -1,10 +1,9 @@
-//! The pages. [`PAGES`] lists them; routing, the templates and the navigation bar all come from it.
+//! The pages. [`PAGES`] lists them; routing and the navigation bar come from it.
 
 mod access;
 mod groups;
 mod mirrors;
 mod overview;
-mod records;
 mod topics;
 
 use std::sync::Arc;
@@ -14,24 +13,36 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use lockgate_auth::Session;
 use lockgate_service::Services;
-use serde_json::{Value, json};
 
 use super::context::PageContext;
-use super::render::{Template, template};
-use super::{Console, PageError, PageRequest, PageResponse, changes, render};
+use super::view::{Frame, NavigationLink, Reply};
+use super::{Console, PageError, PageRequest, PageResponse, changes, cluster_name};
 
 /// Below the timeout of `lockgate console`.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(25);
 
-pub(super) type Page = Result<Value, PageError>;
+pub(super) type Page = Result<Reply, PageError>;
+
+/// Checks the user's permissions, and builds the page.
+type Handler = for<'a> fn(&'a PageContext) -> BoxFuture<'a, Page>;
 
 struct Route {
     /// The path after `/console/`.
     path: &'static str,
+    is_post: bool,
     navigation: Navigation,
-    template: Template,
-    /// Checks the user's permissions, and returns the values for the template.
-    values: for<'a> fn(&'a PageContext) -> BoxFuture<'a, Page>,
+    handler: Handler,
+}
+
+impl Route {
+    const fn get(path: &'static str, navigation: Navigation, handler: Handler) -> Self {
+        Self { path, is_post: false, navigation, handler }
+    }
+
+    /// Only these may change something, because only a POST is known to come from the console's own forms.
+    const fn post(path: &'static str, navigation: Navigation, handler: Handler) -> Self {
+        Self { path, is_post: true, navigation, handler }
+    }
 }
 
 /// How a page appears in the navigation bar.
@@ -45,97 +56,33 @@ enum Navigation {
 
 /// In the order of the navigation bar.
 const PAGES: &[Route] = &[
-    Route {
-        path: "",
-        navigation: Navigation::Link("Overview"),
-        template: template!("overview"),
-        values: |context| overview::overview(context).boxed(),
-    },
-    Route {
-        path: "topics",
-        navigation: Navigation::Link("Topics"),
-        template: template!("topics"),
-        values: |context| topics::list(context).boxed(),
-    },
-    Route {
-        path: "topic",
-        navigation: Navigation::Under("Topics"),
-        template: template!("topic"),
-        values: |context| topics::details(context).boxed(),
-    },
-    Route {
-        path: "records",
-        navigation: Navigation::Under("Topics"),
-        template: template!("records"),
-        values: |context| records::records(context).boxed(),
-    },
-    Route {
-        path: "topic-access",
-        navigation: Navigation::Under("Topics"),
-        template: template!("topic_access"),
-        values: |context| ready(access::of_topic(context)).boxed(),
-    },
-    Route {
-        path: "groups",
-        navigation: Navigation::Link("Groups"),
-        template: template!("groups"),
-        values: |context| groups::list(context).boxed(),
-    },
-    Route {
-        path: "group",
-        navigation: Navigation::Under("Groups"),
-        template: template!("group"),
-        values: |context| groups::details(context).boxed(),
-    },
-    Route {
-        path: "mirrors",
-        navigation: Navigation::Link("Mirrors"),
-        template: template!("mirrors"),
-        values: |context| mirrors::list(context).boxed(),
-    },
-    Route {
-        path: "mirror",
-        navigation: Navigation::Under("Mirrors"),
-        template: template!("mirror"),
-        values: |context| mirrors::details(context).boxed(),
-    },
-    Route {
-        path: "users",
-        navigation: Navigation::Link("Users"),
-        template: template!("users"),
-        values: |context| access::users(context).boxed(),
-    },
-    Route {
-        path: "acls",
-        navigation: Navigation::Link("ACLs"),
-        template: template!("acls"),
-        values: |context| access::acls(context).boxed(),
-    },
-    Route {
-        path: "quotas",
-        navigation: Navigation::Link("Quotas"),
-        template: template!("quotas"),
-        values: |context| access::quotas(context).boxed(),
-    },
-    Route {
-        path: "change",
-        navigation: Navigation::Hidden,
-        template: template!("change"),
-        values: |context| changes::form(context).boxed(),
-    },
+    Route::get("", Navigation::Link("Overview"), |context| overview::overview(context).boxed()),
+    Route::get("topics", Navigation::Link("Topics"), |context| topics::list(context).boxed()),
+    Route::get("topic", Navigation::Under("Topics"), |context| topics::details(context).boxed()),
+    Route::get("topic-access", Navigation::Under("Topics"), |context| ready(access::of_topic(context)).boxed()),
+    Route::get("groups", Navigation::Link("Groups"), |context| groups::list(context).boxed()),
+    Route::get("group", Navigation::Under("Groups"), |context| groups::details(context).boxed()),
+    Route::get("mirrors", Navigation::Link("Mirrors"), |context| mirrors::list(context).boxed()),
+    Route::get("mirror", Navigation::Under("Mirrors"), |context| mirrors::details(context).boxed()),
+    Route::get("users", Navigation::Link("Users"), |context| access::users(context).boxed()),
+    Route::get("acls", Navigation::Link("ACLs"), |context| access::acls(context).boxed()),
+    Route::get("quotas", Navigation::Link("Quotas"), |context| access::quotas(context).boxed()),
+    Route::get("change", Navigation::Hidden, |context| changes::form(context).boxed()),
+    Route::post("change", Navigation::Hidden, |context| changes::apply(context).boxed()),
 ];
 
-pub(super) fn templates() -> impl Iterator<Item = Template> {
-    PAGES.iter().map(|route| route.template)
-}
-
-/// The links of the navigation bar, for `templates/base.html`.
-pub(super) fn navigation() -> Value {
+pub(super) fn navigation(section: &str) -> Vec<NavigationLink> {
     let links = PAGES.iter().filter_map(|route| match route.navigation {
-        Navigation::Link(label) => Some(json!({"label": label, "path": route.path})),
+        Navigation::Link(label) => Some(NavigationLink { label, path: route.path, is_current: label == section }),
         Navigation::Under(_) | Navigation::Hidden => None,
     });
     links.collect()
+}
+
+/// A page without a route for POST is also shown for a POST.
+fn route_of(path: &str, is_post: bool) -> Option<&'static Route> {
+    let find = |is_post| PAGES.iter().find(|route| route.path == path && route.is_post == is_post);
+    find(is_post).or_else(|| find(false))
 }
 
 pub(super) async fn respond(
@@ -144,8 +91,15 @@ pub(super) async fn respond(
     session: Arc<Session>,
     request: PageRequest,
 ) -> PageResponse {
-    let user = session.principal.name().to_owned();
+    let (route, user) = (route_of(&request.path, request.is_post), session.principal.name().to_owned());
+    let section = match route.map(|route| &route.navigation) {
+        Some(Navigation::Link(label) | Navigation::Under(label)) => *label,
+        Some(Navigation::Hidden) | None => "",
+    };
+    let frame = Frame { cluster: cluster_name(services), user: &user, section, follows_change: false };
+    let follows_change = !request.field("done").is_empty();
     let page = async {
+        let route = route.ok_or_else(|| PageError::new(404, "The console has no such page."))?;
         let _permit = console.pages.acquire().await;
         // The user may have been deleted at another broker.
         if !services.cluster.membership.has_current_catalog() {
@@ -154,39 +108,19 @@ pub(super) async fn respond(
             ));
         }
         let context = PageContext::new(console.clone(), console.source()?.services(), session, request);
-        match context.request.is_post && context.request.path == "change" {
+        if route.is_post {
             // Runs to its end, so that a change is audited even if the browser leaves.
-            true => {
-                tokio::spawn(async move { changes::apply(&context).await }).await.map_err(PageError::unavailable)?
-            }
-            false => show(&context, &user).await,
+            tokio::spawn(async move { (route.handler)(&context).await }).await.map_err(PageError::unavailable)?
+        } else {
+            (route.handler)(&context).await
         }
     };
-    let page = tokio::time::timeout(PAGE_TIMEOUT, page)
-        .await
-        .unwrap_or_else(|_| Err(PageError::unavailable("The request to the cluster timed out.")));
-    page.unwrap_or_else(|error| render::error(&error, &user))
-}
-
-async fn show(context: &PageContext, user: &str) -> Result<PageResponse, PageError> {
-    let path = context.request.path.as_str();
-    let route = PAGES.iter().find(|route| route.path == path);
-    let route = route.ok_or_else(|| PageError::new(404, "The console has no such page."))?;
-    let section = match route.navigation {
-        Navigation::Link(label) | Navigation::Under(label) => label,
-        Navigation::Hidden => "",
-    };
-    let mut values = (route.values)(context).await?;
-    for (name, value) in [
-        ("user", user),
-        ("section", section),
-        ("path", path),
-        ("search", context.request.field("search")),
-        ("done", context.request.field("done")),
-    ] {
-        values[name] = value.into();
+    match tokio::time::timeout(PAGE_TIMEOUT, page).await {
+        Ok(Ok(Reply::View(view))) => Frame { follows_change, ..frame }.page(200, &view),
+        Ok(Ok(Reply::Bare(response))) => response,
+        Ok(Err(error)) => frame.error(&error),
+        Err(_) => frame.error(&PageError::unavailable("The request to the cluster timed out.")),
     }
-    Ok(render::page(route.template.name, 200, values))
 }
 
 #[cfg(test)]
@@ -196,23 +130,20 @@ mod tests {
     #[test]
     fn paths_are_unique_and_highlighted_links_exist() {
         for route in PAGES {
-            assert_eq!(PAGES.iter().filter(|other| other.path == route.path).count(), 1, "{}", route.path);
+            let same = PAGES.iter().filter(|other| (other.path, other.is_post) == (route.path, route.is_post));
+            assert_eq!(same.count(), 1, "{}", route.path);
             if let Navigation::Under(label) = route.navigation {
-                let exists =
-                    PAGES.iter().any(|other| matches!(other.navigation, Navigation::Link(own) if own == label));
+                let exists = navigation(label).iter().any(|link| link.is_current);
                 assert!(exists, "{}: no link is labelled {label}", route.path);
             }
         }
     }
 
     #[test]
-    fn navigation_bar_highlights_the_section() {
-        let values = json!({"title": "Title", "user": "alice", "section": "Topics"});
-        let PageResponse::Html { status: 200, body } = render::page("error", 200, values) else {
-            panic!("the page was not rendered");
-        };
-        assert!(body.contains(r#"<a href="/console">Overview</a>"#), "{body}");
-        assert!(body.contains(r#"<a href="/console/topics" aria-current="true">Topics</a>"#), "{body}");
-        assert!(body.contains(r#"<a href="/console/acls">ACLs</a>"#), "{body}");
+    fn a_link_cannot_change_anything() {
+        for route in PAGES.iter().filter(|route| route.is_post) {
+            assert!(route_of(route.path, false).is_none_or(|found| !found.is_post), "{}", route.path);
+            assert!(route_of(route.path, true).is_some_and(|found| found.is_post), "{}", route.path);
+        }
     }
 }

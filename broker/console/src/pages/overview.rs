@@ -2,22 +2,86 @@
 
 use std::collections::BTreeMap;
 
+use askama::Template;
 use lockgate_catalog::acl::Operation;
-use lockgate_client::admin::{BalancerStatus, MirrorStatus};
-use serde_json::{Value, json};
+use lockgate_client::admin::{BalancerStatus, BrokerStatus, MirrorStatus, MoveStatus, ShardStatus};
 
 use super::{Page, mirrors};
-use crate::chart::chart;
+use crate::chart::{Chart, Charts, chart};
 use crate::context::PageContext;
 use crate::queries::{BrokerLoad, Query, SAMPLE_MS, Sample, runbook};
 use crate::render::{bytes, count, duration};
+use crate::view::View;
 
 /// The newest moves. `lockgate cluster status --json` has more.
 const SHOWN_MOVES: usize = 20;
+const SPANS: [(u8, &str); 3] = [(15, "15 minutes"), (60, "1 hour"), (180, "3 hours")];
+
+#[derive(Template)]
+#[template(path = "overview_denied.html")]
+struct Denied;
+
+#[derive(Template)]
+#[template(path = "overview.html")]
+struct Overview<'a> {
+    cluster: &'a str,
+    alerts: Vec<AlertRow<'a>>,
+    is_healthy: bool,
+    spans: Vec<Span>,
+    charts: Charts,
+    brokers: Vec<BrokerRow<'a>>,
+    shards: Vec<ShardRow>,
+    balancer: Option<Balancing<'a>>,
+}
+
+struct AlertRow<'a> {
+    name: &'a str,
+    places: String,
+    runbook: Vec<Vec<String>>,
+}
+
+struct Span {
+    minutes: u8,
+    label: &'static str,
+    is_current: bool,
+}
+
+struct BrokerRow<'a> {
+    status: &'a BrokerStatus,
+    is_controller: bool,
+    up: String,
+    load: Option<LoadCells>,
+}
+
+struct LoadCells {
+    partitions: String,
+    received: String,
+    sent: String,
+    cpu: String,
+    memory: String,
+}
+
+struct ShardRow {
+    shard: u32,
+    owner: Option<i32>,
+    epoch: Option<u64>,
+    partitions: String,
+    oldest_write_ms: String,
+}
+
+struct Balancing<'a> {
+    state: &'a str,
+    moves: Vec<MoveRow<'a>>,
+}
+
+struct MoveRow<'a> {
+    status: &'a MoveStatus,
+    ago: Option<String>,
+}
 
 pub(super) async fn overview(context: &PageContext) -> Page {
     if !context.may_on_cluster(Operation::Describe) {
-        return Ok(json!({"title": "Overview", "allowed": false}));
+        return Ok(View::new("Overview", &Denied).into());
     }
     let minutes = context.request.number::<u8>("minutes")?.unwrap_or(60);
     let query = Query::Load { samples: usize::from(minutes) * 60_000 / SAMPLE_MS as usize };
@@ -28,27 +92,54 @@ pub(super) async fn overview(context: &PageContext) -> Page {
         notes.push(format!("The status of mirrors is missing: {error}"));
         Vec::new()
     });
-    let brokers = status.brokers.iter().map(|broker| {
-        let load = loads.iter().find(|(id, _)| *id == broker.id).map(|(_, load)| {
-            let now = load.samples.last().copied().unwrap_or_default();
-            json!({"now": now, "cpu": format!("{:.0} %", now.cpu_seconds * 100.0), "partitions": load.partitions, "memory": load.resident_bytes})
-        });
-        json!({"status": broker, "is_controller": status.controller == Some(broker.id), "up": duration(broker.up_seconds), "load": load})
+    let brokers = status.brokers.iter().map(|broker| BrokerRow {
+        status: broker,
+        is_controller: status.controller == Some(broker.id),
+        up: duration(broker.up_seconds),
+        load: loads.iter().find(|(id, _)| *id == broker.id).map(|(_, load)| load_cells(load)),
     });
-    Ok(json!({
-        "title": "Overview", "allowed": true, "live": true, "minutes": minutes, "notes": notes, "cluster": status.cluster_id,
-        "alerts": alerts(&loads, &mirrors), "charts": charts(&loads), "brokers": brokers.collect::<Value>(), "shards": status.shards,
-        "balancer": status.balancer.as_ref().map(balancing),
-    }))
+    let alerts = alerts(&loads, &mirrors);
+    let content = Overview {
+        cluster: &status.cluster_id,
+        is_healthy: alerts.is_empty() && notes.is_empty(),
+        alerts,
+        spans: SPANS.map(|(span, label)| Span { minutes: span, label, is_current: span == minutes }).into(),
+        charts: Charts { charts: charts(&loads).into() },
+        brokers: brokers.collect(),
+        shards: status.shards.iter().map(shard_row).collect(),
+        balancer: status.balancer.as_ref().map(balancing),
+    };
+    Ok(View::new("Overview", &content).live().notes(notes).into())
 }
 
-fn balancing(balancer: &BalancerStatus) -> Value {
+fn load_cells(load: &BrokerLoad) -> LoadCells {
+    let now = load.samples.last().copied().unwrap_or_default();
+    LoadCells {
+        partitions: count(load.partitions as i64),
+        received: bytes(now.received),
+        sent: bytes(now.sent),
+        cpu: format!("{:.0} %", now.cpu_seconds * 100.0),
+        memory: bytes(load.resident_bytes as f64),
+    }
+}
+
+fn shard_row(shard: &ShardStatus) -> ShardRow {
+    ShardRow {
+        shard: shard.shard,
+        owner: shard.owner,
+        epoch: shard.epoch,
+        partitions: count(shard.partitions as i64),
+        oldest_write_ms: count(shard.oldest_write_ms as i64),
+    }
+}
+
+fn balancing(balancer: &BalancerStatus) -> Balancing<'_> {
     let moves = balancer.moves.iter().take(SHOWN_MOVES);
-    let moves = moves.map(|moved| json!({"status": moved, "ago": moved.finished_seconds_ago.map(duration)}));
-    json!({"state": balancer.state, "moves": moves.collect::<Value>()})
+    let moves = moves.map(|moved| MoveRow { status: moved, ago: moved.finished_seconds_ago.map(duration) });
+    Balancing { state: &balancer.state, moves: moves.collect() }
 }
 
-fn alerts(loads: &[(i32, BrokerLoad)], statuses: &[MirrorStatus]) -> Value {
+fn alerts<'a>(loads: &'a [(i32, BrokerLoad)], statuses: &[MirrorStatus]) -> Vec<AlertRow<'a>> {
     let mut places: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (id, load) in loads {
         for alert in &load.alerts {
@@ -65,11 +156,11 @@ fn alerts(loads: &[(i32, BrokerLoad)], statuses: &[MirrorStatus]) -> Value {
     }
     places
         .into_iter()
-        .map(|(name, places)| json!({"name": name, "places": places.join(", "), "runbook": runbook(name)}))
+        .map(|(name, places)| AlertRow { name, places: places.join(", "), runbook: runbook(name) })
         .collect()
 }
 
-fn charts(loads: &[(i32, BrokerLoad)]) -> [Value; 6] {
+fn charts(loads: &[(i32, BrokerLoad)]) -> [Chart; 6] {
     // The newest time counts when all brokers have its sample.
     let newest = loads.iter().filter_map(|(_, load)| Some(load.samples.last()?.at_ms)).min().unwrap_or(0);
     let sums = |of: fn(&Sample) -> f64| {
@@ -96,10 +187,9 @@ fn charts(loads: &[(i32, BrokerLoad)]) -> [Value; 6] {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_client::admin::MoveStatus;
+    use serde_json::json;
 
     use super::*;
-    use crate::{PageResponse, render};
 
     #[test]
     fn mirrors_that_lag_or_have_stopped_are_alerts_with_a_runbook() {
@@ -109,11 +199,9 @@ mod tests {
             {"name": "broken", "topics": [{"state": "stopped"}]},
         ]);
         let alerts = alerts(&[], &serde_json::from_value::<Vec<_>>(mirrors).expect("statuses"));
-        let alerts = alerts.as_array().expect("a list");
-        let found: Vec<_> = alerts.iter().map(|alert| json!([alert["name"], alert["places"]])).collect();
-        let wanted = json!([["LockgateMirrorLagging", "mirror slow"], ["LockgateMirrorStopped", "mirror broken"]]);
-        assert_eq!(json!(found), wanted);
-        assert!(alerts.iter().all(|alert| alert["runbook"].to_string().contains("lockgate mirror status")));
+        let found: Vec<_> = alerts.iter().map(|alert| (alert.name, alert.places.as_str())).collect();
+        assert_eq!(found, [("LockgateMirrorLagging", "mirror slow"), ("LockgateMirrorStopped", "mirror broken")]);
+        assert!(alerts.iter().all(|alert| alert.runbook.concat().concat().contains("lockgate mirror status")));
     }
 
     #[test]
@@ -131,13 +219,17 @@ mod tests {
         };
         let moves = vec![moved(None, None), moved(Some(180), Some(4))];
         let balancer = BalancerStatus { state: "nothing to move".to_owned(), moves, ..BalancerStatus::default() };
-        let values = json!({
-            "title": "Overview", "user": "admin", "section": "", "allowed": true, "minutes": 60, "notes": [], "cluster": "id",
-            "alerts": [], "charts": [], "brokers": [], "shards": [], "balancer": balancing(&balancer),
-        });
-        let PageResponse::Html { status: 200, body } = render::page("overview", 200, values) else {
-            panic!("not rendered")
+        let overview = Overview {
+            cluster: "id",
+            alerts: Vec::new(),
+            is_healthy: true,
+            spans: Vec::new(),
+            charts: Charts { charts: Vec::new() },
+            brokers: Vec::new(),
+            shards: Vec::new(),
+            balancer: Some(balancing(&balancer)),
         };
+        let body = overview.to_string();
         for text in ["nothing to move", "in progress", "3 min ago", "broker 0, shard 1", "<td>shard 5", "uneven-load"] {
             assert!(body.contains(text), "{text} is not in {body}");
         }

@@ -2,14 +2,17 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use askama::Template;
+use askama::filters::HtmlSafe;
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_client::admin::{ConfigEntry, ConfigResource, ConfigSource, OffsetSpec, TopicPartition};
 use lockgate_service::advice::Advice;
-use serde_json::{Value, json};
 
 use super::Page;
 use crate::context::{PageContext, all};
 use crate::queries::{Query, TopicLoad, may_see_load};
+use crate::render::{bytes, count, link};
+use crate::view::{Action, Paging, Search, View};
 
 /// The sums of all brokers, and notes about missing ones.
 async fn loads(context: &PageContext, only: Option<String>) -> (HashMap<String, TopicLoad>, Vec<String>) {
@@ -50,6 +53,39 @@ fn advice_text(advice: Advice) -> &'static str {
     }
 }
 
+#[derive(Template)]
+#[template(path = "topics.html")]
+struct Topics<'a> {
+    search: Search,
+    columns: [Column; 3],
+    topics: Vec<TopicRow<'a>>,
+    paging: Paging,
+}
+
+struct Column {
+    name: &'static str,
+    is_sorted: bool,
+}
+
+struct TopicRow<'a> {
+    name: &'a str,
+    partitions: String,
+    load: Option<LoadCells>,
+    readable: bool,
+}
+
+struct LoadCells {
+    bytes: String,
+    produced: String,
+    fetched: String,
+}
+
+impl From<TopicLoad> for LoadCells {
+    fn from(load: TopicLoad) -> Self {
+        Self { bytes: bytes(load.bytes), produced: bytes(load.produced), fetched: bytes(load.fetched) }
+    }
+}
+
 pub(super) async fn list(context: &PageContext) -> Page {
     let (loads, notes) = loads(context, None).await;
     let topics = context.access.image().topics.values().map(|topic| (topic.name.as_str(), topic.partitions));
@@ -65,23 +101,66 @@ pub(super) async fn list(context: &PageContext) -> Page {
         _ => i64::from(name.starts_with('_')),
     });
     let (topics, paging) = context.page_of(&topics)?;
-    let rows = topics.iter().map(|(name, partitions, load)| {
-        json!({"name": name, "partitions": partitions, "load": may_see_load(&context.access, name).then_some(load), "readable": context.may_on_topic(Operation::Read, name)})
+    let rows = topics.iter().map(|&(name, partitions, load)| TopicRow {
+        name,
+        partitions: count(partitions.into()),
+        load: may_see_load(&context.access, name).then(|| load.into()),
+        readable: context.may_on_topic(Operation::Read, name),
     });
     let may_create =
         context.may_on_cluster(Operation::Create) || context.access.allows_any(Operation::Create, ResourceType::Topic);
-    Ok(json!({
-        "title": "Topics", "live": true, "notes": notes, "topics": rows.collect::<Value>(), "paging": paging, "sort": sort, "may_create": may_create,
-    }))
+    let columns = ["size", "produced", "fetched"].map(|name| Column { name, is_sorted: name == sort });
+    let content = Topics { search: context.search(), columns, topics: rows.collect(), paging };
+    let create = Action::new("Create a topic", link("change", [("kind", "create-topic")]));
+    Ok(View::new("Topics", &content).live().notes(notes).action_if(may_create, create).into())
 }
 
-/// Which tabs and buttons the pages of a topic show.
-pub(super) fn rights(context: &PageContext, topic: &str) -> Value {
-    let may = |operation| context.may_on_topic(operation, topic);
-    json!({
-        "read": may(Operation::Read), "delete": may(Operation::Delete), "configure": may(Operation::AlterConfigs),
-        "see_acls": context.may_on_cluster(Operation::Describe), "grant": context.may_on_cluster(Operation::Alter),
-    })
+/// The tabs of a topic's pages.
+#[derive(Template)]
+#[template(path = "topic_head.html")]
+pub(super) struct TopicHead {
+    topic: String,
+    /// The page that is shown.
+    path: String,
+    may_read: bool,
+    may_see_acls: bool,
+}
+
+impl HtmlSafe for TopicHead {}
+
+impl TopicHead {
+    pub(super) fn new(context: &PageContext, topic: &str) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            path: context.request.path.clone(),
+            may_read: context.may_on_topic(Operation::Read, topic),
+            may_see_acls: context.may_on_cluster(Operation::Describe),
+        }
+    }
+}
+
+#[derive(Template)]
+#[template(path = "topic.html")]
+struct TopicDetails<'a> {
+    head: TopicHead,
+    load: Option<LoadCells>,
+    partitions: Vec<PartitionRow>,
+    paging: Paging,
+    configs: Vec<ConfigRow<'a>>,
+    may_configure: bool,
+}
+
+struct PartitionRow {
+    index: i32,
+    leader: String,
+    offsets: Option<(i64, i64)>,
+}
+
+struct ConfigRow<'a> {
+    name: &'a str,
+    value: &'a str,
+    default_value: &'a str,
+    differs: bool,
 }
 
 pub(super) async fn details(context: &PageContext) -> Page {
@@ -98,15 +177,15 @@ pub(super) async fn details(context: &PageContext) -> Page {
     ];
     let rows = partitions.iter().map(|partition| {
         let [start, end] =
-            bounds.each_ref().map(|offsets| offsets.get(partition).and_then(|offset| offset.as_ref().ok()));
+            bounds.each_ref().map(|offsets| offsets.get(partition).and_then(|offset| offset.as_ref().ok()).copied());
         let leader = context
             .services
             .cluster
             .leader_of(&topic, partition.partition)
             .map_or_else(|| "none".to_owned(), |leader| leader.id.to_string());
-        json!({"index": partition.partition, "leader": leader, "offsets": start.zip(end)})
+        PartitionRow { index: partition.partition, leader, offsets: start.zip(end) }
     });
-    let rows: Value = rows.collect();
+    let rows: Vec<_> = rows.collect();
     let mut configs = Vec::new();
     if context.may_on_topic(Operation::DescribeConfigs, name) {
         configs.extend(
@@ -116,14 +195,22 @@ pub(super) async fn details(context: &PageContext) -> Page {
         );
         configs.sort_by_key(|entry| entry.source != ConfigSource::Topic);
     }
-    Ok(json!({
-        "title": name, "live": true, "notes": notes, "may": rights(context, name), "partitions": rows, "paging": paging,
-        "load": may_see_load(&context.access, name).then(|| loads.get(name).copied().unwrap_or_default()),
-        "configs": configs.iter().map(config_row).collect::<Value>(),
-    }))
+    let content = TopicDetails {
+        head: TopicHead::new(context, name),
+        load: may_see_load(&context.access, name).then(|| loads.get(name).copied().unwrap_or_default().into()),
+        partitions: rows,
+        paging,
+        configs: configs.iter().map(config_row).collect(),
+        may_configure: context.may_on_topic(Operation::AlterConfigs, name),
+    };
+    let delete = link("change", [("kind", "delete-topic"), ("preview", "1"), ("topic", name)]);
+    let view = View::new(name, &content).live().notes(notes);
+    Ok(view
+        .action_if(context.may_on_topic(Operation::Delete, name), Action::destructive("Delete the topic", delete))
+        .into())
 }
 
-fn config_row(entry: &ConfigEntry) -> Value {
+fn config_row(entry: &ConfigEntry) -> ConfigRow<'_> {
     let inherited = entry
         .synonyms
         .iter()
@@ -133,5 +220,5 @@ fn config_row(entry: &ConfigEntry) -> Value {
         .or(lockgate_catalog::topic_config::find(&entry.name).map(|config| config.default))
         .unwrap_or_default();
     let value = entry.value.as_deref().unwrap_or_default();
-    json!({"name": entry.name, "value": value, "differs": value != default, "default": default})
+    ConfigRow { name: &entry.name, value, default_value: default, differs: value != default }
 }

@@ -1,0 +1,203 @@
+//! What a page returns, and the frame around it. Templates are compiled and checked with their structs, and escape every value.
+
+use askama::Template;
+use askama::filters::HtmlSafe;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+
+use super::{PageError, PageResponse, pages};
+
+pub(crate) enum Reply {
+    View(View),
+    /// A response without the frame.
+    Bare(PageResponse),
+}
+
+impl Reply {
+    pub(crate) fn redirect(link: String) -> Self {
+        Self::Bare(PageResponse::Redirect(link))
+    }
+
+    /// A part of a page, which a script asks for.
+    pub(crate) fn fragment(content: &impl Template) -> Self {
+        Self::Bare(PageResponse::Html { status: 200, body: html(content) })
+    }
+
+    /// A download, which the browser never displays.
+    pub(crate) fn file(name: impl Into<String>, content: impl AsRef<[u8]>) -> Self {
+        Self::Bare(PageResponse::File { name: name.into(), base64: BASE64_STANDARD.encode(content) })
+    }
+}
+
+impl From<View> for Reply {
+    fn from(view: View) -> Self {
+        Self::View(view)
+    }
+}
+
+fn html(template: &impl Template) -> String {
+    template.render().expect("writing to a string does not fail")
+}
+
+/// A button beside the title of a page.
+pub(crate) struct Action {
+    label: &'static str,
+    link: String,
+    is_destructive: bool,
+}
+
+impl Action {
+    pub(crate) fn new(label: &'static str, link: String) -> Self {
+        Self { label, link, is_destructive: false }
+    }
+
+    pub(crate) fn destructive(label: &'static str, link: String) -> Self {
+        Self { label, link, is_destructive: true }
+    }
+}
+
+/// A page without its frame.
+pub(crate) struct View {
+    title: String,
+    /// HTML from a template.
+    content: String,
+    actions: Vec<Action>,
+    notes: Vec<String>,
+    problem: Option<String>,
+    is_live: bool,
+}
+
+impl View {
+    pub(crate) fn new(title: impl Into<String>, content: &impl Template) -> Self {
+        let (title, content) = (title.into(), html(content));
+        Self { title, content, actions: Vec::new(), notes: Vec::new(), problem: None, is_live: false }
+    }
+
+    /// The script keeps the elements with `data-live` up to date.
+    pub(crate) fn live(self) -> Self {
+        Self { is_live: true, ..self }
+    }
+
+    pub(crate) fn notes(self, notes: Vec<String>) -> Self {
+        Self { notes, ..self }
+    }
+
+    pub(crate) fn problem(self, problem: Option<String>) -> Self {
+        Self { problem, ..self }
+    }
+
+    pub(crate) fn action_if(mut self, is_allowed: bool, action: Action) -> Self {
+        self.actions.extend(is_allowed.then_some(action));
+        self
+    }
+}
+
+/// What all pages show around their content.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Frame<'a> {
+    pub(crate) cluster: &'a str,
+    /// Empty before the login.
+    pub(crate) user: &'a str,
+    /// The highlighted link of the navigation bar.
+    pub(crate) section: &'a str,
+    pub(crate) follows_change: bool,
+}
+
+pub(crate) struct NavigationLink {
+    pub(crate) label: &'static str,
+    pub(crate) path: &'static str,
+    pub(crate) is_current: bool,
+}
+
+#[derive(Template)]
+#[template(path = "base.html")]
+struct Layout<'a> {
+    frame: &'a Frame<'a>,
+    view: &'a View,
+    navigation: Vec<NavigationLink>,
+    needs_login: bool,
+}
+
+#[derive(Template)]
+#[template(path = "error.html")]
+struct ErrorPage;
+
+impl Frame<'_> {
+    pub(crate) fn page(&self, status: u16, view: &View) -> PageResponse {
+        let navigation = pages::navigation(self.section);
+        let body = html(&Layout { frame: self, view, navigation, needs_login: status == 401 });
+        PageResponse::Html { status, body }
+    }
+
+    pub(crate) fn error(&self, error: &PageError) -> PageResponse {
+        let title = match error.status {
+            401 | 403 | 421 => "Not allowed",
+            404 => "Not found",
+            500.. => "Not available",
+            _ => "Refused",
+        };
+        self.page(error.status, &View::new(title, &ErrorPage).problem(Some(error.message.clone())))
+    }
+}
+
+/// The links below a table.
+#[derive(Template)]
+#[template(path = "paging.html")]
+#[cfg_attr(test, derive(Default))]
+pub(crate) struct Paging {
+    pub(crate) page: usize,
+    pub(crate) pages: usize,
+    pub(crate) total: usize,
+    pub(crate) previous: Option<String>,
+    pub(crate) next: Option<String>,
+    pub(crate) is_search: bool,
+}
+
+impl HtmlSafe for Paging {}
+
+impl Paging {
+    fn rows(&self) -> String {
+        super::render::count(self.total as i64)
+    }
+}
+
+/// The search field above a table.
+#[derive(Template)]
+#[template(path = "search.html")]
+#[cfg_attr(test, derive(Default))]
+pub(crate) struct Search {
+    pub(crate) path: String,
+    pub(crate) text: String,
+}
+
+impl HtmlSafe for Search {}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn frame_names_the_cluster_and_highlights_the_section() {
+        let frame = Frame { cluster: "<b>production", user: "alice", section: "Topics", follows_change: false };
+        let PageResponse::Html { body, .. } = frame.error(&PageError::new(404, "<b>missing")) else {
+            panic!("not a page");
+        };
+        assert!(body.contains(r#"<a href="/console">Overview</a>"#), "{body}");
+        assert!(body.contains(r#"<a href="/console/topics" aria-current="true">Topics</a>"#), "{body}");
+        assert!(body.contains(r#"<a href="/console/acls">ACLs</a>"#), "{body}");
+        assert!(body.matches("production").count() == 2 && !body.contains("<b>"), "{body}");
+    }
+
+    #[test]
+    fn only_the_frame_turns_escaping_off() {
+        for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/templates")).expect("the folder") {
+            let path = entry.expect("an entry").path();
+            let source = fs::read_to_string(&path).expect("a template").replace(' ', "");
+            assert_eq!(source.matches("|safe").count(), usize::from(path.ends_with("base.html")), "{path:?}");
+            // The extension selects the escaping.
+            assert!(path.extension().is_some_and(|extension| extension == "html"), "{path:?}");
+        }
+    }
+}
