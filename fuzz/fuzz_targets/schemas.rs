@@ -16,6 +16,7 @@ fuzz_target!(|input: (&str, &[u8])| {
         let budget = Budget::for_request();
         let Ok(schema) = Schema::parse(kind, text, &[], &budget) else { continue };
         let _ = schema.validate(&budget);
+        let _ = schema.decode_readable(bytes);
         for notation in [Notation::Underlying, Notation::Logical] {
             let _ = schema.decode_text(bytes, notation);
             let _ = schema.encode_text(&String::from_utf8_lossy(bytes), None, notation);

@@ -1,7 +1,9 @@
 //! Converts records between JSON text and the format of their schema. Numbers keep their digits.
 
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
+use crate::avro::FieldOrder;
 use crate::decimal::Decimal;
 use crate::exact_json::{Json, nearest_number};
 use crate::{Format, Schema, SchemaError};
@@ -60,9 +62,24 @@ impl Schema {
     /// Decodes the bytes that follow a schema's id. The text has no whitespace, and its keys are sorted.
     pub fn decode_text(&self, bytes: &[u8], notation: Notation) -> Result<String, SchemaError> {
         match &self.0 {
-            Format::Avro(schema) => schema.decode(bytes, notation),
+            Format::Avro(schema) => schema.decode(bytes, notation, FieldOrder::Sorted),
             Format::Json(_) => Ok(Json::parse(str::from_utf8(bytes).map_err(SchemaError::new)?)?.to_text()),
             Format::Protobuf(schema) => Ok(Json::parse(&schema.decode(bytes)?)?.to_text()),
+        }
+    }
+
+    /// Like [`Self::decode_text`], for people: fields are in the order of the schema, and decimals and times as people write them.
+    /// A record of a JSON schema stays as it is stored.
+    pub fn decode_readable(&self, bytes: &[u8]) -> Result<String, SchemaError> {
+        match &self.0 {
+            Format::Avro(schema) => schema.decode(bytes, Notation::Logical, FieldOrder::Declared),
+            Format::Json(_) => {
+                let text = str::from_utf8(bytes).map_err(SchemaError::new)?;
+                serde_json::from_str::<IgnoredAny>(text)
+                    .map_err(|error| SchemaError::new(format!("invalid JSON: {error}")))?;
+                Ok(text.to_owned())
+            }
+            Format::Protobuf(schema) => schema.decode_readable(bytes),
         }
     }
 }
@@ -118,6 +135,20 @@ mod tests {
     fn stored(kind: SchemaType, schema: &str, record: &str) -> Result<String, SchemaError> {
         let schema = Schema::parse(kind, schema, &[], &Budget::for_request())?;
         schema.decode_text(&schema.encode_text(record, None, Notation::Underlying)?.bytes, Notation::Underlying)
+    }
+
+    #[test]
+    fn readable_records_keep_the_order_of_their_fields() {
+        let avro = r#"{"type":"record","name":"R","fields":[
+            {"name":"total","type":{"type":"bytes","logicalType":"decimal","precision":6,"scale":2}},
+            {"name":"at","type":{"type":"long","logicalType":"timestamp-millis"}}]}"#;
+        let record = r#"{"total":19.90,"at":"2024-01-31T12:30:00.000Z"}"#;
+        let parse = |kind, text| Schema::parse(kind, text, &[], &Budget::for_request()).expect("a schema");
+        let (avro, json) = (parse(SchemaType::Avro, avro), parse(SchemaType::Json, "{}"));
+        let encoded = avro.encode_text(record, None, Notation::Logical).expect("valid").bytes;
+        assert_eq!(avro.decode_readable(&encoded).as_deref(), Ok(record));
+        assert_eq!(json.decode_readable(record.as_bytes()).as_deref(), Ok(record));
+        assert!(json.decode_readable(b"{").is_err());
     }
 
     #[test]

@@ -14,11 +14,19 @@ use crate::decimal::Decimal;
 use crate::exact_json::{push, push_comma, push_key, push_string};
 use crate::{Notation, SchemaError};
 
+/// The order of a record's fields in the text.
+#[derive(Clone, Copy)]
+pub(crate) enum FieldOrder {
+    Sorted,
+    Declared,
+}
+
 impl AvroSchema {
-    pub(crate) fn decode(&self, bytes: &[u8], notation: Notation) -> Result<String, SchemaError> {
+    pub(crate) fn decode(&self, bytes: &[u8], notation: Notation, order: FieldOrder) -> Result<String, SchemaError> {
         // An escape takes six characters for one byte.
         let limit = MAX_RECORD_GROWTH_BYTES + 6 * bytes.len();
-        let mut decoder = Decoder { types: &self.types, notation, input: Input(bytes), out: String::new(), limit };
+        let mut decoder =
+            Decoder { types: &self.types, notation, order, input: Input(bytes), out: String::new(), limit };
         decoder.value(self.root, 0)?;
         match decoder.input.0.len() {
             0 => Ok(decoder.out),
@@ -79,6 +87,7 @@ fn invalid(what: &str) -> SchemaError {
 struct Decoder<'a> {
     types: &'a Types,
     notation: Notation,
+    order: FieldOrder,
     input: Input<'a>,
     out: String,
     limit: usize,
@@ -121,7 +130,12 @@ impl Decoder<'_> {
                 let start = self.out.len();
                 let entries = fields.entries.iter().map(|(name, field)| self.entry(name, field.kind, depth));
                 let entries = entries.collect::<Result<Vec<_>, _>>()?;
-                self.finish_object(start, fields.sorted.iter().map(|position| entries[*position].clone()));
+                match self.order {
+                    FieldOrder::Sorted => {
+                        self.finish_object(start, fields.sorted.iter().map(|position| entries[*position].clone()))
+                    }
+                    FieldOrder::Declared => self.finish_object(start, entries.into_iter()),
+                }
             }
             _ => self.scalar(&self.types[id])?,
         }

@@ -22,6 +22,7 @@ mod types;
 use crate::exact_json::{Json, without_comments};
 use crate::{Budget, ReferencedText, SchemaError};
 pub(crate) use compatibility::compare;
+pub(crate) use decoder::FieldOrder;
 use names::Definitions;
 use printer::Style;
 use types::{TypeId, Types};

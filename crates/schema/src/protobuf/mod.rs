@@ -9,6 +9,7 @@ mod lexer;
 mod linker;
 mod parser;
 mod printer;
+mod readable;
 mod records;
 mod source;
 #[cfg(test)]

@@ -28,16 +28,21 @@ impl ProtobufSchema {
     }
 
     pub(crate) fn decode(&self, bytes: &[u8]) -> Result<String, SchemaError> {
-        let message = self.decode_message(bytes)?;
+        let message = self.decode_within_depth(bytes)?;
         let options = SerializeOptions::new().use_proto_field_name(true);
-        if self.is_too_deep(&message, 0) {
-            return Err(SchemaError::new(format!("the record has more than {MAX_DEPTH} levels")));
-        }
         // A `Value` would turn the float 0.1 into 0.10000000149011612.
         let mut text = Vec::new();
         let mut printer = serde_json::Serializer::new(&mut text);
         message.serialize_with_options(&mut printer, &options).map_err(SchemaError::new)?;
         String::from_utf8(text).map_err(SchemaError::new)
+    }
+
+    pub(super) fn decode_within_depth(&self, bytes: &[u8]) -> Result<DynamicMessage, SchemaError> {
+        let message = self.decode_message(bytes)?;
+        if self.is_too_deep(&message, 0) {
+            return Err(SchemaError::new(format!("the record has more than {MAX_DEPTH} levels")));
+        }
+        Ok(message)
     }
 
     fn is_too_deep(&self, message: &DynamicMessage, depth: usize) -> bool {
@@ -54,7 +59,7 @@ impl ProtobufSchema {
             )
     }
 
-    fn unpack_any(&self, message: &DynamicMessage) -> Option<DynamicMessage> {
+    pub(super) fn unpack_any(&self, message: &DynamicMessage) -> Option<DynamicMessage> {
         if message.descriptor().full_name() != "google.protobuf.Any" {
             return None;
         }
