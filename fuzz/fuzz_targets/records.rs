@@ -4,10 +4,17 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
+use lockgate_storage::log::header::BatchHeader;
+use lockgate_storage::log::owned_record::read_batch;
 use lockgate_storage::log::records::{read_records, views};
 
 fuzz_target!(|input: &[u8]| {
     let _ = read_records(Bytes::copy_from_slice(input));
+    if let Ok(header) = BatchHeader::parse(input)
+        && let Ok(records) = read_batch(&header, input)
+    {
+        records.flatten().for_each(|record| _ = record.to_batch(0));
+    }
     if let Some((&count, plain)) = input.split_first() {
         views(plain, i32::from(count)).take_while(Result::is_ok).for_each(drop);
     }

@@ -83,6 +83,11 @@ impl Partition {
         Ok((FetchDataInfo { slice, bounds, aborted }, cold))
     }
 
+    /// The aborted transactions with records in `from..until`, as (producer id, first offset); also above the last stable offset.
+    pub fn aborted_transactions(&self, from: Offset, until: Offset) -> Result<Vec<(i64, Offset)>, LogError> {
+        Ok(self.handle()?.transactions.lock().aborted_transactions_in(from, until))
+    }
+
     /// Whole batches up to the log end, durable or not: for the broker's own topics, which are read when they are
     /// loaded.
     pub async fn read_to_log_end(&self, from: Offset, max_bytes: usize) -> Result<BatchSlice, LogError> {

@@ -25,6 +25,7 @@ pub mod mirrored_batch;
 mod mirrored_tests;
 #[cfg(test)]
 mod move_tests;
+pub mod owned_record;
 mod partition;
 mod producer_entry;
 mod producer_state;

@@ -273,7 +273,7 @@ fn walk_input<I: RecordInput>(
 
 /// A zigzag varint of at most five bytes.
 #[inline]
-fn varint(mut byte: impl FnMut() -> Result<u8, RecordError>) -> Result<i32, RecordError> {
+pub(super) fn varint(mut byte: impl FnMut() -> Result<u8, RecordError>) -> Result<i32, RecordError> {
     let first = byte()?;
     let mut value = u32::from(first & 0x7f);
     if first >= 0x80 {
@@ -456,7 +456,7 @@ fn nullable_len(bytes: Option<&[u8]>) -> usize {
     bytes.map_or(1, |bytes| varlong_len(bytes.len() as i64) + bytes.len())
 }
 
-fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
+pub(super) fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     put_varlong(out, bytes.map_or(-1, |bytes| bytes.len() as i64));
     out.extend_from_slice(bytes.unwrap_or_default());
 }
@@ -467,7 +467,7 @@ fn varlong_len(value: i64) -> usize {
 }
 
 /// Also for varints, which have the same encoding.
-fn put_varlong(out: &mut Vec<u8>, value: i64) {
+pub(super) fn put_varlong(out: &mut Vec<u8>, value: i64) {
     let mut zigzag = ((value << 1) ^ (value >> 63)) as u64;
     while zigzag >= 0x80 {
         out.push(zigzag as u8 | 0x80);

@@ -1,0 +1,124 @@
+//! Single records with their headers, for readers that must not hold a whole decompressed batch in memory.
+
+use std::io::{BufReader, Read};
+
+use super::codec::Decoder;
+use super::header::{BatchHeader, HEADER_LEN};
+use super::records::{self, NewRecord, RecordError, RecordView};
+
+/// The most that is allocated for a record before its bytes have been read.
+const RESERVED_BYTES: usize = 1 << 20;
+
+/// A valid record, encoded as in a batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnedRecord(Vec<u8>);
+
+impl OwnedRecord {
+    pub fn new(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[(&[u8], Option<&[u8]>)]) -> Self {
+        let (mut encoded_headers, mut encoded) = (Vec::new(), Vec::new());
+        records::put_varlong(&mut encoded_headers, headers.len() as i64);
+        for (name, value) in headers {
+            records::put_nullable(&mut encoded_headers, Some(name));
+            records::put_nullable(&mut encoded_headers, *value);
+        }
+        let view = RecordView { timestamp_delta: 0, offset_delta: 0, key, value, headers: &encoded_headers };
+        records::encode(&mut encoded, &view);
+        Self(encoded)
+    }
+
+    pub fn parse(encoded: Vec<u8>) -> Result<Self, RecordError> {
+        records::views(&encoded, 1).try_for_each(|view| view.map(drop))?;
+        Ok(Self(encoded))
+    }
+
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    pub fn view(&self) -> RecordView<'_> {
+        records::views(&self.0, 1).next().and_then(Result::ok).expect("the record was validated")
+    }
+
+    /// An uncompressed batch with only this record, as a producer without an id sends it.
+    pub fn to_batch(&self, timestamp: i64) -> Vec<u8> {
+        let (mut header, _) = records::build_batch(&[NewRecord { key: None, value: None, timestamp }]);
+        let mut body = Vec::new();
+        records::encode(&mut body, &RecordView { timestamp_delta: 0, offset_delta: 0, ..self.view() });
+        header.seal(&body);
+        [&header.encode()[..], &body].concat()
+    }
+}
+
+/// Decompresses the records of a whole batch one by one. Nothing follows an error.
+pub fn read_batch<'a>(
+    header: &BatchHeader,
+    batch: &'a [u8],
+) -> Result<impl Iterator<Item = Result<OwnedRecord, RecordError>> + use<'a>, RecordError> {
+    let codec = header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
+    let body = batch.get(HEADER_LEN..).unwrap_or_default();
+    // A batch that compaction has emptied keeps its codec, but has no compressed stream.
+    let mut input = (header.count > 0).then(|| Decoder::new(codec, body)).transpose()?.map(BufReader::new);
+    Ok((0..header.count).map_while(move |_| {
+        let record = read_record(input.as_mut()?);
+        input.take_if(|_| record.is_err());
+        Some(record)
+    }))
+}
+
+fn read_record(input: &mut impl Read) -> Result<OwnedRecord, RecordError> {
+    let mut encoded = Vec::new();
+    let length = records::varint(|| {
+        let mut byte = [0];
+        input.read_exact(&mut byte)?;
+        encoded.extend(byte);
+        Ok(byte[0])
+    })?;
+    let length = usize::try_from(length).map_err(|_| RecordError::Malformed)?;
+    encoded.reserve_exact(length.min(RESERVED_BYTES));
+    input.take(length as u64).read_to_end(&mut encoded)?;
+    OwnedRecord::parse(encoded)
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::prelude::*;
+
+    use super::super::codec::{self, Codec};
+    use super::*;
+
+    fn random_record(random: &mut StdRng) -> OwnedRecord {
+        let bytes: Vec<u8> = (0..20_000).map(|index| index as u8).collect();
+        let mut part = || random.random_bool(0.8).then(|| &bytes[..1 << random.random_range(0..14)]);
+        let (key, value, headers) = (part(), part(), [(&b"same"[..], part()), (&b"same"[..], part())]);
+        let record = OwnedRecord::new(key, value, &headers);
+        assert_eq!((record.view().key, record.view().value), (key, value));
+        assert_eq!(record.view().each_header().collect::<Vec<_>>(), headers);
+        record
+    }
+
+    #[test]
+    fn records_are_read_with_every_codec_and_a_cut_batch_ends_with_one_error() {
+        let mut random = StdRng::seed_from_u64(1);
+        for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+            let records: Vec<_> = (0..20).map(|_| random_record(&mut random)).collect();
+            let plain: Vec<u8> = records.iter().flat_map(OwnedRecord::as_bytes).copied().collect();
+            let mut header = BatchHeader::parse(&records[0].to_batch(0)).expect("a header");
+            (header.attributes, header.count) = (header.attributes.with_codec(codec), 20);
+            let read = |plain: &[u8]| {
+                let batch = [&header.encode()[..], &codec::compress(codec, plain).expect("compressed")].concat();
+                read_batch(&header, &batch).expect("a stream").map(Result::ok).collect::<Vec<_>>()
+            };
+            assert!(read(&plain).into_iter().eq(records.iter().cloned().map(Some)), "{codec:?}");
+            let cut = read(&plain[..random.random_range(1..plain.len())]);
+            assert_eq!(cut.iter().position(Option::is_none), Some(cut.len() - 1), "{codec:?}");
+        }
+    }
+
+    #[test]
+    fn only_exactly_one_record_is_parsed() {
+        let encoded = OwnedRecord::new(None, Some(b"value"), &[]).0;
+        for invalid in [Vec::new(), encoded[..encoded.len() - 1].to_vec(), encoded.repeat(2)] {
+            assert!(OwnedRecord::parse(invalid).is_err());
+        }
+    }
+}
