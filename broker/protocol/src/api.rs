@@ -125,6 +125,8 @@ pub enum Handler {
     Produce,
     /// The fetch path, whose responses refer to records in files.
     Fetch,
+    /// The same for share groups.
+    ShareFetch,
     /// An implementation of `service::RequestHandler`.
     Service,
 }
@@ -192,7 +194,7 @@ pub fn fuzz_request(frame: &[u8]) {
         ($([$key:ident $min:literal..=$max:literal $handler:ident $throttle_time:ident $pipelining:ident
             $on_disconnect:ident $relay:ident $request:ident])*) => {
             match request.api.key {
-                $(ApiKey::$key => drop(request.decode::<kafka_protocol::messages::$request>()),)*
+                $(ApiKey::$key => drop(request.decode::<lockgate_messages::$request>()),)*
                 _ => {}
             }
         };

@@ -23,4 +23,6 @@ pub const FEATURES: &[Feature] = &[
     Feature { name: "group.version", min: 0, max: 1 },
     // 2: a new producer epoch for every transaction, and brokers add its partitions (KIP-890).
     Feature { name: "transaction.version", min: 0, max: 2 },
+    // 1: share groups (KIP-932). 2: their dead letter topics (KIP-1191).
+    Feature { name: "share.version", min: 0, max: 2 },
 ];

@@ -2,14 +2,15 @@
 //!
 //! Field order and versions follow Kafka's `FetchResponse.json`.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 use kafka_protocol::messages::FetchResponse as Message;
 use kafka_protocol::protocol::{HeaderVersion, StrBytes};
-use lockgate_storage::store::{BatchSlice, ByteSource, Offset};
+use lockgate_storage::store::{BatchSlice, Offset};
 use uuid::Uuid;
 
 use super::EncodedResponse;
-use super::response::{finish_frame, start_frame};
+use super::frame_encoder::FrameEncoder;
+use super::response::start_frame;
 
 /// First version with compact lengths and tagged fields.
 const FLEXIBLE: i16 = 12;
@@ -79,13 +80,8 @@ impl FetchedPartition {
 impl FetchResponse {
     pub fn encode(self, version: i16, correlation_id: i32) -> EncodedResponse {
         let following: usize = self.records_len();
-        let mut encoder = FetchEncoder {
-            version,
-            flexible: version >= FLEXIBLE,
-            frame: start_frame(Message::header_version(version), correlation_id, self.size_hint()),
-            parts: Vec::new(),
-            fields_len: 0,
-        };
+        let frame = start_frame(Message::header_version(version), correlation_id, self.size_hint());
+        let mut encoder = FrameEncoder::new(version, version >= FLEXIBLE, frame);
         encoder.put_response(self);
         encoder.finish(following)
     }
@@ -99,17 +95,7 @@ impl FetchResponse {
     }
 }
 
-/// Collects the parts of a frame. `frame` has the fields since the last records, which are a part of their own.
-struct FetchEncoder {
-    version: i16,
-    flexible: bool,
-    frame: BytesMut,
-    parts: Vec<ByteSource>,
-    /// Bytes that were moved from `frame` to `parts`.
-    fields_len: usize,
-}
-
-impl FetchEncoder {
+impl FrameEncoder {
     fn put_response(&mut self, response: FetchResponse) {
         self.frame.put_i32(response.throttle_time_ms);
         if self.version >= 7 {
@@ -169,21 +155,6 @@ impl FetchEncoder {
         }
     }
 
-    fn put_records(&mut self, records: BatchSlice) {
-        let len = records.len();
-        if self.flexible {
-            self.put_varint(len as u32 + 1);
-        } else {
-            self.frame.put_i32(len as i32);
-        }
-        if len == 0 {
-            return;
-        }
-        let before = self.frame.split().freeze();
-        self.push_fields(before);
-        self.parts.extend(records.pieces);
-    }
-
     /// Tags 0 (diverging epoch) and 1 (current leader).
     fn put_partition_tags(&mut self, diverging: Option<(i32, Offset)>, leader: Option<(i32, i32)>) {
         self.put_varint(u32::from(diverging.is_some()) + u32::from(leader.is_some()));
@@ -208,75 +179,11 @@ impl FetchEncoder {
         if self.version < NODE_ENDPOINTS || leaders.is_empty() {
             return self.put_varint(0);
         }
-        let mut field = FetchEncoder {
-            version: self.version,
-            flexible: true,
-            frame: BytesMut::new(),
-            parts: Vec::new(),
-            fields_len: 0,
-        };
-        field.put_array_len(leaders.len());
-        for leader in leaders {
-            field.frame.put_i32(leader.node_id);
-            field.put_string(&leader.host);
-            field.frame.put_i32(leader.port);
-            match &leader.rack {
-                Some(rack) => field.put_string(rack),
-                None => field.put_varint(0),
-            }
-            field.put_no_tags();
-        }
+        let mut field = FrameEncoder::new(self.version, true, BytesMut::new());
+        field.put_node_endpoints(leaders);
         self.put_varint(1);
         self.put_varint(0);
         self.put_varint(field.frame.len() as u32);
         self.frame.put_slice(&field.frame);
-    }
-
-    fn put_array_len(&mut self, len: usize) {
-        if self.flexible { self.put_varint(len as u32 + 1) } else { self.frame.put_i32(len as i32) }
-    }
-
-    fn put_string(&mut self, text: &str) {
-        if self.flexible {
-            self.put_varint(text.len() as u32 + 1);
-        } else {
-            self.frame.put_i16(text.len() as i16);
-        }
-        self.frame.put_slice(text.as_bytes());
-    }
-
-    fn put_no_tags(&mut self) {
-        if self.flexible {
-            self.put_varint(0);
-        }
-    }
-
-    fn put_varint(&mut self, mut value: u32) {
-        while value >= 0x80 {
-            self.frame.put_u8(value as u8 | 0x80);
-            value >>= 7;
-        }
-        self.frame.put_u8(value as u8);
-    }
-
-    fn push_fields(&mut self, bytes: Bytes) {
-        self.fields_len += bytes.len();
-        self.parts.push(ByteSource::Memory(bytes));
-    }
-
-    /// Adds the remaining fields, and writes the frame's length into the first part.
-    fn finish(mut self, records_len: usize) -> EncodedResponse {
-        if self.parts.is_empty() {
-            return EncodedResponse { parts: vec![ByteSource::Memory(finish_frame(self.frame, 0))] };
-        }
-        let rest = self.frame.split().freeze();
-        self.push_fields(rest);
-        let length = (self.fields_len - 4 + records_len) as u32;
-        if let Some(ByteSource::Memory(first)) = self.parts.first_mut() {
-            let mut patched = BytesMut::from(&first[..]);
-            patched[..4].copy_from_slice(&length.to_be_bytes());
-            *first = patched.freeze();
-        }
-        EncodedResponse { parts: self.parts }
     }
 }

@@ -552,11 +552,110 @@ static DESCRIBE_TOPIC_PARTITIONS_REQUEST: [Field; 3] = [
     field("Cursor", Struct(&DESCRIBE_TOPIC_PARTITIONS_CURSOR), 0, LAST).nullable(0, LAST),
 ];
 
+static SHARE_GROUP_HEARTBEAT_REQUEST: [Field; 5] = [
+    field("GroupId", Text, 0, LAST),
+    field("MemberId", Text, 0, LAST),
+    field("MemberEpoch", Fixed(4), 0, LAST),
+    field("RackId", Text, 0, LAST).nullable(0, LAST),
+    field("SubscribedTopicNames", Array(&Text), 0, LAST).nullable(0, LAST),
+];
+
+static SHARE_GROUP_DESCRIBE_REQUEST: [Field; 2] =
+    [field("GroupIds", Array(&Text), 0, LAST), field("IncludeAuthorizedOperations", Fixed(1), 0, LAST)];
+
+static SHARE_FETCH_ACKNOWLEDGEMENT_BATCH: [Field; 3] = [
+    field("FirstOffset", Fixed(8), 0, LAST),
+    field("LastOffset", Fixed(8), 0, LAST),
+    field("AcknowledgeTypes", Array(&Fixed(1)), 0, LAST),
+];
+static SHARE_FETCH_FETCH_PARTITION: [Field; 3] = [
+    field("PartitionIndex", Fixed(4), 0, LAST),
+    field("PartitionMaxBytes", Fixed(4), 0, 0),
+    field("AcknowledgementBatches", Array(&Struct(&SHARE_FETCH_ACKNOWLEDGEMENT_BATCH)), 0, LAST),
+];
+static SHARE_FETCH_FETCH_TOPIC: [Field; 2] =
+    [field("TopicId", Fixed(16), 0, LAST), field("Partitions", Array(&Struct(&SHARE_FETCH_FETCH_PARTITION)), 0, LAST)];
+static SHARE_FETCH_FORGOTTEN_TOPIC: [Field; 2] =
+    [field("TopicId", Fixed(16), 0, LAST), field("Partitions", Array(&Fixed(4)), 0, LAST)];
+static SHARE_FETCH_REQUEST: [Field; 12] = [
+    field("GroupId", Text, 0, LAST).nullable(0, LAST),
+    field("MemberId", Text, 0, LAST).nullable(0, LAST),
+    field("ShareSessionEpoch", Fixed(4), 0, LAST),
+    field("MaxWaitMs", Fixed(4), 0, LAST),
+    field("MinBytes", Fixed(4), 0, LAST),
+    field("MaxBytes", Fixed(4), 0, LAST),
+    field("MaxRecords", Fixed(4), 1, LAST),
+    field("BatchSize", Fixed(4), 1, LAST),
+    field("ShareAcquireMode", Fixed(1), 2, LAST),
+    field("IsRenewAck", Fixed(1), 2, LAST),
+    field("Topics", Array(&Struct(&SHARE_FETCH_FETCH_TOPIC)), 0, LAST),
+    field("ForgottenTopicsData", Array(&Struct(&SHARE_FETCH_FORGOTTEN_TOPIC)), 0, LAST),
+];
+
+static SHARE_ACKNOWLEDGE_ACKNOWLEDGEMENT_BATCH: [Field; 3] = [
+    field("FirstOffset", Fixed(8), 0, LAST),
+    field("LastOffset", Fixed(8), 0, LAST),
+    field("AcknowledgeTypes", Array(&Fixed(1)), 0, LAST),
+];
+static SHARE_ACKNOWLEDGE_ACKNOWLEDGE_PARTITION: [Field; 2] = [
+    field("PartitionIndex", Fixed(4), 0, LAST),
+    field("AcknowledgementBatches", Array(&Struct(&SHARE_ACKNOWLEDGE_ACKNOWLEDGEMENT_BATCH)), 0, LAST),
+];
+static SHARE_ACKNOWLEDGE_ACKNOWLEDGE_TOPIC: [Field; 2] = [
+    field("TopicId", Fixed(16), 0, LAST),
+    field("Partitions", Array(&Struct(&SHARE_ACKNOWLEDGE_ACKNOWLEDGE_PARTITION)), 0, LAST),
+];
+static SHARE_ACKNOWLEDGE_REQUEST: [Field; 5] = [
+    field("GroupId", Text, 0, LAST).nullable(0, LAST),
+    field("MemberId", Text, 0, LAST).nullable(0, LAST),
+    field("ShareSessionEpoch", Fixed(4), 0, LAST),
+    field("IsRenewAck", Fixed(1), 2, LAST),
+    field("Topics", Array(&Struct(&SHARE_ACKNOWLEDGE_ACKNOWLEDGE_TOPIC)), 0, LAST),
+];
+
+static DESCRIBE_SHARE_GROUP_OFFSETS_DESCRIBE_SHARE_GROUP_OFFSETS_REQUEST_TOPIC: [Field; 2] =
+    [field("TopicName", Text, 0, LAST), field("Partitions", Array(&Fixed(4)), 0, LAST)];
+static DESCRIBE_SHARE_GROUP_OFFSETS_DESCRIBE_SHARE_GROUP_OFFSETS_REQUEST_GROUP: [Field; 2] = [
+    field("GroupId", Text, 0, LAST),
+    field("Topics", Array(&Struct(&DESCRIBE_SHARE_GROUP_OFFSETS_DESCRIBE_SHARE_GROUP_OFFSETS_REQUEST_TOPIC)), 0, LAST)
+        .nullable(0, LAST),
+];
+static DESCRIBE_SHARE_GROUP_OFFSETS_REQUEST: [Field; 1] = [field(
+    "Groups",
+    Array(&Struct(&DESCRIBE_SHARE_GROUP_OFFSETS_DESCRIBE_SHARE_GROUP_OFFSETS_REQUEST_GROUP)),
+    0,
+    LAST,
+)];
+
+static ALTER_SHARE_GROUP_OFFSETS_ALTER_SHARE_GROUP_OFFSETS_REQUEST_PARTITION: [Field; 2] =
+    [field("PartitionIndex", Fixed(4), 0, LAST), field("StartOffset", Fixed(8), 0, LAST)];
+static ALTER_SHARE_GROUP_OFFSETS_ALTER_SHARE_GROUP_OFFSETS_REQUEST_TOPIC: [Field; 2] = [
+    field("TopicName", Text, 0, LAST),
+    field(
+        "Partitions",
+        Array(&Struct(&ALTER_SHARE_GROUP_OFFSETS_ALTER_SHARE_GROUP_OFFSETS_REQUEST_PARTITION)),
+        0,
+        LAST,
+    ),
+];
+static ALTER_SHARE_GROUP_OFFSETS_REQUEST: [Field; 2] = [
+    field("GroupId", Text, 0, LAST),
+    field("Topics", Array(&Struct(&ALTER_SHARE_GROUP_OFFSETS_ALTER_SHARE_GROUP_OFFSETS_REQUEST_TOPIC)), 0, LAST),
+];
+
+static DELETE_SHARE_GROUP_OFFSETS_DELETE_SHARE_GROUP_OFFSETS_REQUEST_TOPIC: [Field; 1] =
+    [field("TopicName", Text, 0, LAST)];
+static DELETE_SHARE_GROUP_OFFSETS_REQUEST: [Field; 2] = [
+    field("GroupId", Text, 0, LAST),
+    field("Topics", Array(&Struct(&DELETE_SHARE_GROUP_OFFSETS_DELETE_SHARE_GROUP_OFFSETS_REQUEST_TOPIC)), 0, LAST),
+];
+
 /// Every key that [`request_schema`] knows.
 #[cfg(test)]
 pub(super) const KEYS: &[i16] = &[
     0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33,
-    34, 35, 36, 37, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 55, 57, 60, 61, 65, 66, 68, 69, 71, 72, 74, 75,
+    34, 35, 36, 37, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 55, 57, 60, 61, 65, 66, 68, 69, 71, 72, 74, 75, 76, 77, 78,
+    79, 90, 91, 92,
 ];
 
 /// The schema of the requests with this API key.
@@ -618,6 +717,13 @@ pub(super) fn request_schema(key: i16) -> Option<RequestSchema> {
         72 => RequestSchema { first: 0, last: 0, flexible: 0, fields: &PUSH_TELEMETRY_REQUEST },
         74 => RequestSchema { first: 0, last: 1, flexible: 0, fields: &LIST_CONFIG_RESOURCES_REQUEST },
         75 => RequestSchema { first: 0, last: 0, flexible: 0, fields: &DESCRIBE_TOPIC_PARTITIONS_REQUEST },
+        76 => RequestSchema { first: 1, last: 1, flexible: 0, fields: &SHARE_GROUP_HEARTBEAT_REQUEST },
+        77 => RequestSchema { first: 1, last: 1, flexible: 0, fields: &SHARE_GROUP_DESCRIBE_REQUEST },
+        78 => RequestSchema { first: 1, last: 2, flexible: 0, fields: &SHARE_FETCH_REQUEST },
+        79 => RequestSchema { first: 1, last: 2, flexible: 0, fields: &SHARE_ACKNOWLEDGE_REQUEST },
+        90 => RequestSchema { first: 0, last: 1, flexible: 0, fields: &DESCRIBE_SHARE_GROUP_OFFSETS_REQUEST },
+        91 => RequestSchema { first: 0, last: 0, flexible: 0, fields: &ALTER_SHARE_GROUP_OFFSETS_REQUEST },
+        92 => RequestSchema { first: 0, last: 0, flexible: 0, fields: &DELETE_SHARE_GROUP_OFFSETS_REQUEST },
         _ => return None,
     })
 }

@@ -50,7 +50,7 @@ pub fn set_throttle_time(api: &Api, version: i16, response: &mut EncodedResponse
 
 #[cfg(test)]
 mod tests {
-    use kafka_protocol::messages::*;
+    use lockgate_messages::*;
 
     use super::*;
     use crate::api::APIS;
@@ -109,6 +109,11 @@ mod tests {
             ElectLeaders => ElectLeadersResponse, ListConfigResources => ListConfigResourcesResponse,
             AlterPartitionReassignments => AlterPartitionReassignmentsResponse,
             ListPartitionReassignments => ListPartitionReassignmentsResponse,
+            ShareGroupHeartbeat => ShareGroupHeartbeatResponse, ShareGroupDescribe => ShareGroupDescribeResponse,
+            ShareFetch => ShareFetchResponse, ShareAcknowledge => ShareAcknowledgeResponse,
+            DescribeShareGroupOffsets => DescribeShareGroupOffsetsResponse,
+            AlterShareGroupOffsets => AlterShareGroupOffsetsResponse,
+            DeleteShareGroupOffsets => DeleteShareGroupOffsetsResponse,
         );
         for api in APIS.iter().filter(|api| position_in_frame(api, api.max).is_some()) {
             assert!(checked.contains(&api.key), "{:?} is not checked", api.key);

@@ -1,8 +1,8 @@
 //! Requests that are generated from the schemas must decode completely with kafka-protocol.
 
 use bytes::{BufMut, Bytes};
-use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Message as _, VersionRange};
+use lockgate_messages::*;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -141,6 +141,8 @@ codec!(
     61 DescribeProducersRequest, 65 DescribeTransactionsRequest, 66 ListTransactionsRequest,
     68 ConsumerGroupHeartbeatRequest, 69 ConsumerGroupDescribeRequest, 71 GetTelemetrySubscriptionsRequest,
     72 PushTelemetryRequest, 74 ListConfigResourcesRequest, 75 DescribeTopicPartitionsRequest,
+    76 ShareGroupHeartbeatRequest, 77 ShareGroupDescribeRequest, 78 ShareFetchRequest, 79 ShareAcknowledgeRequest,
+    90 DescribeShareGroupOffsetsRequest, 91 AlterShareGroupOffsetsRequest, 92 DeleteShareGroupOffsetsRequest,
 );
 
 fn every_version() -> impl Iterator<Item = (i16, i16)> {

@@ -1,0 +1,107 @@
+//! Encodes a response around records that stay in files or shared buffers.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use lockgate_storage::store::{BatchSlice, ByteSource};
+
+use super::EncodedResponse;
+use super::fetch::NodeEndpoint;
+use super::response::finish_frame;
+
+/// Collects the parts of a frame. `frame` has the fields since the last records, which are a part of their own.
+pub(super) struct FrameEncoder {
+    pub(super) version: i16,
+    pub(super) flexible: bool,
+    pub(super) frame: BytesMut,
+    parts: Vec<ByteSource>,
+    /// Bytes that were moved from `frame` to `parts`.
+    fields_len: usize,
+}
+
+impl FrameEncoder {
+    pub(super) fn new(version: i16, flexible: bool, frame: BytesMut) -> Self {
+        Self { version, flexible, frame, parts: Vec::new(), fields_len: 0 }
+    }
+
+    /// Only for flexible versions.
+    pub(super) fn put_node_endpoints(&mut self, nodes: &[NodeEndpoint]) {
+        self.put_array_len(nodes.len());
+        for node in nodes {
+            self.frame.put_i32(node.node_id);
+            self.put_string(&node.host);
+            self.frame.put_i32(node.port);
+            self.put_nullable_string(node.rack.as_deref());
+            self.put_no_tags();
+        }
+    }
+
+    /// Only for flexible versions.
+    pub(super) fn put_nullable_string(&mut self, text: Option<&str>) {
+        match text {
+            Some(text) => self.put_string(text),
+            None => self.put_varint(0),
+        }
+    }
+
+    pub(super) fn put_records(&mut self, records: BatchSlice) {
+        let len = records.len();
+        if self.flexible {
+            self.put_varint(len as u32 + 1);
+        } else {
+            self.frame.put_i32(len as i32);
+        }
+        if len == 0 {
+            return;
+        }
+        let before = self.frame.split().freeze();
+        self.push_fields(before);
+        self.parts.extend(records.pieces);
+    }
+
+    pub(super) fn put_array_len(&mut self, len: usize) {
+        if self.flexible { self.put_varint(len as u32 + 1) } else { self.frame.put_i32(len as i32) }
+    }
+
+    pub(super) fn put_string(&mut self, text: &str) {
+        if self.flexible {
+            self.put_varint(text.len() as u32 + 1);
+        } else {
+            self.frame.put_i16(text.len() as i16);
+        }
+        self.frame.put_slice(text.as_bytes());
+    }
+
+    pub(super) fn put_no_tags(&mut self) {
+        if self.flexible {
+            self.put_varint(0);
+        }
+    }
+
+    pub(super) fn put_varint(&mut self, mut value: u32) {
+        while value >= 0x80 {
+            self.frame.put_u8(value as u8 | 0x80);
+            value >>= 7;
+        }
+        self.frame.put_u8(value as u8);
+    }
+
+    fn push_fields(&mut self, bytes: Bytes) {
+        self.fields_len += bytes.len();
+        self.parts.push(ByteSource::Memory(bytes));
+    }
+
+    /// Adds the remaining fields, and writes the frame's length into the first part.
+    pub(super) fn finish(mut self, records_len: usize) -> EncodedResponse {
+        if self.parts.is_empty() {
+            return EncodedResponse { parts: vec![ByteSource::Memory(finish_frame(self.frame, 0))] };
+        }
+        let rest = self.frame.split().freeze();
+        self.push_fields(rest);
+        let length = (self.fields_len - 4 + records_len) as u32;
+        if let Some(ByteSource::Memory(first)) = self.parts.first_mut() {
+            let mut patched = BytesMut::from(&first[..]);
+            patched[..4].copy_from_slice(&length.to_be_bytes());
+            *first = patched.freeze();
+        }
+        EncodedResponse { parts: self.parts }
+    }
+}
