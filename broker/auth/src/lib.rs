@@ -25,7 +25,7 @@ use std::sync::Arc;
 use kafka_protocol::ResponseError;
 
 pub use authorizer::Authorizer;
-pub use guard::requests_cluster_status;
+pub use guard::{DeniedShareOffsets, requests_cluster_status};
 pub use principal::{GROUP_TYPE, Principal};
 pub use proof::Proof;
 

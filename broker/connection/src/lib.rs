@@ -33,7 +33,7 @@ use lockgate_common::limits;
 use lockgate_metrics::ListenerTraffic;
 use lockgate_protocol::api::Pipelining;
 use lockgate_protocol::{EncodedRequest, ProtocolError};
-use lockgate_service::{Services, ThrottledResponse};
+use lockgate_service::{ConnectionId, Services, ThrottledResponse};
 pub use memory_budget::MemoryBudget;
 pub use socket::TcpSocket;
 pub use tls_socket::TlsSocket;
@@ -99,6 +99,7 @@ pub async fn serve(
 }
 
 struct Connection<T> {
+    id: ConnectionId,
     transport: T,
     frames: FrameReader,
     info: ConnectionInfo,
@@ -130,6 +131,7 @@ impl<T: Transport> Connection<T> {
         let authentication = Authentication::new(&info, transport.client_certificate(), &services);
         let traffic = services.metrics.traffic(&info.listener);
         Self {
+            id: ConnectionId::unique(),
             transport,
             frames: FrameReader::new(memory.for_address(info.host)),
             info,

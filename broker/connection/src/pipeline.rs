@@ -156,6 +156,7 @@ impl<T: Transport> Connection<T> {
             version: request.version,
             client_id: request.client_id.clone(),
             session: Arc::clone(self.authentication.session()?),
+            connection: self.id,
             listener: Arc::clone(&self.info.listener),
             advertised: self.info.advertised.clone(),
         })
@@ -182,7 +183,7 @@ impl<T: Transport> Connection<T> {
                 let response = respond_after_authentication(&request, &self.services).map(ThrottledResponse::from);
                 PendingResponse::new(api.key, Box::pin(ready(response)))
             }
-            Handler::Fetch | Handler::Service => {
+            Handler::Fetch | Handler::ShareFetch | Handler::Service => {
                 let is_large = memory.is_some();
                 let response = process_request(&self.services, context, request, memory);
                 PendingResponse { is_large, ..PendingResponse::new(api.key, response) }

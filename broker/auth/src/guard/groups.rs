@@ -7,7 +7,8 @@ use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestTopic, Of
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, DescribeGroupsRequest,
     FindCoordinatorRequest, GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest,
-    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, SyncGroupRequest,
+    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, ShareGroupDescribeRequest,
+    ShareGroupHeartbeatRequest, SyncGroupRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use lockgate_catalog::acl::{Operation, ResourceType};
@@ -16,8 +17,9 @@ use crate::{Access, AuthorizationError, AuthorizeRequest};
 
 const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
+const SHARE_KEY: i8 = 2;
 
-fn require_on_group(access: &Access, operation: Operation, group: &str) -> Result<(), AuthorizationError> {
+pub(super) fn require_on_group(access: &Access, operation: Operation, group: &str) -> Result<(), AuthorizationError> {
     match access.allows(operation, ResourceType::Group, group) {
         true => Ok(()),
         false => Err(AuthorizationError(ResponseError::GroupAuthorizationFailed)),
@@ -32,6 +34,8 @@ impl AuthorizeRequest for FindCoordinatorRequest {
         let (resource, error) = match self.key_type {
             GROUP_KEY => (ResourceType::Group, ResponseError::GroupAuthorizationFailed),
             TRANSACTION_KEY => (ResourceType::TransactionalId, ResponseError::TransactionalIdAuthorizationFailed),
+            // Only Kafka's brokers look for the coordinator of a share partition.
+            SHARE_KEY => return super::require_on_cluster(access, Operation::ClusterAction).map(|()| Vec::new()),
             // The service answers that the type is invalid.
             _ => return Ok(Vec::new()),
         };
@@ -59,23 +63,34 @@ macro_rules! member_requests {
 
 member_requests!(JoinGroupRequest, SyncGroupRequest, HeartbeatRequest, LeaveGroupRequest);
 
-impl AuthorizeRequest for ConsumerGroupHeartbeatRequest {
-    /// Whether the request names a topic that the session may not describe.
-    type Denied = bool;
+/// Kinds of groups whose partitions the coordinator assigns.
+macro_rules! heartbeat_and_describe {
+    ($($heartbeat:ty, $describe:ty;)+) => {
+        $(impl AuthorizeRequest for $heartbeat {
+            /// Whether the request names a topic that the session may not describe.
+            type Denied = bool;
 
-    fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
-        require_on_group(access, Operation::Read, &self.group_id)?;
-        let names = self.subscribed_topic_names.iter().flatten();
-        Ok(!names.into_iter().all(|name| access.allows(Operation::Describe, ResourceType::Topic, name)))
-    }
+            fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
+                require_on_group(access, Operation::Read, &self.group_id)?;
+                let names = self.subscribed_topic_names.iter().flatten();
+                Ok(!names.into_iter().all(|name| access.allows(Operation::Describe, ResourceType::Topic, name)))
+            }
+        }
+
+        impl AuthorizeRequest for $describe {
+            type Denied = Vec<GroupId>;
+
+            fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
+                let is_denied = |name: &mut GroupId| require_on_group(access, Operation::Describe, name).is_err();
+                Ok(self.group_ids.extract_if(.., is_denied).collect())
+            }
+        })+
+    };
 }
 
-impl AuthorizeRequest for ConsumerGroupDescribeRequest {
-    type Denied = Vec<GroupId>;
-
-    fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
-        Ok(self.group_ids.extract_if(.., |name| require_on_group(access, Operation::Describe, name).is_err()).collect())
-    }
+heartbeat_and_describe! {
+    ConsumerGroupHeartbeatRequest, ConsumerGroupDescribeRequest;
+    ShareGroupHeartbeatRequest, ShareGroupDescribeRequest;
 }
 
 impl AuthorizeRequest for OffsetCommitRequest {

@@ -11,11 +11,13 @@ mod configs;
 mod groups;
 mod quotas;
 mod records;
+mod share_groups;
 mod topics;
 mod transactions;
 mod users;
 
 pub use cluster::requests_cluster_status;
+pub use share_groups::DeniedShareOffsets;
 
 /// For requests that need an operation on the cluster resource.
 fn require_on_cluster(access: &Access, operation: Operation) -> Result<(), AuthorizationError> {
