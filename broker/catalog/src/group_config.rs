@@ -1,15 +1,18 @@
-//! Configs of consumer groups, under Kafka's names. They apply to groups with the consumer protocol (KIP-848), in which
-//! the broker sets the members' timeouts. The config file has the defaults.
+//! Configs of groups, under Kafka's names: of groups with the consumer protocol (KIP-848), in which the broker sets the members'
+//! timeouts, and of [share groups](super::share_config). The config file has the defaults.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::CatalogImage;
+use super::share_config::{self, ShareGroupSettings};
 use super::topic_config::{ConfigDefinition, ConfigType, ValidValues};
 
 const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
+/// Described only if it is set, as in Kafka.
+pub const ASSIGNOR_OFFLOAD: &str = "share.assignor.offload.enable";
 
 const INT: i64 = i32::MAX as i64;
 
@@ -31,6 +34,102 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         valid: ValidValues::Number(1, INT),
         doc: "Time without a heartbeat after which a member is removed from the group (ms).",
     },
+    ConfigDefinition {
+        name: share_config::DEAD_LETTER_COPIES,
+        broker_name: "",
+        kind: ConfigType::Boolean,
+        default: "false",
+        valid: ValidValues::Boolean,
+        doc: "Whether dead letters have the key and value of their record. Needs Read on the topics that the group reads.",
+    },
+    ConfigDefinition {
+        name: share_config::DEAD_LETTER_TOPIC,
+        broker_name: "",
+        kind: ConfigType::String,
+        default: "",
+        valid: ValidValues::Any,
+        doc: "Topic for records that are rejected or have no deliveries left; empty for none. Needs Write on that topic.",
+    },
+    ConfigDefinition {
+        name: "share.assignment.interval.ms",
+        broker_name: "group.share.assignment.interval.ms",
+        kind: ConfigType::Int,
+        default: "1000",
+        valid: ValidValues::Number(0, 15_000),
+        doc: "No effect; partitions are assigned as soon as the group changes.",
+    },
+    ConfigDefinition {
+        name: ASSIGNOR_OFFLOAD,
+        broker_name: "group.share.assignor.offload.enable",
+        kind: ConfigType::Boolean,
+        default: "true",
+        valid: ValidValues::Boolean,
+        doc: "No effect; the coordinator assigns partitions itself.",
+    },
+    ConfigDefinition {
+        name: share_config::OFFSET_RESET,
+        broker_name: "",
+        kind: ConfigType::String,
+        default: "latest",
+        valid: ValidValues::OffsetReset,
+        doc: "Where a share group starts in a new partition: `earliest`, `latest` or `by_duration:PnDTnHnMn.nS`.",
+    },
+    ConfigDefinition {
+        name: share_config::DELIVERY_COUNT_LIMIT,
+        broker_name: "group.share.delivery.count.limit",
+        kind: ConfigType::Int,
+        default: "5",
+        valid: ValidValues::Number(2, INT),
+        doc: "How often a record is delivered at most.",
+    },
+    ConfigDefinition {
+        name: share_config::HEARTBEAT_INTERVAL,
+        broker_name: "group.share.heartbeat.interval.ms",
+        kind: ConfigType::Int,
+        default: "5000",
+        valid: ValidValues::Number(1, INT),
+        doc: "Interval between heartbeats of the members of a share group (ms).",
+    },
+    ConfigDefinition {
+        name: share_config::ISOLATION_LEVEL,
+        broker_name: "",
+        kind: ConfigType::String,
+        default: "read_uncommitted",
+        valid: ValidValues::OneOf(&["read_committed", "read_uncommitted"]),
+        doc: "With `read_committed`, a share group skips aborted records and waits for open transactions.",
+    },
+    ConfigDefinition {
+        name: share_config::MAX_RECORD_LOCKS,
+        broker_name: "group.share.partition.max.record.locks",
+        kind: ConfigType::Int,
+        default: "2000",
+        valid: ValidValues::Number(100, INT),
+        doc: "Records of a partition that may be in flight, counted from the start offset.",
+    },
+    ConfigDefinition {
+        name: share_config::RECORD_LOCK_DURATION,
+        broker_name: "group.share.record.lock.duration.ms",
+        kind: ConfigType::Int,
+        default: "30000",
+        valid: ValidValues::Number(1_000, INT),
+        doc: "Time for which a member holds a record before it is delivered again (ms).",
+    },
+    ConfigDefinition {
+        name: share_config::RENEWAL,
+        broker_name: "",
+        kind: ConfigType::Boolean,
+        default: "true",
+        valid: ValidValues::Boolean,
+        doc: "Whether members may renew the locks of their records.",
+    },
+    ConfigDefinition {
+        name: share_config::SESSION_TIMEOUT,
+        broker_name: "group.share.session.timeout.ms",
+        kind: ConfigType::Int,
+        default: "45000",
+        valid: ValidValues::Number(1, INT),
+        doc: "Time without a heartbeat after which a member is removed from a share group (ms).",
+    },
 ];
 
 /// The config with this name.
@@ -39,12 +138,13 @@ pub fn find(name: &str) -> Option<&'static ConfigDefinition> {
 }
 
 /// The values of the config file under the names of group configs, without those that are Kafka's defaults.
-pub fn from_file(settings: GroupTimes) -> BTreeMap<String, String> {
+pub fn from_file(settings: GroupTimes, share: &ShareGroupSettings) -> BTreeMap<String, String> {
     let set = [(HEARTBEAT_INTERVAL, settings.heartbeat_interval), (SESSION_TIMEOUT, settings.session_timeout)];
     let set = set.map(|(name, time)| (name, time.as_millis()));
+    let share = share.bounded().map(|bounded| (bounded.name, u128::from(bounded.default)));
     let own = |(name, value): (&str, u128)| (name.to_owned(), value.to_string());
     let changed = |(name, value): &(&str, u128)| find(name).is_some_and(|config| config.default != value.to_string());
-    set.into_iter().filter(changed).map(own).collect()
+    set.into_iter().chain(share).filter(changed).map(own).collect()
 }
 
 /// Timeout and heartbeat interval for the members of a group.
@@ -146,8 +246,11 @@ mod tests {
     fn from_file_returns_only_changed_values() {
         let defaults =
             GroupTimes { session_timeout: Duration::from_secs(45), heartbeat_interval: Duration::from_secs(5) };
-        assert!(from_file(defaults).is_empty());
+        assert!(from_file(defaults, &Default::default()).is_empty());
         let settings = GroupTimes { session_timeout: Duration::from_secs(30), ..defaults };
-        assert_eq!(from_file(settings), configs("30000", ""));
+        assert_eq!(from_file(settings, &Default::default()), configs("30000", ""));
+        let share = ShareGroupSettings { delivery_count_limit: 3, ..Default::default() };
+        let changed = Vec::from_iter(from_file(defaults, &share));
+        assert_eq!(changed, [("share.delivery.count.limit".to_owned(), "3".to_owned())]);
     }
 }

@@ -9,7 +9,8 @@ use uuid::Uuid;
 
 use super::TopicName;
 use super::acl::AclBinding;
-use super::mirrors::{self, Mirror, TopicMirror};
+use super::format;
+use super::mirrors::{Mirror, TopicMirror};
 use super::moves::Moves;
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue, QuotaValues};
 use super::record::CatalogRecord;
@@ -108,6 +109,9 @@ pub struct CatalogImage {
     pub has_format_7: bool,
     /// Whether a request waits for all brokers to activate format 7.
     pub is_format_7_requested: bool,
+    /// Whether `__consumer_offsets` may have records of share groups.
+    pub has_format_8: bool,
+    pub is_format_8_requested: bool,
     pub mirrors: Arc<BTreeMap<String, Arc<Mirror>>>,
     /// When each mirror last reached its source. Apart from `mirrors`, because it changes regularly.
     pub mirror_contacts: Arc<BTreeMap<Uuid, i64>>,
@@ -153,8 +157,11 @@ impl CatalogImage {
             CatalogRecord::BrokerConfig { name, value } if name == schema_ids::CONFIG_NAME => {
                 self.schema_ids.apply(value.as_deref());
             }
-            CatalogRecord::BrokerConfig { name, value } if name == mirrors::FORMAT_REQUEST_CONFIG => {
+            CatalogRecord::BrokerConfig { name, value } if name == format::FORMAT_7_REQUEST => {
                 self.is_format_7_requested = value.is_some();
+            }
+            CatalogRecord::BrokerConfig { name, value } if name == format::FORMAT_8_REQUEST => {
+                self.is_format_8_requested = value.is_some();
             }
             CatalogRecord::BrokerConfig { name, value } => {
                 let configs = Arc::make_mut(&mut self.broker_configs);
@@ -169,6 +176,9 @@ impl CatalogImage {
             CatalogRecord::Format5 => self.has_format_5 = true,
             CatalogRecord::Format6 => (self.has_format_5, self.has_format_6) = (true, true),
             CatalogRecord::Format7 => (self.has_format_5, self.has_format_6, self.has_format_7) = (true, true, true),
+            CatalogRecord::Format8 => {
+                (self.has_format_5, self.has_format_6, self.has_format_7, self.has_format_8) = (true, true, true, true);
+            }
             CatalogRecord::Mirror(mirror) => {
                 Arc::make_mut(&mut self.mirrors).insert(mirror.name.clone(), Arc::new(Mirror::clone(mirror)));
             }
@@ -247,7 +257,7 @@ impl CatalogImage {
         let mut records = vec![CatalogRecord::SnapshotStart];
         records.extend(self.has_format_5.then_some(CatalogRecord::Format5));
         records.extend(self.has_format_6.then_some(CatalogRecord::Format6));
-        records.extend(self.has_format_7.then_some(CatalogRecord::Format7));
+        records.extend(self.format_snapshot());
         records.push(CatalogRecord::ProducerIds { next: self.next_producer_id });
         records.extend((self.data_shards > 0).then_some(CatalogRecord::DataShards { count: self.data_shards }));
         records.extend((self.schema_ids != SchemaIds::default()).then(|| self.schema_ids.record()));

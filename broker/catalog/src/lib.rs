@@ -12,6 +12,7 @@ mod assign;
 mod batch;
 mod change;
 mod feed;
+mod format;
 pub mod group_config;
 mod image;
 mod leader;
@@ -28,6 +29,7 @@ pub mod retained;
 mod schema_ids;
 pub mod scram;
 mod shards;
+pub mod share_config;
 #[cfg(test)]
 mod tests;
 pub mod topic_config;
@@ -43,6 +45,7 @@ use kafka_protocol::ResponseError;
 use thiserror::Error;
 use tokio::sync::watch;
 
+pub use format::Format;
 pub use image::{Acls, CatalogImage, ScramCredential, ScramMechanism, Topic, UserCredentials};
 pub use lockgate_common::names::{InvalidTopicName, TopicName};
 pub use partition_log::{CATALOG_PARTITION, PartitionCatalogLog};

@@ -11,9 +11,6 @@ use uuid::Uuid;
 use crate::topic_config::{TopicDefaults, log_config};
 use crate::{CatalogImage, CatalogRecord, Topic};
 
-/// Asks all brokers to activate format 7. It is stored as a broker config that no request shows, which earlier releases keep.
-pub(crate) const FORMAT_REQUEST_CONFIG: &str = "lockgate.format.7.requested";
-
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mirror {
     pub id: Uuid,
@@ -127,13 +124,6 @@ impl Topic {
     }
 }
 
-impl CatalogRecord {
-    /// Sets or withdraws [`CatalogImage::is_format_7_requested`].
-    pub fn format_7_request(is_requested: bool) -> Self {
-        Self::BrokerConfig { name: FORMAT_REQUEST_CONFIG.to_owned(), value: is_requested.then(|| "true".to_owned()) }
-    }
-}
-
 impl CatalogImage {
     pub fn mirror_by_id(&self, id: Uuid) -> Option<&Arc<Mirror>> {
         self.mirrors.values().find(|mirror| mirror.id == id)
@@ -162,8 +152,7 @@ impl CatalogImage {
 
     pub(crate) fn mirror_snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
         let contacts = self.mirror_contacts.iter().map(|(&id, &at_ms)| CatalogRecord::MirrorContact { id, at_ms });
-        let request = self.is_format_7_requested.then(|| CatalogRecord::format_7_request(true));
-        self.mirrors.values().map(|mirror| Mirror::clone(mirror).into_record()).chain(contacts).chain(request)
+        self.mirrors.values().map(|mirror| Mirror::clone(mirror).into_record()).chain(contacts)
     }
 }
 
@@ -172,6 +161,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::Format;
     use crate::shards::tests::topic;
 
     fn mirror() -> Mirror {
@@ -207,10 +197,10 @@ mod tests {
         assert_eq!(json!(CatalogRecord::Format7), json!({"type": "format-7"}));
         assert_eq!(json!(topic(1, &[1])).get("mirror"), None);
         let mut image = CatalogImage::default();
-        image.apply(&CatalogRecord::format_7_request(true));
+        image.apply(&Format::Mirrors.request(true));
         image.snapshot().iter().for_each(|record| image.apply(record));
         assert!(image.is_format_7_requested && image.broker_configs.is_empty() && !image.has_format_7);
-        assert_eq!(json!(CatalogRecord::format_7_request(true))["type"], "broker-config");
+        assert_eq!(json!(Format::Mirrors.request(true))["type"], "broker-config");
     }
 
     #[test]

@@ -97,6 +97,9 @@ pub enum CatalogRecord {
         id: Uuid,
         at_ms: i64,
     },
+    /// The cluster has switched to format 8, for good: it can have share groups. It includes format 7.
+    #[serde(rename = "format-8")]
+    Format8,
 }
 
 /// Binary fields as base64 text.

@@ -53,6 +53,8 @@ pub enum ValidValues {
     ListOf(&'static [&'static str]),
     /// Empty, `*`, or a list of `partition:broker`.
     ThrottledReplicas,
+    /// See [`OffsetReset`](crate::share_config::OffsetReset).
+    OffsetReset,
     /// Only this value, with which Kafka does not use the named feature either.
     Unsupported(&'static str, &'static str),
     Any,

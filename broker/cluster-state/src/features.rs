@@ -55,6 +55,8 @@ features! {
     Mirrors = 5, "mirrors";
     /// ACLs of `Group:` principals, which earlier releases would ignore. Brokers want it at its first use.
     GroupAcls = 6, "group-acls";
+    /// Format 8: share groups, their records in `__consumer_offsets` and their requests between brokers. Wanted at its first use.
+    ShareGroups = 7, "share-groups";
 }
 
 /// The features that are sent as versions: [`Feature::Journal`] of the protocol, [`Feature::SubjectAcls`] of the catalog.

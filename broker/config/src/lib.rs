@@ -9,6 +9,7 @@ mod log;
 mod mirror_credential;
 pub mod reference;
 mod schema_registry;
+mod share_groups;
 mod tokens;
 mod unchecked;
 mod validate;
@@ -20,6 +21,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use lockgate_catalog::group_config::GroupTimes;
+use lockgate_catalog::share_config::ShareGroupSettings;
 use serde::{Deserialize, Serialize};
 
 pub use difference::changed_settings;
@@ -80,6 +82,7 @@ pub struct Config {
     pub log: LogSettings,
     pub limits: LimitSettings,
     pub groups: GroupSettings,
+    pub share_groups: ShareGroupSettings,
     pub transactions: TransactionSettings,
     /// Sources that mirrors may name.
     #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
@@ -387,6 +390,7 @@ impl Default for Config {
             log: LogSettings::default(),
             limits: LimitSettings::default(),
             groups: GroupSettings::default(),
+            share_groups: ShareGroupSettings::default(),
             transactions: TransactionSettings::default(),
             mirror_credentials: Default::default(),
             topic_defaults: Default::default(),

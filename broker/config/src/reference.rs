@@ -337,6 +337,7 @@ const SECTIONS: &[(&str, &str, &[Setting])] = &[
     ("log", "The broker's own log: `[log]`", LOG),
     ("limits", "Limits: `[limits]`", LIMITS),
     ("groups", "Consumer groups: `[groups]`", GROUPS),
+    ("share_groups", "Share groups: `[share_groups]`", super::share_groups::SETTINGS),
     ("transactions", "Transactions: `[transactions]`", TRANSACTIONS),
     (
         NAMED_SECTION,
@@ -442,7 +443,9 @@ mod tests {
             for setting in *settings {
                 let key = format!("{section}.{}", setting.key).trim_start_matches('.').to_owned();
                 let name = setting.doc.split_once("Kafka's `").and_then(|(_, rest)| rest.split_once('`'));
-                if let Some((name, _)) = name.filter(|_| ["", "limits", "groups", "transactions"].contains(section)) {
+                if let Some((name, _)) =
+                    name.filter(|_| ["", "limits", "groups", "share_groups", "transactions"].contains(section))
+                {
                     assert_eq!(kafka_configs::setting_of(name), Some(&*key), "{name}");
                 }
                 keys.insert(key);

@@ -36,6 +36,7 @@ pub(super) fn find_problems(config: &Config, origin: &SettingOrigins) -> Vec<Str
         credential.problems(name).into_iter().for_each(|(key, sentence)| found.require(false, &key, sentence));
     }
     check_limits(config, &mut found);
+    super::share_groups::check(&config.share_groups, &mut found);
     check_topic_defaults(config, &mut found);
     found.sentences
 }

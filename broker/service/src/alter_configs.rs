@@ -12,7 +12,7 @@ use super::{RequestContext, RequestHandler, Services};
 
 impl RequestHandler for AlterConfigsRequest {
     async fn handle(services: &Services, _: &RequestContext, request: AuthorizedRequest<Self>) -> AlterConfigsResponse {
-        let (request, denied, _) = request.into_parts();
+        let (request, denied, access) = request.into_parts();
         let mut responses: Vec<_> = denied
             .into_iter()
             .map(|denied| {
@@ -28,7 +28,7 @@ impl RequestHandler for AlterConfigsRequest {
                 replace: true,
             };
         let alterations = request.resources.iter().map(alteration).collect();
-        let results = alter(services, alterations, request.validate_only).await;
+        let results = alter(services, &access, alterations, request.validate_only).await;
         for (resource, result) in request.resources.into_iter().zip(results) {
             responses.push(response(resource.resource_type, resource.resource_name, result));
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::Access;
 use lockgate_catalog::topic_config::{self, ConfigDefinition, ConfigType, TopicDefaults};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic, TopicName, group_config};
 use lockgate_config::Config;
@@ -14,7 +15,7 @@ use lockgate_coordinator::group::limits::MAX_NAME_BYTES;
 use lockgate_storage::log::LogConfig;
 use uuid::Uuid;
 
-use super::{ClusterServices, Services, acknowledgement, mirrors, schemas, topics};
+use super::{ClusterServices, Services, acknowledgement, dead_letter_config, mirrors, schemas, topics};
 
 /// Kafka's codes of the resource types that have configs.
 pub(super) const TOPIC: i8 = 2;
@@ -102,6 +103,7 @@ pub(super) struct ConfigAlteration {
 /// alterations.
 pub(super) async fn alter(
     services: &Services,
+    access: &Access,
     mut alterations: Vec<ConfigAlteration>,
     validate_only: bool,
 ) -> Vec<Result<(), ConfigsError>> {
@@ -114,7 +116,8 @@ pub(super) async fn alter(
     let changed = services.cluster.catalog.change(|image| {
         let mut records = Vec::new();
         let decide_change = |alteration: &ConfigAlteration| {
-            records.extend(decide_change(image, &services.config, services.cluster.membership.id(), alteration)?);
+            let node_id = services.cluster.membership.id();
+            records.extend(decide_change(image, &services.config, node_id, access, alteration)?);
             Ok(())
         };
         let results: Vec<_> = alterations.iter().map(decide_change).collect();
@@ -159,6 +162,7 @@ fn decide_change(
     image: &CatalogImage,
     config: &Config,
     node_id: i32,
+    access: &Access,
     alteration: &ConfigAlteration,
 ) -> Result<Vec<CatalogRecord>, ConfigsError> {
     let edits = alteration.edits.as_deref().map_err(Clone::clone)?;
@@ -225,9 +229,12 @@ fn decide_change(
                 config.ok_or_else(|| invalid(format!("Unknown group config name: {name}")))
             };
             let current = if alteration.replace { &none } else { own };
-            let configs = apply_edits(current, edits, known, |config| config.default, ResponseError::InvalidConfig)?;
+            let mut configs =
+                apply_edits(current, edits, known, |config| config.default, ResponseError::InvalidConfig)?;
             let (defaults, session_timeouts) = (config.groups.consumer_times(), config.groups.session_timeouts());
             group_config::validate_together(&configs, defaults, session_timeouts).map_err(invalid)?;
+            config.share_groups.validate_change(own, &configs).map_err(invalid)?;
+            dead_letter_config::admit(image, access, edits, &mut configs)?;
             let record = |name, value| CatalogRecord::GroupConfig { group: group.clone(), name, value };
             Ok(changed_records(own, &configs, record))
         }

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::CatalogImage;
-use lockgate_catalog::group_config::{self, GROUP_CONFIGS};
+use lockgate_catalog::group_config::{self, ASSIGNOR_OFFLOAD, GROUP_CONFIGS};
 use lockgate_catalog::topic_config::{
     ConfigDefinition, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicDefaults, acknowledge, effective_configs,
     min_insync,
@@ -110,10 +110,11 @@ fn describe_resource(
             set.map(|known| finish(describe_broker_config(known, &defaults))).collect()
         }
         Resource::Group(group) => {
-            let file = group_config::from_file(config.groups.consumer_times());
+            let file = group_config::from_file(config.groups.consumer_times(), &config.share_groups);
             let defaults = TopicDefaults { file: &file, dynamic: &image.broker_configs };
             let own = image.group_configs.get(&group);
-            let known = GROUP_CONFIGS.iter().filter(|known| is_requested(known.name));
+            let is_hidden = |name: &str| name == ASSIGNOR_OFFLOAD && !own.is_some_and(|own| own.contains_key(name));
+            let known = GROUP_CONFIGS.iter().filter(|known| is_requested(known.name) && !is_hidden(known.name));
             known
                 .map(|known| describe_own_config(own, ConfigSource::Group, known, &defaults).into_result(options))
                 .collect()
@@ -310,6 +311,7 @@ mod tests {
             let configs = describe(32, group, &[]).expect("any group can have configs");
             configs
                 .iter()
+                .filter(|item| item.name.starts_with("consumer."))
                 .map(|item| (item.name.to_string(), item.value.as_deref().map(str::to_owned), item.config_source))
                 .collect()
         };

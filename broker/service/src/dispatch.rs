@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use kafka_protocol::messages::*;
 use lockgate_auth::authorize;
+use lockgate_messages::*;
 use lockgate_protocol::api::{Handler, for_each_api};
 use lockgate_protocol::throttle::throttle_time_ms;
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};

@@ -14,6 +14,7 @@ mod back_pressure;
 mod cluster;
 mod cluster_control;
 mod configs;
+mod connection_id;
 pub mod console;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
@@ -21,6 +22,7 @@ mod conversions;
 mod create_acls;
 mod create_partitions;
 mod create_topics;
+mod dead_letter_config;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
@@ -43,7 +45,7 @@ mod fetch;
 mod fetch_read_ahead;
 mod fetch_session;
 mod find_coordinator;
-mod format_7;
+mod formats;
 mod group_acls;
 mod heartbeat;
 mod incremental_alter_configs;
@@ -107,6 +109,8 @@ pub use api_versions::{api_versions, check_expected_broker};
 pub use cluster::ClusterServices;
 pub use cluster::LeaderLocation;
 pub use cluster_control::{ClusterControl, ControlError, SingleBrokerControl, encode_status, rotate_secret};
+pub use connection_id::ConnectionId;
+pub use dead_letter_config::DeadLetterTopicError;
 pub use deleted_topics::purge_deleted_topics;
 pub use dispatch::{ThrottledResponse, dispatch};
 pub use fetch::fetch;
@@ -189,6 +193,7 @@ pub struct RequestContext {
     pub version: i16,
     pub client_id: Option<StrBytes>,
     pub session: Arc<Session>,
+    pub connection: ConnectionId,
     /// Name of the listener that the client is connected to.
     pub listener: Arc<str>,
     /// Host and port that this listener advertises.

@@ -84,6 +84,7 @@ impl Services {
             client_id: None,
             listener: session.listener.clone(),
             session: Arc::new(session),
+            connection: super::ConnectionId::unique(),
             // Responses to these requests have no addresses of brokers.
             advertised: (StrBytes::default(), 0),
         };

@@ -101,8 +101,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "",
             Boolean,
             "false",
-            Unsupported("false", "share groups"),
-            ONLY_DEFAULT,
+            ValidValues::Boolean,
+            "Whether share groups may use the topic for their dead letters.",
         ),
         config(
             "file.delete.delay.ms",

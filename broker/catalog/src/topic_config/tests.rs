@@ -92,7 +92,7 @@ fn kafkas_configs_that_ask_for_nothing_are_accepted_and_described_only_if_set() 
             .map(|found| found.value.to_owned())
     };
     for (name, value) in [
-        ("errors.deadletterqueue.group.enable", "false"),
+        ("errors.deadletterqueue.group.enable", "true"),
         ("local.retention.bytes", "-2"),
         ("local.retention.ms", "1000"),
         ("max.decompressed.message.bytes", "2147483639"),
@@ -116,7 +116,6 @@ fn kafkas_configs_that_ask_for_nothing_are_accepted_and_described_only_if_set() 
 fn values_that_ask_for_an_unsupported_feature_are_refused_with_its_name() {
     for (name, value, part) in [
         ("remote.storage.enable", "true", "does not support tiered storage; remove the config, or set it to false"),
-        ("errors.deadletterqueue.group.enable", "true", "share groups"),
         ("max.decompressed.message.bytes", "1000", "limit for decompressed records"),
         ("message.timestamp.difference.max.ms", "1000", "message.timestamp.before.max.ms"),
     ] {

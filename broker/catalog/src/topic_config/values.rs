@@ -2,6 +2,7 @@
 
 use super::{ConfigType, ValidValues};
 use crate::limits;
+use crate::share_config::OffsetReset;
 
 /// Checks a value of a topic or broker config.
 pub fn check_value(name: &str, kind: ConfigType, valid: ValidValues, value: &str) -> Result<(), String> {
@@ -42,6 +43,11 @@ pub fn check_value(name: &str, kind: ConfigType, valid: ValidValues, value: &str
             }
             Ok(())
         }
+        ValidValues::OffsetReset if OffsetReset::parse(text).is_some() => Ok(()),
+        ValidValues::OffsetReset => invalid(&format!(
+            "Invalid value `{text}` for configuration {name}. The value must be either 'earliest', 'latest' or of the \
+             format 'by_duration:<PnDTnHnMn.nS>'."
+        )),
         ValidValues::Any => Ok(()),
         ValidValues::Unsupported(accepted, _) if text.eq_ignore_ascii_case(accepted) => Ok(()),
         ValidValues::Unsupported(accepted, feature) => {

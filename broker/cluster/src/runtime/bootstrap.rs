@@ -216,7 +216,7 @@ fn features(config: &Config) -> BrokerFeatures {
         Feature::SubjectAcls => config.schema_registry.enabled,
         Feature::BucketCheck | Feature::DataObjects | Feature::PartitionMoves => true,
         // The first use requests them through the catalog.
-        Feature::Mirrors | Feature::GroupAcls => false,
+        Feature::Mirrors | Feature::GroupAcls | Feature::ShareGroups => false,
     };
     let all = Feature::ALL.iter().copied();
     BrokerFeatures { supported: all.clone().collect(), wanted: all.filter(is_wanted).collect() }

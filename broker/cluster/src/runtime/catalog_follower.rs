@@ -55,9 +55,11 @@ impl CatalogFollower {
                     image.has_format_5.then_some(Feature::DataObjects),
                     image.has_format_6.then_some(Feature::PartitionMoves),
                     image.has_format_7.then_some(Feature::Mirrors),
+                    image.has_format_8.then_some(Feature::ShareGroups),
                 ];
                 let requested = [
                     image.is_format_7_requested.then_some(Feature::Mirrors),
+                    image.is_format_8_requested.then_some(Feature::ShareGroups),
                     are_group_acls_requested(&image).then_some(Feature::GroupAcls),
                 ];
                 self.handle.send_event(Event::FeaturesRequested(requested.into_iter().flatten().collect()));

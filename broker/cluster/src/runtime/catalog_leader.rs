@@ -19,7 +19,7 @@ use lockgate_trust::ClusterTrust;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use self::format::{mark_format_6, mark_format_7, switch_format};
+use self::format::{mark_format_6, mark_formats_7_and_8, switch_format};
 use super::moves::Mover;
 use crate::runtime::driver::{DriverHandle, DriverStatus};
 
@@ -70,12 +70,12 @@ impl CatalogLeader {
             tracing::warn!(%error, "catalog not opened by the new controller, retrying");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        let switch = async { tokio::join!(self.switch_format_when_active(shard), self.mark_when_format_7(shard)) };
+        let switch = async { tokio::join!(self.switch_format_when_active(shard), self.mark_later_formats(shard)) };
         tokio::join!(switch, self.publish_addresses(), self.move_partitions(shard));
     }
 
-    async fn mark_when_format_7(&self, shard: &Shard) {
-        while let Err(error) = mark_format_7(&self.catalog, shard).await {
+    async fn mark_later_formats(&self, shard: &Shard) {
+        while let Err(error) = mark_formats_7_and_8(&self.catalog, shard).await {
             tracing::warn!(%error, "format not switched, retrying");
             tokio::time::sleep(RETRY_PAUSE).await;
         }

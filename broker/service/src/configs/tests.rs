@@ -1,4 +1,19 @@
+use lockgate_auth::{Principal, Session};
+
 use super::*;
+
+/// The records of an alteration by a super user.
+fn decide(
+    image: &CatalogImage,
+    config: &Config,
+    node_id: i32,
+    alteration: &ConfigAlteration,
+) -> Result<Vec<CatalogRecord>, ConfigsError> {
+    let principal = Principal::user("admin");
+    let session = Session { principal: principal.clone(), host: [127, 0, 0, 1].into(), listener: "clients".into() };
+    let access = Access::new(Arc::new(session), Arc::default(), Arc::new([principal]));
+    decide_change(image, config, node_id, &access, alteration)
+}
 
 fn topic(configs: &[(&str, &str)]) -> Topic {
     Topic {
@@ -37,7 +52,7 @@ fn alter_topic(
 ) -> Result<Vec<CatalogRecord>, ConfigsError> {
     let mut image = CatalogImage::default();
     image.apply(&CatalogRecord::Topic(topic(configs)));
-    decide_change(&image, &Config::default(), 1, &alteration(TOPIC, "orders", edits, replace))
+    decide(&image, &Config::default(), 1, &alteration(TOPIC, "orders", edits, replace))
 }
 
 #[test]
@@ -100,17 +115,14 @@ fn broker_defaults_change_and_fixed_configs_do_not() {
     };
     image.apply(&record("log.roll.ms", Some("7")));
     let decide_change = |name: &'static str, edits: &[(&str, ConfigEdit)], replace| {
-        decide_change(&image, &Config::default(), 1, &alteration(BROKER, name, edits, replace))
+        decide(&image, &Config::default(), 1, &alteration(BROKER, name, edits, replace))
     };
     let edits = [("log.retention.ms", set("5"))];
-    assert_eq!(decide_change("", &edits, false), Ok(vec![record("log.retention.ms", Some("5"))]));
+    assert_eq!(decide("", &edits, false), Ok(vec![record("log.retention.ms", Some("5"))]));
     let replaced = vec![record("log.roll.ms", None), record("log.retention.ms", Some("5"))];
-    assert_eq!(decide_change("", &edits, true), Ok(replaced));
-    assert_eq!(
-        decide_change("1", &edits, false).expect_err("defaults are cluster-wide").0,
-        ResponseError::InvalidRequest
-    );
-    let refused = |name| decide_change("", &[(name, set("5"))], false).expect_err("the config is read-only").0;
+    assert_eq!(decide("", &edits, true), Ok(replaced));
+    assert_eq!(decide("1", &edits, false).expect_err("defaults are cluster-wide").0, ResponseError::InvalidRequest);
+    let refused = |name| decide("", &[(name, set("5"))], false).expect_err("the config is read-only").0;
     assert_eq!(refused("node.id"), ResponseError::InvalidRequest);
     assert_eq!(refused("no.such"), ResponseError::InvalidConfig);
 }
@@ -127,7 +139,7 @@ fn duplicate_resources_are_refused() {
 #[test]
 fn group_configs_need_no_members() {
     let alter_group = |image: &CatalogImage, edits: &[(&str, ConfigEdit)], replace| {
-        decide_change(image, &Config::default(), 1, &alteration(GROUP, "payments", edits, replace))
+        decide(image, &Config::default(), 1, &alteration(GROUP, "payments", edits, replace))
     };
     let record = |name: &str, value: Option<&str>| CatalogRecord::GroupConfig {
         group: "payments".to_owned(),
@@ -156,7 +168,7 @@ fn replacement_of_broker_defaults_keeps_what_the_broker_stores_for_itself() {
     for name in ["lockgate.mask.min.insync.replicas", "log.retention.ms"] {
         image.apply(&CatalogRecord::BrokerConfig { name: name.to_owned(), value: Some("1".to_owned()) });
     }
-    let records = decide_change(&image, &Config::default(), 1, &alteration(BROKER, "", &[], true));
+    let records = decide(&image, &Config::default(), 1, &alteration(BROKER, "", &[], true));
     assert_eq!(records, Ok(vec![CatalogRecord::BrokerConfig { name: "log.retention.ms".to_owned(), value: None }]));
 }
 
@@ -167,7 +179,7 @@ fn throttles_of_a_reassignment_can_be_deleted_where_nothing_can_be_set() {
     image.apply(&CatalogRecord::Topic(Topic { name, ..topic(&[]) }));
     for (kind, name, config) in [(BROKER, "1", BROKER_THROTTLES[0]), (TOPIC, "__consumer_offsets", TOPIC_THROTTLES[0])]
     {
-        let decide = |edits: &[_]| decide_change(&image, &Config::default(), 1, &alteration(kind, name, edits, false));
+        let decide = |edits: &[_]| decide(&image, &Config::default(), 1, &alteration(kind, name, edits, false));
         assert_eq!(decide(&[(config, ConfigEdit::Delete)]), Ok(vec![]));
         assert!(decide(&[(config, set("1"))]).is_err());
         assert!(decide(&[(config, ConfigEdit::Delete), ("retention.ms", ConfigEdit::Delete)]).is_err());

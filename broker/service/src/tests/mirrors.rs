@@ -1,4 +1,4 @@
-//! The switch to format 7, and what clients may do with mirrored topics.
+//! The switch to formats 7 and 8, and what clients may do with mirrored topics.
 
 use std::convert::Infallible;
 
@@ -31,6 +31,24 @@ async fn format_7_is_requested_at_its_first_use_and_needs_all_brokers() {
     };
     assert_eq!(tokio::join!(cluster.enter_format_7(), activate).0, Ok(()));
     assert_eq!(state(), (false, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn format_8_needs_its_own_feature_on_all_brokers() {
+    let broker = TestBroker::new().await;
+    let cluster = &broker.services.cluster;
+    let state = || (cluster.catalog.image().is_format_8_requested, cluster.catalog.image().has_format_8);
+    set_view(&broker, |view| view.features = [Feature::Mirrors].into_iter().collect());
+    let refused = cluster.enter_format_8().await.expect_err("a broker does not want the feature");
+    assert_eq!((refused.code, state()), (ResponseError::UnsupportedVersion, (false, false)));
+    assert!(refused.reason.starts_with("share groups need a release with format 8"), "{}", refused.reason);
+
+    let activate = async {
+        cluster.catalog.watch().wait_for(|_| state().0).await.expect("a catalog");
+        set_view(&broker, |view| view.features = [Feature::ShareGroups].into_iter().collect());
+    };
+    let (first, second, ()) = tokio::join!(cluster.enter_format_8(), cluster.enter_format_8(), activate);
+    assert_eq!((first, second, state()), (Ok(()), Ok(()), (false, true)));
 }
 
 fn orders() -> TopicName {

@@ -118,6 +118,7 @@ impl TestBroker {
             version,
             client_id: None,
             session: Arc::new(session),
+            connection: crate::ConnectionId::unique(),
             listener: listener.into(),
             advertised: (StrBytes::from_static_str("own.example"), 1234),
         }

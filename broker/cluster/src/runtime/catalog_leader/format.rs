@@ -1,4 +1,4 @@
-//! The switch of a cluster to formats 5 to 7, which the controller stores in the catalog.
+//! The switch of a cluster to formats 5 to 8, which the controller stores in the catalog.
 //!
 //! The record comes first, and then the header of each shard. Active features are forgotten when all brokers stop: the
 //! record activates the feature again, and the header of shard 0 keeps an earlier release from becoming controller.
@@ -35,10 +35,12 @@ pub(super) async fn mark_format_6(catalog: &Catalog, shard: &Shard) -> anyhow::R
     Ok(shard.enable_format_6().await?)
 }
 
-/// Waits until the catalog has format 7, and switches its shard.
-pub(super) async fn mark_format_7(catalog: &Catalog, shard: &Shard) -> anyhow::Result<()> {
+/// Switches the shard to each of these formats when the catalog has it.
+pub(super) async fn mark_formats_7_and_8(catalog: &Catalog, shard: &Shard) -> anyhow::Result<()> {
     catalog.watch().wait_for(|_| catalog.image().has_format_7).await?;
-    Ok(shard.enable_format_7().await?)
+    shard.enable_format_7().await?;
+    catalog.watch().wait_for(|_| catalog.image().has_format_8).await?;
+    Ok(shard.enable_format_8().await?)
 }
 
 fn next_format(image: &CatalogImage) -> (CatalogRecord, u32) {

@@ -39,6 +39,7 @@ const JOURNAL_MEMBERS: u8 = 1;
 const FORMAT_5: u8 = 2;
 const FORMAT_6: u8 = 3;
 const FORMAT_7: u8 = 4;
+const FORMAT_8: u8 = 5;
 const KIND_PARTITION: u8 = 1;
 const KIND_SEGMENT: u8 = 2;
 const KIND_STATE: u8 = 3;
@@ -200,6 +201,13 @@ pub(super) fn format_7() -> Bytes {
     key.freeze()
 }
 
+/// Like [`format_7`], for releases without share groups.
+pub(super) fn format_8() -> Bytes {
+    let mut key = meta_key(KIND_SHARD, 1);
+    key.put_u8(FORMAT_8);
+    key.freeze()
+}
+
 pub(super) fn partition(number: PartitionNumber) -> Bytes {
     let mut key = meta_key(KIND_PARTITION, 4);
     key.put_u32(number);
@@ -262,6 +270,7 @@ pub(super) enum ShardKey {
     Format5,
     Format6,
     Format7,
+    Format8,
     Partition(PartitionNumber),
     Segment(PartitionNumber, Offset),
     State(PartitionNumber),
@@ -287,6 +296,7 @@ impl ShardKey {
             KIND_SHARD if *rest == [FORMAT_5] => Some(Self::Format5),
             KIND_SHARD if *rest == [FORMAT_6] => Some(Self::Format6),
             KIND_SHARD if *rest == [FORMAT_7] => Some(Self::Format7),
+            KIND_SHARD if *rest == [FORMAT_8] => Some(Self::Format8),
             KIND_PARTITION => Some(Self::Partition(u32::from_be_bytes(rest.try_into().ok()?))),
             KIND_SEGMENT => parse_number_and_offset(rest).map(|(number, start)| Self::Segment(number, start)),
             KIND_STATE => Some(Self::State(u32::from_be_bytes(rest.get(..4)?.try_into().ok()?))),
@@ -333,6 +343,7 @@ mod tests {
             (format_5(), ShardKey::Format5),
             (format_6(), ShardKey::Format6),
             (format_7(), ShardKey::Format7),
+            (format_8(), ShardKey::Format8),
             (partition(7), ShardKey::Partition(7)),
             (segment(7, 9), ShardKey::Segment(7, 9)),
             (state(7, b"p123"), ShardKey::State(7)),
@@ -356,6 +367,7 @@ mod tests {
         assert_eq!(hex(format_5()), "00000000000002");
         assert_eq!(hex(format_6()), "00000000000003");
         assert_eq!(hex(format_7()), "00000000000004");
+        assert_eq!(hex(format_8()), "00000000000005");
         assert_eq!(hex(partition(258)), "00000000000100000102");
         assert_eq!(hex(segment(258, 3)), "000000000002000001020000000000000003");
         assert_eq!(hex(state(258, b"ab")), "000000000003000001026162");

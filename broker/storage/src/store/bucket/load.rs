@@ -20,6 +20,7 @@ struct ShardHeaders {
     has_format_5: bool,
     has_format_6: bool,
     has_format_7: bool,
+    has_format_8: bool,
     partitions: BTreeMap<PartitionNumber, (PartitionRow, Vec<BucketSegment>)>,
 }
 
@@ -52,6 +53,7 @@ impl ShardHeaders {
             ShardKey::Format5 => self.has_format_5 = (FORMAT_ROW == value).then_some(true)?,
             ShardKey::Format6 => self.has_format_6 = (FORMAT_ROW == value).then_some(true)?,
             ShardKey::Format7 => self.has_format_7 = (FORMAT_ROW == value).then_some(true)?,
+            ShardKey::Format8 => self.has_format_8 = (FORMAT_ROW == value).then_some(true)?,
             ShardKey::Partition(number) => {
                 self.partitions.insert(number, (PartitionRow::decode(value)?, Vec::new()));
             }
@@ -73,6 +75,7 @@ impl ShardHeaders {
             has_format_5: self.has_format_5,
             has_format_6: self.has_format_6,
             has_format_7: self.has_format_7,
+            has_format_8: self.has_format_8,
             ..ShardPartitions::default()
         };
         for (number, (row, mut segments)) in self.partitions {

@@ -33,6 +33,7 @@ pub(super) struct ShardPartitions {
     pub(super) has_format_5: bool,
     pub(super) has_format_6: bool,
     pub(super) has_format_7: bool,
+    pub(super) has_format_8: bool,
     /// Writer epoch of the opening that read the headers.
     pub(super) writer_epoch: u64,
 }

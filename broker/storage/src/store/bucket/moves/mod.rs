@@ -125,6 +125,15 @@ impl Shard {
         Ok(())
     }
 
+    /// The same for format 8.
+    pub async fn enable_format_8(&self) -> Result<(), StoreError> {
+        if !self.context.registry.read().has_format_8 {
+            self.context.write_durably(vec![WriteOp::Put(keys::format_8(), FORMAT_ROW)], WriteRoute::Journal)?.await?;
+            self.context.registry.write().has_format_8 = true;
+        }
+        Ok(())
+    }
+
     pub fn has_format_6(&self) -> bool {
         self.context.registry.read().has_format_6
     }

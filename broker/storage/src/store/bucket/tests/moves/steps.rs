@@ -45,8 +45,10 @@ async fn move_copies_no_batch_and_only_a_move_changes_the_format() {
     assert_records(&cluster.open(id).await, 0, 1..10).await;
     cluster.shard(2).enable_format_6().await.expect("enabled");
     cluster.shard(2).enable_format_7().await.expect("enabled");
+    cluster.shard(2).enable_format_8().await.expect("enabled");
     cluster.take_over(2).await;
     assert!(cluster.shard(2).has_format_6() && cluster.shard(2).context.registry.read().has_format_7);
+    assert!(cluster.shard(2).context.registry.read().has_format_8);
 }
 
 #[tokio::test]

@@ -1,0 +1,206 @@
+//! Configs of share groups: the broker's defaults and bounds, and what applies to one group.
+
+mod offset_reset;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::offset_reset::OffsetReset;
+use super::CatalogImage;
+
+pub const SESSION_TIMEOUT: &str = "share.session.timeout.ms";
+pub const HEARTBEAT_INTERVAL: &str = "share.heartbeat.interval.ms";
+pub const RECORD_LOCK_DURATION: &str = "share.record.lock.duration.ms";
+pub const DELIVERY_COUNT_LIMIT: &str = "share.delivery.count.limit";
+pub const MAX_RECORD_LOCKS: &str = "share.partition.max.record.locks";
+pub const OFFSET_RESET: &str = "share.auto.offset.reset";
+pub const ISOLATION_LEVEL: &str = "share.isolation.level";
+pub const RENEWAL: &str = "share.renew.acknowledge.enable";
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+pub const DEAD_LETTER_COPIES: &str = "errors.deadletterqueue.copy.record.enable";
+/// The topic config that allows a topic to take dead letters.
+pub const ACCEPTS_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
+
+type Configs = BTreeMap<String, String>;
+
+/// The section `[share_groups]` of the config file. `min_` and `max_` bound the configs of groups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ShareGroupSettings {
+    pub session_timeout_ms: u32,
+    pub min_session_timeout_ms: u32,
+    pub max_session_timeout_ms: u32,
+    pub heartbeat_interval_ms: u32,
+    pub min_heartbeat_interval_ms: u32,
+    pub max_heartbeat_interval_ms: u32,
+    pub record_lock_duration_ms: u32,
+    pub min_record_lock_duration_ms: u32,
+    pub max_record_lock_duration_ms: u32,
+    pub delivery_count_limit: u32,
+    pub min_delivery_count_limit: u32,
+    pub max_delivery_count_limit: u32,
+    pub partition_max_record_locks: u32,
+    pub min_partition_max_record_locks: u32,
+    pub max_partition_max_record_locks: u32,
+    /// Members of a group.
+    pub max_size: usize,
+    /// Share sessions of a broker.
+    pub max_sessions: usize,
+    pub dead_letter_topic_prefix: String,
+    pub auto_create_dead_letter_topics: bool,
+}
+
+impl Default for ShareGroupSettings {
+    /// Apache Kafka's defaults.
+    fn default() -> Self {
+        Self {
+            session_timeout_ms: 45_000,
+            min_session_timeout_ms: 45_000,
+            max_session_timeout_ms: 60_000,
+            heartbeat_interval_ms: 5_000,
+            min_heartbeat_interval_ms: 5_000,
+            max_heartbeat_interval_ms: 15_000,
+            record_lock_duration_ms: 30_000,
+            min_record_lock_duration_ms: 15_000,
+            max_record_lock_duration_ms: 60_000,
+            delivery_count_limit: 5,
+            min_delivery_count_limit: 2,
+            max_delivery_count_limit: 10,
+            partition_max_record_locks: 2_000,
+            min_partition_max_record_locks: 100,
+            max_partition_max_record_locks: 4_000,
+            max_size: 200,
+            max_sessions: 2_000,
+            dead_letter_topic_prefix: "dlq.".to_owned(),
+            auto_create_dead_letter_topics: false,
+        }
+    }
+}
+
+/// A number that a group can set within the broker's bounds.
+#[derive(Clone, Copy, Debug)]
+pub struct BoundedConfig {
+    /// The group config.
+    pub name: &'static str,
+    pub default: u32,
+    pub min: u32,
+    pub max: u32,
+}
+
+impl BoundedConfig {
+    fn own(self, configs: &Configs) -> Option<u32> {
+        configs.get(self.name)?.parse().ok()
+    }
+
+    /// The bounds may have changed since the group's value was set.
+    fn value(self, configs: &Configs) -> u32 {
+        self.own(configs).map_or(self.default, |own| own.max(self.min).min(self.max))
+    }
+}
+
+/// What applies to one share group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareGroupConfig {
+    pub session_timeout: Duration,
+    pub heartbeat_interval: Duration,
+    pub record_lock_duration: Duration,
+    pub delivery_count_limit: i16,
+    pub max_record_locks: u32,
+    pub offset_reset: OffsetReset,
+    pub is_read_committed: bool,
+    pub allows_renewal: bool,
+    pub dead_letters: Option<DeadLetterConfig>,
+}
+
+/// Where a group's failed records go.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadLetterConfig {
+    pub topic: String,
+    /// Whether dead letters have the key and the value of their records.
+    pub copies_records: bool,
+}
+
+impl DeadLetterConfig {
+    /// From the configs of a group.
+    pub fn of(configs: &Configs) -> Option<Self> {
+        let topic = configs.get(DEAD_LETTER_TOPIC).filter(|topic| !topic.is_empty())?.clone();
+        Some(Self { topic, copies_records: flag(configs, DEAD_LETTER_COPIES).unwrap_or(false) })
+    }
+}
+
+fn flag(configs: &Configs, name: &str) -> Option<bool> {
+    configs.get(name).map(|value| value.eq_ignore_ascii_case("true"))
+}
+
+impl ShareGroupSettings {
+    /// Session timeout, heartbeat interval, lock duration, delivery limit and record locks.
+    pub fn bounded(&self) -> [BoundedConfig; 5] {
+        let bounded = |name, default, min, max| BoundedConfig { name, default, min, max };
+        [
+            bounded(SESSION_TIMEOUT, self.session_timeout_ms, self.min_session_timeout_ms, self.max_session_timeout_ms),
+            bounded(
+                HEARTBEAT_INTERVAL,
+                self.heartbeat_interval_ms,
+                self.min_heartbeat_interval_ms,
+                self.max_heartbeat_interval_ms,
+            ),
+            bounded(
+                RECORD_LOCK_DURATION,
+                self.record_lock_duration_ms,
+                self.min_record_lock_duration_ms,
+                self.max_record_lock_duration_ms,
+            ),
+            bounded(
+                DELIVERY_COUNT_LIMIT,
+                self.delivery_count_limit,
+                self.min_delivery_count_limit,
+                self.max_delivery_count_limit,
+            ),
+            bounded(
+                MAX_RECORD_LOCKS,
+                self.partition_max_record_locks,
+                self.min_partition_max_record_locks,
+                self.max_partition_max_record_locks,
+            ),
+        ]
+    }
+
+    /// These defaults, replaced by the group's own configs.
+    pub fn of(&self, group: &str, image: &CatalogImage) -> ShareGroupConfig {
+        let none = Configs::new();
+        let configs = image.group_configs.get(group).unwrap_or(&none);
+        let [session, heartbeat, lock, deliveries, locks] = self.bounded().map(|bounded| bounded.value(configs));
+        let time = |ms: u32| Duration::from_millis(ms.into());
+        let offset_reset = configs.get(OFFSET_RESET).and_then(|value| OffsetReset::parse(value));
+        ShareGroupConfig {
+            session_timeout: time(session),
+            heartbeat_interval: time(heartbeat),
+            record_lock_duration: time(lock),
+            delivery_count_limit: i16::try_from(deliveries).unwrap_or(i16::MAX),
+            max_record_locks: locks,
+            offset_reset: offset_reset.unwrap_or(OffsetReset::Latest),
+            is_read_committed: configs.get(ISOLATION_LEVEL).is_some_and(|level| level == "read_committed"),
+            allows_renewal: flag(configs, RENEWAL).unwrap_or(true),
+            dead_letters: DeadLetterConfig::of(configs),
+        }
+    }
+
+    /// Checks a change of a group's configs against the bounds. A value that stays is not checked again, because [`Self::of`] limits it.
+    pub fn validate_change(&self, old: &Configs, new: &Configs) -> Result<(), String> {
+        let is_changed = |bounded: BoundedConfig| bounded.own(old) != bounded.own(new);
+        for bounded @ BoundedConfig { name, min, max, .. } in self.bounded() {
+            if is_changed(bounded) && bounded.own(new).is_some_and(|own| !(min..=max).contains(&own)) {
+                return Err(format!("{name} must be in the range {min} to {max} inclusive."));
+            }
+        }
+        let [session, heartbeat, ..] = self.bounded();
+        if (is_changed(session) || is_changed(heartbeat)) && session.value(new) <= heartbeat.value(new) {
+            return Err(format!("{SESSION_TIMEOUT} must be greater than {HEARTBEAT_INTERVAL}"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,55 @@
+//! The values of `share.auto.offset.reset`.
+
+use std::time::Duration;
+
+const NANOS_PER_SECOND: i128 = 1_000_000_000;
+
+/// Where a share group starts in a partition for which it has no start offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetReset {
+    Earliest,
+    Latest,
+    /// At the first record that is at most this old.
+    ByDuration(Duration),
+}
+
+impl OffsetReset {
+    pub fn parse(text: &str) -> Option<Self> {
+        match text {
+            "earliest" => Some(Self::Earliest),
+            "latest" => Some(Self::Latest),
+            _ => parse_duration(&text.strip_prefix("by_duration:")?.to_ascii_uppercase()).map(Self::ByDuration),
+        }
+    }
+}
+
+/// `PnDTnHnMn.nS` as Java reads it: every part may be missing or have a sign. The sum must not be negative.
+fn parse_duration(text: &str) -> Option<Duration> {
+    let sign = if text.starts_with('-') { -1 } else { 1 };
+    let parts = text.strip_prefix(['-', '+']).unwrap_or(text).strip_prefix('P')?;
+    if parts.is_empty() || parts.ends_with('T') {
+        return None;
+    }
+    let (mut date, mut time) = parts.split_once('T').unwrap_or((parts, ""));
+    let take = |rest: &mut &str, unit: char| {
+        let Some((number, after)) = rest.split_once(unit) else { return Some(0) };
+        *rest = after;
+        number.parse::<i64>().ok().map(i128::from)
+    };
+    let minutes = take(&mut date, 'D')? * 1440 + take(&mut time, 'H')? * 60 + take(&mut time, 'M')?;
+    let rest = if time.is_empty() { 0 } else { parse_seconds(time.strip_suffix('S')?)? };
+    let nanos = sign * (minutes * 60 * NANOS_PER_SECOND + rest);
+    let seconds = i64::try_from(nanos / NANOS_PER_SECOND).ok()?;
+    (date.is_empty() && nanos >= 0).then(|| Duration::new(seconds as u64, (nanos % NANOS_PER_SECOND) as u32))
+}
+
+/// In nanoseconds.
+fn parse_seconds(text: &str) -> Option<i128> {
+    let (whole, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));
+    if fraction.len() > 9 || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let nanos: i128 = format!("{fraction:0<9}").parse().ok()?;
+    let whole_nanos = i128::from(whole.parse::<i64>().ok()?) * NANOS_PER_SECOND;
+    Some(if whole.starts_with('-') { whole_nanos - nanos } else { whole_nanos + nanos })
+}

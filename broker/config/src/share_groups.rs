@@ -1,0 +1,126 @@
+//! Documentation and checks of the section `[share_groups]`.
+
+use std::ops::RangeInclusive;
+
+use lockgate_catalog::share_config::ShareGroupSettings;
+
+use super::reference::{Setting, setting};
+use super::validate::ConfigProblems;
+
+pub(super) const SETTINGS: &[Setting] = &[
+    setting(
+        "session_timeout_ms",
+        "Time without a heartbeat after which a member is removed (milliseconds). Kafka's \
+         `group.share.session.timeout.ms`.",
+    ),
+    setting(
+        "min_session_timeout_ms",
+        "Lowest `share.session.timeout.ms` of a group. Kafka's `group.share.min.session.timeout.ms`.",
+    ),
+    setting(
+        "max_session_timeout_ms",
+        "Highest `share.session.timeout.ms` of a group. Kafka's `group.share.max.session.timeout.ms`.",
+    ),
+    setting(
+        "heartbeat_interval_ms",
+        "Heartbeat interval of members (milliseconds). Kafka's `group.share.heartbeat.interval.ms`.",
+    ),
+    setting(
+        "min_heartbeat_interval_ms",
+        "Lowest `share.heartbeat.interval.ms` of a group. Kafka's `group.share.min.heartbeat.interval.ms`.",
+    ),
+    setting(
+        "max_heartbeat_interval_ms",
+        "Highest `share.heartbeat.interval.ms` of a group. Kafka's `group.share.max.heartbeat.interval.ms`.",
+    ),
+    setting(
+        "record_lock_duration_ms",
+        "Time for which a member holds a record (milliseconds), from 1 s to 1 hour. Kafka's \
+         `group.share.record.lock.duration.ms`.",
+    ),
+    setting(
+        "min_record_lock_duration_ms",
+        "Lowest `share.record.lock.duration.ms` of a group. Kafka's `group.share.min.record.lock.duration.ms`.",
+    ),
+    setting(
+        "max_record_lock_duration_ms",
+        "Highest `share.record.lock.duration.ms` of a group. Kafka's `group.share.max.record.lock.duration.ms`.",
+    ),
+    setting(
+        "delivery_count_limit",
+        "How often a record is delivered at most, from 2 to 10. Kafka's `group.share.delivery.count.limit`.",
+    ),
+    setting(
+        "min_delivery_count_limit",
+        "Lowest `share.delivery.count.limit` of a group. Kafka's `group.share.min.delivery.count.limit`.",
+    ),
+    setting(
+        "max_delivery_count_limit",
+        "Highest `share.delivery.count.limit` of a group. Kafka's `group.share.max.delivery.count.limit`.",
+    ),
+    setting(
+        "partition_max_record_locks",
+        "Records in flight for each group and partition, from 100 to 10,000. Kafka's \
+         `group.share.partition.max.record.locks`.",
+    ),
+    setting(
+        "min_partition_max_record_locks",
+        "Lowest `share.partition.max.record.locks` of a group. Kafka's \
+         `group.share.min.partition.max.record.locks`.",
+    ),
+    setting(
+        "max_partition_max_record_locks",
+        "Highest `share.partition.max.record.locks` of a group. Kafka's \
+         `group.share.max.partition.max.record.locks`.",
+    ),
+    setting("max_size", "Maximum number of members in a share group, at most 1,000. Kafka's `group.share.max.size`."),
+    setting(
+        "max_sessions",
+        "Maximum number of share sessions on a broker; a member has one with each leader. Kafka's \
+         `group.share.max.share.sessions`.",
+    ),
+    setting(
+        "dead_letter_topic_prefix",
+        "How the names of dead letter topics must begin; empty allows any name. Kafka's \
+         `errors.deadletterqueue.topic.name.prefix`.",
+    ),
+    setting(
+        "auto_create_dead_letter_topics",
+        "Whether a missing dead letter topic is created for its first record. Kafka's \
+         `errors.deadletterqueue.auto.create.topics.enable`.",
+    ),
+];
+
+const POSITIVE: RangeInclusive<u32> = 1..=i32::MAX as u32;
+const MAX_SIZE: usize = 1_000;
+
+/// Kafka's ranges of a setting, its `min_` and its `max_`, in the order of [`ShareGroupSettings::bounded`].
+const RANGES: [(&str, [RangeInclusive<u32>; 3]); 5] = [
+    ("session_timeout_ms", [POSITIVE; 3]),
+    ("heartbeat_interval_ms", [POSITIVE; 3]),
+    ("record_lock_duration_ms", [1_000..=3_600_000, 1_000..=30_000, 30_000..=3_600_000]),
+    ("delivery_count_limit", [2..=10, 2..=5, 5..=25]),
+    ("partition_max_record_locks", [100..=10_000, 100..=2_000, 2_000..=10_000]),
+];
+
+pub(super) fn check(settings: &ShareGroupSettings, found: &mut ConfigProblems) {
+    for ((key, ranges), bounded) in RANGES.iter().zip(settings.bounded()) {
+        let values = [("", bounded.default), ("min_", bounded.min), ("max_", bounded.max)];
+        for ((prefix, value), range) in values.into_iter().zip(ranges) {
+            let sentence = format!("must be from {} to {}", range.start(), range.end());
+            found.require(range.contains(&value), &format!("share_groups.{prefix}{key}"), sentence);
+        }
+        let (min, max) = (bounded.min, bounded.max);
+        let sentence = format!("must be from share_groups.min_{key} ({min}) to share_groups.max_{key} ({max})");
+        found.require((min..=max).contains(&bounded.default), &format!("share_groups.{key}"), sentence);
+    }
+    found.require(
+        settings.heartbeat_interval_ms < settings.session_timeout_ms,
+        "share_groups.heartbeat_interval_ms",
+        "must be below share_groups.session_timeout_ms, or sessions time out between heartbeats",
+    );
+    let fits = (1..=MAX_SIZE).contains(&settings.max_size);
+    found.require(fits, "share_groups.max_size", format!("must be from 1 to {MAX_SIZE}"));
+    let has_room = settings.max_sessions >= settings.max_size;
+    found.require(has_room, "share_groups.max_sessions", "must be at least share_groups.max_size");
+}
