@@ -2,7 +2,7 @@
 //!
 //! Clients never get records at or above the high watermark.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -28,7 +28,7 @@ impl Partition {
         at_least_one: bool,
         isolation: IsolationLevel,
     ) -> Result<FetchDataInfo, LogError> {
-        Ok(self.fetch_with(from, max_bytes, at_least_one, isolation, None).await?.0)
+        Ok(self.fetch_with(from..Offset::MAX, max_bytes, at_least_one, isolation, None).await?.0)
     }
 
     /// Like [`fetch`](Self::fetch), but does not wait for a bucket: it returns what [`read_ahead`](Self::read_ahead) has loaded.
@@ -41,7 +41,7 @@ impl Partition {
         isolation: IsolationLevel,
         loaded: &Arc<Notify>,
     ) -> impl Future<Output = Result<(FetchDataInfo, Option<ColdRead>), LogError>> {
-        self.fetch_with(from, max_bytes, at_least_one, isolation, Some(loaded))
+        self.fetch_with(from..Offset::MAX, max_bytes, at_least_one, isolation, Some(loaded))
     }
 
     /// Starts to load up to about `max_bytes` for a consumer at `from`. Returns the size of the new load, or 0.
@@ -49,9 +49,10 @@ impl Partition {
         self.handle().map_or(0, |handle| handle.bytes.read_ahead(from, max_bytes, loaded))
     }
 
-    async fn fetch_with(
+    /// Returns no batch that ends after the range.
+    pub(super) async fn fetch_with(
         &self,
-        from: Offset,
+        Range { start: from, end }: Range<Offset>,
         max_bytes: usize,
         at_least_one: bool,
         isolation: IsolationLevel,
@@ -59,10 +60,7 @@ impl Partition {
     ) -> Result<(FetchDataInfo, Option<ColdRead>), LogError> {
         let handle = self.handle()?;
         let bounds = check_in_range(&handle, from)?;
-        let until = match isolation {
-            IsolationLevel::ReadUncommitted => bounds.high_watermark,
-            IsolationLevel::ReadCommitted => bounds.last_stable,
-        };
+        let until = bounds.visible_end(isolation).min(end);
         let (slice, cold) = if from >= until {
             (BatchSlice { pieces: Vec::new(), next_offset: from }, None)
         } else {
