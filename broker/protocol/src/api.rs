@@ -53,7 +53,7 @@ macro_rules! for_each_api {
         [AlterUserScramCredentials     0..=0   Service         SinceV0     Sequential  Finish  Refused  AlterUserScramCredentialsRequest]
         [DescribeCluster               0..=2   Service         SinceV0     Sequential  Cancel  Refused  DescribeClusterRequest]
         [DescribeTopicPartitions       0..=0   Service         SinceV0     Sequential  Cancel  Refused  DescribeTopicPartitionsRequest]
-        [DescribeLogDirs               1..=4   Service         SinceV0     Sequential  Cancel  Refused  DescribeLogDirsRequest]
+        [DescribeLogDirs               1..=4   Service         SinceV0     Sequential  Cancel  Allowed  DescribeLogDirsRequest]
         [ElectLeaders                  0..=2   Service         SinceV0     Sequential  Finish  Refused  ElectLeadersRequest]
         [ListConfigResources           0..=1   Service         SinceV0     Sequential  Cancel  Refused  ListConfigResourcesRequest]
         [AlterPartitionReassignments   0..=1   Service         SinceV0     Sequential  Finish  Refused  AlterPartitionReassignmentsRequest]

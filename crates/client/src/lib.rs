@@ -19,6 +19,7 @@ pub mod registry;
 pub mod rollout;
 mod scram;
 mod settings;
+pub mod time_argument;
 mod tunnel;
 
 pub use admin::Admin;

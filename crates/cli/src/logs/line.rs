@@ -68,7 +68,10 @@ pub(super) fn json(entry: &LogEntry) -> String {
 
 #[cfg(test)]
 mod tests {
+    use lockgate_client::time_argument::TimeArgument;
     use lockgate_common::extensions::LogValue;
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
 
     use super::*;
 
@@ -97,6 +100,15 @@ mod tests {
                 .to_owned()
                 + r#""target":"lockgate::audit","message":"denied","fields":{"id":3,"reason":"a"}}"#
         );
+    }
+
+    #[test]
+    fn printed_times_are_accepted() {
+        let mut random = StdRng::seed_from_u64(10);
+        for _ in 0..1_000 {
+            let time_ms = random.random_range(0..200_000_000_000_000);
+            assert_eq!(format_time(time_ms).parse(), Ok(TimeArgument::At(time_ms)));
+        }
     }
 
     #[test]

@@ -1,16 +1,15 @@
 //! `lockgate logs` and `lockgate audit`.
 
 pub(crate) mod line;
-mod time_argument;
 
 use std::io::{self, BufWriter, Write};
 
 use clap::{Args, ValueEnum};
 use lockgate_client::Error;
+use lockgate_client::time_argument::TimeArgument;
 use lockgate_common::clock::{Clock, SystemClock};
 use lockgate_common::extensions::{LogLevel, LogPage, LogPosition, LogQuery, LogStream};
 
-pub(crate) use self::time_argument::TimeArgument;
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
 use super::output::Output;

@@ -2,9 +2,9 @@
 
 use clap::{Args, ValueEnum};
 use lockgate_client::admin::MirrorSpec;
+use lockgate_client::time_argument::TimeArgument;
 
 use crate::config::key_value;
-use crate::logs::TimeArgument;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "What to copy")]

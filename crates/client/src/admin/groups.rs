@@ -1,4 +1,4 @@
-//! Consumer groups: list, describe, delete.
+//! Groups of all kinds: list, describe, delete.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,8 +15,9 @@ use serde::Serialize;
 
 use super::client::{Admin, Api, BrokerAddress};
 use super::names::{group_id, non_empty, str_bytes};
+use super::share_groups::SHARE;
 use crate::connection::decode;
-use crate::error::{BrokerError, Result, check_code};
+use crate::error::{BrokerError, Error, Result, check_code};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct GroupListing {
@@ -24,7 +25,7 @@ pub struct GroupListing {
     /// `consumer` for consumers.
     pub protocol_type: String,
     pub state: Option<String>,
-    /// `classic` or `consumer`: the protocol of its members. Brokers before version 5 of the request do not say.
+    /// `classic`, `consumer` or `share`: the protocol of its members. Brokers before version 5 of the request do not say.
     pub group_type: Option<String>,
 }
 
@@ -33,11 +34,26 @@ pub struct Group {
     pub group: String,
     pub state: String,
     pub protocol_type: String,
-    /// `classic` or `consumer`: the protocol of its members.
+    /// `classic`, `consumer` or `share`: the protocol of its members.
     pub group_type: &'static str,
     /// The assignor in use.
     pub protocol: String,
     pub members: Vec<GroupMember>,
+}
+
+/// How a group keeps its progress, which decides the requests for its offsets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupKind {
+    /// Committed offsets, with the classic or the consumer protocol.
+    Consumer,
+    /// A start offset, and the state of each record after it.
+    Share,
+}
+
+impl Group {
+    pub fn kind(&self) -> GroupKind {
+        if self.group_type == SHARE { GroupKind::Share } else { GroupKind::Consumer }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -125,22 +141,34 @@ impl Admin {
             }
             groups.insert(name, decode_group(group));
         }
-        self.describe_consumer_groups(&mut groups).await;
+        for (name, described) in &mut groups {
+            if described.as_ref().is_err_and(Error::is_not_found)
+                && let Some(group) = self.describe_consumer_group(name).await
+            {
+                *described = group;
+            }
+            if described.as_ref().is_err_and(Error::is_not_found)
+                && let Some(group) = self.describe_share_group(name).await
+            {
+                *described = group;
+            }
+        }
         Ok(groups)
     }
 
-    /// Groups that are no classic ones may be consumer groups; a broker that knows none leaves them as they are.
-    async fn describe_consumer_groups(&self, groups: &mut BTreeMap<String, Result<Group>>) {
-        let is_missing = |described: &Result<Group>| described.as_ref().is_err_and(crate::Error::is_not_found);
-        let names: Vec<String> =
-            groups.iter().filter(|(_, described)| is_missing(described)).map(|(name, _)| name.clone()).collect();
-        for name in names {
-            let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(&name)]);
-            let code = |response: &ConsumerGroupDescribeResponse| response.groups.first().map(|group| group.error_code);
-            let Ok(response) = self.call_for_group(&name, DESCRIBE_CONSUMER, &request, code).await else { continue };
-            if let Some(group) = response.groups.into_iter().next() {
-                groups.insert(name, decode_consumer_group(group));
-            }
+    /// `None` if the broker knows no groups with the consumer protocol.
+    async fn describe_consumer_group(&self, name: &str) -> Option<Result<Group>> {
+        let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(name)]);
+        let code = |response: &ConsumerGroupDescribeResponse| response.groups.first().map(|group| group.error_code);
+        let response = self.call_for_group(name, DESCRIBE_CONSUMER, &request, code).await.ok()?;
+        response.groups.into_iter().next().map(decode_consumer_group)
+    }
+
+    /// `None` if there is no such group.
+    pub async fn group_kind(&self, group: &str) -> Result<Option<GroupKind>> {
+        match self.describe_groups(&[group]).await?.remove(group).transpose() {
+            Err(error) if error.is_not_found() => Ok(None),
+            described => Ok(described?.as_ref().map(Group::kind)),
         }
     }
 

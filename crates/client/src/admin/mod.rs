@@ -8,15 +8,18 @@ mod client;
 mod cluster;
 mod configs;
 mod deleted_topics;
+mod group_offsets;
 mod groups;
 mod literal_star;
 mod logs;
 mod mirrors;
 mod names;
 mod offsets;
+mod partitions;
 mod quotas;
 mod readable;
 mod rotation;
+mod share_groups;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -28,7 +31,8 @@ pub use acls::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclR
 pub use client::Admin;
 pub use cluster::{Broker, Cluster};
 pub use configs::{Alteration, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym};
-pub use groups::{Group, GroupListing, GroupMember, TopicPartitions};
+pub use group_offsets::{OffsetMove, OffsetTarget, OutOfRange};
+pub use groups::{Group, GroupKind, GroupListing, GroupMember, TopicPartitions};
 pub use literal_star::LiteralStar;
 pub use lockgate_common::extensions::{
     ActiveVersions, AuthorityProgress, AuthorityStage, AuthorityStep, BalancerStatus, BrokerStatus, BrokerTraffic,
@@ -41,6 +45,7 @@ pub use lockgate_common::extensions::{
 pub use mirrors::{mirror_lag, mirror_source_name};
 pub use offsets::{CommittedOffset, Lag, OffsetSpec, TopicPartition};
 pub use quotas::{Quota, QuotaAlteration, QuotaEntity, QuotaName};
+pub use share_groups::ShareOffset;
 pub use topics::{CreatedTopic, NewPartitions, NewTopic, Partition, Topic, TopicId};
 pub use transactions::{PartitionProducer, Transaction, TransactionFilter, TransactionListing};
 pub use users::{DEFAULT_ITERATIONS, ScramCredential, ScramUpsert};

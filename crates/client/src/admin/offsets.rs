@@ -8,12 +8,13 @@ use kafka_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
     OffsetFetchResponse,
 };
+use kafka_protocol::protocol::Request;
 use krafka::error::ErrorCode;
 use serde::Serialize;
 
 use super::client::{Admin, Api, BrokerAddress};
 use super::names::{group_id, non_empty, topic_name};
-use crate::error::{Result, check_code};
+use crate::error::{BrokerError, Result, check_code};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct TopicPartition {
@@ -50,6 +51,7 @@ pub struct CommittedOffset {
 pub struct Lag {
     #[serde(flatten)]
     pub partition: TopicPartition,
+    /// For a share group, its start offset.
     pub committed: i64,
     /// `None` when the partition did not say (deleted since, or not allowed).
     pub end: Option<i64>,
@@ -79,28 +81,43 @@ impl Admin {
         };
         let isolation_level = i8::from(spec == OffsetSpec::LastStable);
         let request = |partitions: &[TopicPartition]| self.list_request(partitions, timestamp, isolation_level);
-        let mut listed = offsets_of(self.call(LIST, &request(partitions)).await?);
-        let led_elsewhere: Vec<TopicPartition> = listed
-            .iter()
-            .filter(|(_, (code, _))| ErrorCode::from_i16(*code) == ErrorCode::NotLeaderForPartition)
-            .map(|(partition, _)| partition.clone())
-            .collect();
-        for (leader, partitions) in self.leaders(&led_elsewhere).await? {
-            listed.extend(offsets_of(self.call_broker(&leader, LIST, &request(&partitions)).await?));
-        }
-        let mut offsets = BTreeMap::new();
-        let mut after_the_end = Vec::new();
-        for (partition, (code, offset)) in listed {
-            if code == 0 && offset < 0 && matches!(spec, OffsetSpec::AtTime(_)) {
-                after_the_end.push(partition);
-            } else {
-                offsets.insert(partition, check_code(code, None).map(|()| offset));
-            }
-        }
-        if !after_the_end.is_empty() {
+        let mut offsets = self.call_leaders(LIST, partitions, request, offsets_of).await?;
+        if matches!(spec, OffsetSpec::AtTime(_)) {
+            let after_the_end: Vec<TopicPartition> = offsets
+                .iter()
+                .filter(|(_, offset)| matches!(offset, Ok(..0)))
+                .map(|(partition, _)| partition.clone())
+                .collect();
             offsets.extend(Box::pin(self.list_offsets(&after_the_end, OffsetSpec::Latest)).await?);
         }
         Ok(offsets)
+    }
+
+    /// Asks a bootstrap server, and then the leaders of the partitions that it does not lead or has left out. A leader that
+    /// cannot be reached fails only its own partitions.
+    pub(super) async fn call_leaders<R: Request + Sync>(
+        &self,
+        api: Api,
+        partitions: &[TopicPartition],
+        request: impl Fn(&[TopicPartition]) -> R,
+        decode: impl Fn(R::Response) -> Result<BTreeMap<TopicPartition, Result<i64>>>,
+    ) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
+        let mut results = decode(self.call(api, &request(partitions)).await?)?;
+        let mut led_elsewhere = Vec::new();
+        for partition in partitions {
+            let not_leader = BrokerError { code: ErrorCode::NotLeaderForPartition, message: None };
+            let result = results.entry(partition.clone()).or_insert(Err(not_leader.into()));
+            if result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::NotLeaderForPartition)) {
+                led_elsewhere.push(partition.clone());
+            }
+        }
+        for (leader, partitions) in self.leaders(&led_elsewhere).await? {
+            match self.call_broker(&leader, api, &request(&partitions)).await.and_then(&decode) {
+                Ok(answered) => results.extend(answered),
+                Err(error) => results.extend(partitions.into_iter().map(|partition| (partition, Err(error.clone())))),
+            }
+        }
+        Ok(results)
     }
 
     fn list_request(&self, partitions: &[TopicPartition], timestamp: i64, isolation_level: i8) -> ListOffsetsRequest {
@@ -219,16 +236,15 @@ impl Admin {
     }
 }
 
-/// Error code and offset of each partition.
-fn offsets_of(response: ListOffsetsResponse) -> BTreeMap<TopicPartition, (i16, i64)> {
+fn offsets_of(response: ListOffsetsResponse) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
     let mut offsets = BTreeMap::new();
     for topic in response.topics {
         for listed in topic.partitions {
             let partition = TopicPartition { topic: topic.name.to_string(), partition: listed.partition_index };
-            offsets.insert(partition, (listed.error_code, listed.offset));
+            offsets.insert(partition, check_code(listed.error_code, None).map(|()| listed.offset));
         }
     }
-    offsets
+    Ok(offsets)
 }
 
 pub(super) fn by_topic<'a, T>(

@@ -15,8 +15,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
 use lockgate_common::extensions::{LOCKGATE_TAG, RELAY_TAG};
 
-use super::names::{group_id, str_bytes};
-use super::{Admin, NewTopic};
+use super::names::{group_id, str_bytes, topic_name};
+use super::{Admin, NewTopic, OffsetSpec, TopicPartition};
 use crate::error::Error;
 use crate::mock_broker::{MockBroker, PASSWORD, Reply, api_versions};
 use crate::profile::SaslMechanism;
@@ -223,6 +223,46 @@ async fn list_groups_is_relayed_to_brokers_of_lockgate() {
     let groups = tokio::spawn(async move { admin.list_groups().await }).await.expect("no panic").expect("listed");
     let names: Vec<_> = groups.into_iter().map(|group| group.group).collect();
     assert_eq!(names, ["group-of-1", "group-of-2"]);
+}
+
+/// Broker 1 leads partition 0. Broker 2, which leads partition 1, is down.
+#[tokio::test]
+async fn list_offsets_fails_only_partitions_of_a_lost_leader() {
+    use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+    use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+    use kafka_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+    use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, MetadataRequest};
+    let lost = MockBroker::start(|_, _| Some(Reply::Close)).await;
+    let port: i32 = lost.server.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).expect("a port");
+    let broker = MockBroker::start(move |header, _| {
+        let (version, orders) = (header.request_api_version, topic_name("orders"));
+        Some(match header.request_api_key {
+            ListOffsetsRequest::KEY => {
+                let own = ListOffsetsPartitionResponse::default().with_offset(7);
+                let other =
+                    own.clone().with_partition_index(1).with_error_code(ResponseError::NotLeaderOrFollower.code());
+                let topic = ListOffsetsTopicResponse::default().with_name(orders).with_partitions(vec![own, other]);
+                Reply::response(version, &ListOffsetsResponse::default().with_topics(vec![topic]))
+            }
+            MetadataRequest::KEY => {
+                let partition = MetadataResponsePartition::default().with_partition_index(1).with_leader_id(2.into());
+                let topic = MetadataResponseTopic::default().with_name(Some(orders)).with_partitions(vec![partition]);
+                Reply::response(version, &MetadataResponse::default().with_topics(vec![topic]))
+            }
+            DescribeClusterRequest::KEY => {
+                let lost = DescribeClusterBroker::default().with_broker_id(2.into());
+                let lost = lost.with_host(str_bytes("127.0.0.1")).with_port(port);
+                Reply::response(version, &DescribeClusterResponse::default().with_brokers(vec![lost]))
+            }
+            _ => return None,
+        })
+    })
+    .await;
+    let admin = Admin::connect(broker.profile().await).await.expect("connected");
+    let partitions = [0, 1].map(|partition| TopicPartition { topic: "orders".to_owned(), partition });
+    let offsets = admin.list_offsets(&partitions, OffsetSpec::Latest).await.expect("answered");
+    assert_eq!(offsets[&partitions[0]], Ok(7));
+    assert!(matches!(offsets[&partitions[1]], Err(Error::Unreachable { .. })), "{offsets:?}");
 }
 
 fn respond_as_lockgate(header: &RequestHeader, mut body: Bytes) -> Option<Reply> {

@@ -1,0 +1,176 @@
+//! Moves and deletes the offsets of a group of either kind: what a consumer group has committed, or where a share group starts.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use kafka_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
+use serde::Serialize;
+
+use super::client::{Admin, Api};
+use super::groups::GroupKind;
+use super::names::{group_id, topic_name};
+use super::offsets::{OffsetSpec, TopicPartition};
+use crate::error::{Error, Result, check_code};
+
+const DELETE: Api = Api::write("OffsetDelete", 0, 0);
+
+/// Where an offset is moved to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetTarget {
+    Earliest,
+    Latest,
+    Offset(i64),
+    /// The first record at or after this time (milliseconds since 1970), or the end.
+    Time(i64),
+    /// Forward by this number, or back by a negative one.
+    Shift(i64),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct OffsetMove {
+    #[serde(flatten)]
+    pub partition: TopicPartition,
+    pub before: Option<i64>,
+    pub after: i64,
+    /// Set if `after` is only the nearest offset that exists.
+    #[serde(skip)]
+    pub out_of_range: Option<OutOfRange>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OutOfRange {
+    pub wanted: i64,
+    pub first: i64,
+    pub end: i64,
+}
+
+/// Follows the name of the partition.
+impl fmt::Display for OutOfRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "has the offsets {} to {}, so {} is out of range", self.first, self.end, self.wanted)
+    }
+}
+
+impl Admin {
+    /// The committed offsets of a consumer group, or the start offsets of a share group.
+    pub async fn group_offsets(&self, group: &str, kind: GroupKind) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
+        Ok(match kind {
+            GroupKind::Consumer => {
+                let committed = self.committed_offsets(group).await?.into_iter();
+                committed.map(|(partition, offset)| (partition, offset.map(|offset| offset.offset))).collect()
+            }
+            GroupKind::Share => {
+                let starts = self.share_group_offsets(group).await?.into_iter();
+                starts.map(|(partition, offset)| (partition, offset.map(|offset| offset.start))).collect()
+            }
+        })
+    }
+
+    /// Sets offsets of a group without members, and creates the group if there is none. A share group forgets what it has
+    /// delivered from these partitions.
+    pub async fn set_group_offsets(
+        &self,
+        group: &str,
+        kind: GroupKind,
+        offsets: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<BTreeMap<TopicPartition, Result<()>>> {
+        match kind {
+            GroupKind::Consumer => self.commit_offsets(group, offsets).await,
+            GroupKind::Share => self.alter_share_group_offsets(group, offsets).await,
+        }
+    }
+
+    /// Deletes a group's offsets of one topic. A share group must have no members, a consumer group none that reads the topic.
+    pub async fn delete_group_offsets(&self, group: &str, kind: GroupKind, topic: &str) -> Result<()> {
+        match kind {
+            GroupKind::Consumer => self.delete_committed_offsets(group, topic).await,
+            GroupKind::Share => self.delete_share_group_offsets(group, topic).await,
+        }
+    }
+
+    async fn delete_committed_offsets(&self, group: &str, topic: &str) -> Result<()> {
+        let mut partitions = Vec::new();
+        for described in self.describe_topics(&[topic]).await?.into_values() {
+            let indexes = described?.partitions.into_iter().map(|partition| partition.index);
+            partitions.extend(indexes.map(|index| OffsetDeleteRequestPartition::default().with_partition_index(index)));
+        }
+        let topic = OffsetDeleteRequestTopic::default().with_name(topic_name(topic)).with_partitions(partitions);
+        let request = OffsetDeleteRequest::default().with_group_id(group_id(group)).with_topics(vec![topic]);
+        let code = |response: &OffsetDeleteResponse| Some(response.error_code);
+        let response = self.call_for_group(group, DELETE, &request, code).await?;
+        check_code(response.error_code, None)?;
+        let mut deleted = response.topics.iter().flat_map(|topic| &topic.partitions);
+        deleted.try_for_each(|partition| check_code(partition.error_code, None))
+    }
+
+    /// Finds the offsets that a target means, and changes nothing. They are kept within the log, as in Kafka's tools: a consumer
+    /// whose offset does not exist would start where its config says, which is usually at the end.
+    pub async fn plan_offsets(
+        &self,
+        partitions: &[TopicPartition],
+        current: &BTreeMap<TopicPartition, i64>,
+        target: OffsetTarget,
+    ) -> Result<BTreeMap<TopicPartition, Result<OffsetMove>>> {
+        let (firsts, spec) = match target {
+            OffsetTarget::Earliest => (BTreeMap::new(), OffsetSpec::Earliest),
+            OffsetTarget::Latest => (BTreeMap::new(), OffsetSpec::Latest),
+            OffsetTarget::Time(time_ms) => (BTreeMap::new(), OffsetSpec::AtTime(time_ms)),
+            OffsetTarget::Offset(_) | OffsetTarget::Shift(_) => {
+                (self.list_offsets(partitions, OffsetSpec::Earliest).await?, OffsetSpec::Latest)
+            }
+        };
+        let listed = self.list_offsets(partitions, spec).await?.into_iter();
+        let plan = |partition: &TopicPartition, listed: Result<i64>| {
+            let first = firsts.get(partition).cloned().unwrap_or(Ok(0))?;
+            plan_move(partition, current.get(partition).copied(), target, first, listed?)
+        };
+        Ok(listed.map(|(partition, listed)| (partition.clone(), plan(&partition, listed))).collect())
+    }
+}
+
+/// `end` is the partition's end if the target is a number, and otherwise the offset that the broker has found for it.
+fn plan_move(
+    partition: &TopicPartition,
+    before: Option<i64>,
+    target: OffsetTarget,
+    first: i64,
+    end: i64,
+) -> Result<OffsetMove> {
+    let wanted = match (target, before) {
+        (OffsetTarget::Earliest | OffsetTarget::Latest | OffsetTarget::Time(_), _) => end,
+        (OffsetTarget::Offset(offset), _) => offset,
+        (OffsetTarget::Shift(by), Some(before)) => before.saturating_add(by),
+        (OffsetTarget::Shift(_), None) => {
+            let reason =
+                "The group has no offset to shift in this partition; choose other partitions, or set an offset.";
+            return Err(Error::Settings(reason.to_owned()));
+        }
+    };
+    let first = first.min(end);
+    let after = wanted.clamp(first, end);
+    let out_of_range = (after != wanted).then_some(OutOfRange { wanted, first, end });
+    Ok(OffsetMove { partition: partition.clone(), before, after, out_of_range })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moves_stay_within_the_log() {
+        let partition = TopicPartition { topic: "orders".to_owned(), partition: 0 };
+        for (before, target, after, wanted) in [
+            (Some(12), OffsetTarget::Shift(1), 13, None),
+            (Some(12), OffsetTarget::Shift(-2), 10, None),
+            (Some(12), OffsetTarget::Shift(-13), 10, Some(-1)),
+            (Some(12), OffsetTarget::Shift(i64::MAX), 20, Some(i64::MAX)),
+            (None, OffsetTarget::Offset(20), 20, None),
+            (None, OffsetTarget::Offset(3), 10, Some(3)),
+        ] {
+            let planned = plan_move(&partition, before, target, 10, 20).expect("planned");
+            assert_eq!((planned.after, planned.out_of_range.map(|range| range.wanted)), (after, wanted), "{target:?}");
+        }
+        assert!(plan_move(&partition, None, OffsetTarget::Shift(1), 10, 20).is_err());
+    }
+}

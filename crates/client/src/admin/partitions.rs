@@ -1,0 +1,91 @@
+//! The records of partitions: their size, and deleting the oldest.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use kafka_protocol::messages::{
+    DeleteRecordsRequest, DeleteRecordsResponse, DescribeClusterRequest, DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
+};
+use krafka::error::ErrorCode;
+
+use super::client::{Admin, Api};
+use super::names::topic_name;
+use super::offsets::{TopicPartition, by_topic};
+use crate::error::{Result, check_code};
+
+/// Deleting up to an offset twice is the same as deleting once.
+const DELETE: Api = Api::read("DeleteRecords", 0, 2);
+const DESCRIBE_LOG_DIRS: Api = Api::read("DescribeLogDirs", 1, 4);
+const DESCRIBE_CLUSTER: Api = Api::read("DescribeCluster", 0, 2);
+const PROTECTED: &str = "the topic is compacted, internal, or that of the schema registry";
+
+impl Admin {
+    /// Deletes the records before an offset of each partition. Returns the first offsets that are left.
+    pub async fn delete_records(
+        &self,
+        before: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
+        let request = |partitions: &[TopicPartition]| {
+            let topics = by_topic(partitions.iter().map(|partition| (partition, before[partition])));
+            let partition =
+                |(index, offset)| DeleteRecordsPartition::default().with_partition_index(index).with_offset(offset);
+            let topics = topics.into_iter().map(|(name, partitions)| {
+                let partitions = partitions.into_iter().map(partition).collect();
+                DeleteRecordsTopic::default().with_name(topic_name(&name)).with_partitions(partitions)
+            });
+            DeleteRecordsRequest::default().with_topics(topics.collect()).with_timeout_ms(self.broker_timeout_ms())
+        };
+        let partitions: Vec<TopicPartition> = before.keys().cloned().collect();
+        self.call_leaders(DELETE, &partitions, request, first_offsets).await
+    }
+
+    /// The bytes of each partition, without its replicas. Empty if the user lacks Describe on the cluster.
+    pub async fn partition_sizes(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
+        // Asking first keeps a denial out of the audit log. Without Describe, brokers name no operation at all.
+        let operations = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
+        if self.call(DESCRIBE_CLUSTER, &operations).await?.cluster_authorized_operations == 0 {
+            return Ok(BTreeMap::new());
+        }
+        let request = |partitions: &[TopicPartition]| {
+            let topics = by_topic(partitions.iter().map(|partition| (partition, ())));
+            let topics = topics.into_iter().map(|(name, partitions)| {
+                let indexes = partitions.into_iter().map(|(index, ())| index).collect();
+                DescribableLogDirTopic::default().with_topic(topic_name(&name)).with_partitions(indexes)
+            });
+            DescribeLogDirsRequest::default().with_topics(Some(topics.collect()))
+        };
+        self.call_leaders(DESCRIBE_LOG_DIRS, partitions, request, sizes).await
+    }
+}
+
+fn first_offsets(response: DeleteRecordsResponse) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
+    let mut offsets = BTreeMap::new();
+    for topic in response.topics {
+        for deleted in topic.partitions {
+            let partition = TopicPartition { topic: topic.name.to_string(), partition: deleted.partition_index };
+            // The response has no field for a message.
+            let is_protected = ErrorCode::from_i16(deleted.error_code) == ErrorCode::PolicyViolation;
+            let checked = check_code(deleted.error_code, is_protected.then(|| PROTECTED.into()));
+            offsets.insert(partition, checked.map(|()| deleted.low_watermark));
+        }
+    }
+    Ok(offsets)
+}
+
+fn sizes(response: DescribeLogDirsResponse) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
+    check_code(response.error_code, None)?;
+    let mut sizes = BTreeMap::new();
+    for topic in response.results.into_iter().flat_map(|folder| folder.topics) {
+        // A future replica is an incomplete copy on its way to another disk.
+        for described in topic.partitions.iter().filter(|described| !described.is_future_key) {
+            let partition = TopicPartition { topic: topic.name.to_string(), partition: described.partition_index };
+            sizes.insert(partition, Ok(described.partition_size));
+        }
+    }
+    Ok(sizes)
+}

@@ -1,0 +1,143 @@
+//! Share groups: their members, start offsets and lag.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use kafka_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::share_group_describe_response::DescribedGroup;
+use kafka_protocol::messages::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsResponse, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+};
+use lockgate_messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
+
+use super::client::{Admin, Api};
+use super::groups::{Group, GroupMember, TopicPartitions};
+use super::names::{group_id, topic_name};
+use super::offsets::{Lag, OffsetSpec, TopicPartition, by_topic};
+use crate::error::{Result, check_code};
+
+/// The type and the protocol type of a share group.
+pub(super) const SHARE: &str = "share";
+
+const DESCRIBE: Api = Api::read("ShareGroupDescribe", 1, 1);
+const DESCRIBE_OFFSETS: Api = Api::read("DescribeShareGroupOffsets", 0, 1);
+const ALTER_OFFSETS: Api = Api::write("AlterShareGroupOffsets", 0, 0);
+const DELETE_OFFSETS: Api = Api::write("DeleteShareGroupOffsets", 0, 0);
+
+/// How far a share group is in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShareOffset {
+    /// No record before it is delivered again.
+    pub start: i64,
+    /// Records that are still to be delivered or acknowledged. Brokers before Kafka 4.2 do not say.
+    pub lag: Option<i64>,
+}
+
+impl Admin {
+    /// `None` if it is no share group, also because the cluster has none.
+    pub(super) async fn describe_share_group(&self, name: &str) -> Option<Result<Group>> {
+        let request = ShareGroupDescribeRequest::default().with_group_ids(vec![group_id(name)]);
+        let code = |response: &ShareGroupDescribeResponse| response.groups.first().map(|group| group.error_code);
+        let response = self.call_for_group(name, DESCRIBE, &request, code).await.ok()?;
+        let described = response.groups.into_iter().next().map(decode_group);
+        described.filter(|described| described.as_ref().err().is_none_or(crate::Error::is_denied))
+    }
+
+    /// The partitions that have a start offset. One gets it with the first fetch, or when it is set.
+    pub async fn share_group_offsets(&self, group: &str) -> Result<BTreeMap<TopicPartition, Result<ShareOffset>>> {
+        let all = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group_id(group)).with_topics(None);
+        let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![all]);
+        let code = |response: &DescribeShareGroupOffsetsResponse| response.groups.first().map(|group| group.error_code);
+        let mut offsets = BTreeMap::new();
+        for described in self.call_for_group(group, DESCRIBE_OFFSETS, &request, code).await?.groups {
+            check_code(described.error_code, described.error_message)?;
+            for topic in described.topics {
+                for own in topic.partitions.into_iter().filter(|own| own.error_code != 0 || own.start_offset >= 0) {
+                    let partition =
+                        TopicPartition { topic: topic.topic_name.to_string(), partition: own.partition_index };
+                    let offset = ShareOffset { start: own.start_offset, lag: (own.lag >= 0).then_some(own.lag) };
+                    offsets.insert(partition, check_code(own.error_code, own.error_message).map(|()| offset));
+                }
+            }
+        }
+        Ok(offsets)
+    }
+
+    /// How far the share group is behind in every partition that has a start offset.
+    pub async fn share_group_lag(&self, group: &str) -> Result<Vec<Lag>> {
+        let offsets = self.share_group_offsets(group).await?;
+        let partitions: Vec<TopicPartition> = offsets.keys().cloned().collect();
+        let mut ends = self.list_offsets(&partitions, OffsetSpec::Latest).await?;
+        let lag = |(partition, offset): (TopicPartition, Result<ShareOffset>)| {
+            let end = ends.remove(&partition).and_then(Result::ok);
+            offset.map(|offset| Lag { partition, committed: offset.start, end, lag: offset.lag })
+        };
+        offsets.into_iter().map(lag).collect()
+    }
+
+    pub(super) async fn alter_share_group_offsets(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<BTreeMap<TopicPartition, Result<()>>> {
+        let partition = |(index, offset)| {
+            AlterShareGroupOffsetsRequestPartition::default().with_partition_index(index).with_start_offset(offset)
+        };
+        let topics = by_topic(offsets.iter().map(|(partition, offset)| (partition, *offset)));
+        let topics = topics.into_iter().map(|(name, partitions)| {
+            let partitions = partitions.into_iter().map(partition).collect();
+            AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(&name)).with_partitions(partitions)
+        });
+        let request =
+            AlterShareGroupOffsetsRequest::default().with_group_id(group_id(group)).with_topics(topics.collect());
+        let code = |response: &AlterShareGroupOffsetsResponse| Some(response.error_code);
+        let response = self.call_for_group(group, ALTER_OFFSETS, &request, code).await?;
+        check_code(response.error_code, response.error_message)?;
+        let mut results = BTreeMap::new();
+        for topic in response.responses {
+            for altered in topic.partitions {
+                let partition =
+                    TopicPartition { topic: topic.topic_name.to_string(), partition: altered.partition_index };
+                results.insert(partition, check_code(altered.error_code, altered.error_message));
+            }
+        }
+        Ok(results)
+    }
+
+    pub(super) async fn delete_share_group_offsets(&self, group: &str, topic: &str) -> Result<()> {
+        let topic = DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(topic));
+        let request = DeleteShareGroupOffsetsRequest::default().with_group_id(group_id(group)).with_topics(vec![topic]);
+        let code = |response: &DeleteShareGroupOffsetsResponse| Some(response.error_code);
+        let response = self.call_for_group(group, DELETE_OFFSETS, &request, code).await?;
+        check_code(response.error_code, response.error_message)?;
+        response.responses.into_iter().try_for_each(|topic| check_code(topic.error_code, topic.error_message))
+    }
+}
+
+fn decode_group(group: DescribedGroup) -> Result<Group> {
+    check_code(group.error_code, group.error_message)?;
+    let members = group.members.into_iter().map(|member| GroupMember {
+        member_id: member.member_id.to_string(),
+        instance_id: None,
+        client_id: member.client_id.to_string(),
+        host: member.client_host.to_string(),
+        assignment: member
+            .assignment
+            .topic_partitions
+            .into_iter()
+            .map(|topic| TopicPartitions { topic: topic.topic_name.to_string(), partitions: topic.partitions })
+            .collect(),
+    });
+    Ok(Group {
+        group: group.group_id.to_string(),
+        state: group.group_state.to_string(),
+        protocol_type: SHARE.to_owned(),
+        group_type: SHARE,
+        protocol: group.assignor_name.to_string(),
+        members: members.collect(),
+    })
+}
