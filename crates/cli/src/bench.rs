@@ -12,9 +12,10 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::connection::ConnectionArgs;
-use super::consume::{POLL_TIMEOUT, at_end, offsets, partitions};
+use super::consume::{POLL_TIMEOUT, at_end};
 use super::failure::{CliError, CliResult};
 use super::histogram::{Histogram, Latency};
+use super::offsets::{offsets, partitions};
 use super::output::{Output, Table};
 use super::produce::{CLOSE_TIMEOUT, IN_FLIGHT, ProducerArgs, RECORD_BYTES, require_topic};
 use super::progress::Progress;

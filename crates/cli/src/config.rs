@@ -54,13 +54,17 @@ pub struct ResourceArgs {
     /// Configs of all brokers
     #[arg(long)]
     all_brokers: bool,
+    /// Configs of this group, which does not have to exist
+    #[arg(long, short)]
+    group: Option<String>,
 }
 
 impl ResourceArgs {
     fn resource(&self) -> ConfigResource {
-        match &self.topic {
-            Some(topic) => ConfigResource::Topic(topic.clone()),
-            None => ConfigResource::Broker(self.broker),
+        match (&self.topic, &self.group) {
+            (Some(topic), _) => ConfigResource::Topic(topic.clone()),
+            (None, Some(group)) => ConfigResource::Group(group.clone()),
+            (None, None) => ConfigResource::Broker(self.broker),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Errors of commands.
 
+use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io;
 
 pub type CliResult<T = ()> = Result<T, CliError>;
@@ -43,6 +45,16 @@ impl ItemErrors {
     /// Returns the value, or stores the error with the name of the item.
     pub(super) fn collect<T>(&mut self, item: &str, result: lockgate_client::Result<T>) -> Option<T> {
         result.map_err(|error| self.0.push(format!("{item}: {error}"))).ok()
+    }
+
+    /// All values, or the errors of all items that failed.
+    pub(super) fn all<K: Display + Ord, T>(
+        results: BTreeMap<K, lockgate_client::Result<T>>,
+    ) -> CliResult<BTreeMap<K, T>> {
+        let mut failures = Self::default();
+        let collect = |(item, result): (K, _)| failures.collect(&item.to_string(), result).map(|value| (item, value));
+        let values = results.into_iter().filter_map(collect).collect();
+        failures.into_result().map(|()| values)
     }
 
     pub(super) fn into_result(self) -> CliResult {

@@ -7,6 +7,7 @@ mod cluster;
 mod config;
 mod connection;
 mod consume;
+mod delete_records;
 mod deleted_topics;
 mod escapes;
 mod export;
@@ -19,6 +20,7 @@ mod init;
 mod input;
 mod logs;
 mod mirror;
+mod offsets;
 mod output;
 mod password;
 mod produce;
@@ -74,7 +76,7 @@ pub enum Command {
     /// Includes brokers that no longer exist. Needs log.bucket = true on the brokers, and Alter on the cluster. With
     /// --json each line is one object.
     Audit(logs::AuditArgs),
-    /// Topics: list, describe, create, delete, alter
+    /// Topics: list, describe, create, delete, alter, delete-records
     #[command(subcommand)]
     Topic(topic::TopicCommand),
     /// ACLs: list, create, delete
@@ -86,13 +88,13 @@ pub enum Command {
     /// Quotas of users, client ids and addresses: list, set, remove
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
-    /// Consumer groups: list, describe, delete, reset-offsets
+    /// Consumer groups and share groups: list, describe, delete, reset-offsets, delete-offsets
     #[command(subcommand)]
     Group(group::GroupCommand),
     /// Transactions: list, describe, producers, abort
     #[command(subcommand)]
     Transaction(transaction::TransactionCommand),
-    /// Configs of topics and brokers: describe, set, delete
+    /// Configs of topics, brokers and groups: describe, set, delete
     #[command(subcommand)]
     Config(config::ConfigCommand),
     /// Schemas in the registry: list, get, register, check, delete, take-over

@@ -24,6 +24,7 @@ enum FormatPiece {
     Key,
     Value,
     Headers,
+    DeliveryCount,
 }
 
 impl std::str::FromStr for RecordFormat {
@@ -72,8 +73,9 @@ fn piece(name: char) -> Result<FormatPiece, String> {
         'k' => FormatPiece::Key,
         's' | 'v' => FormatPiece::Value,
         'h' => FormatPiece::Headers,
+        'd' => FormatPiece::DeliveryCount,
         '%' => FormatPiece::Text("%".to_owned()),
-        other => return Err(format!("%{other} is unknown; expected one of %t %p %o %T %k %v %h %%")),
+        other => return Err(format!("%{other} is unknown; expected one of %t %p %o %T %k %v %h %d %%")),
     })
 }
 
@@ -87,6 +89,7 @@ impl RecordFormat {
                 FormatPiece::Partition => write!(out, "{}", record.partition)?,
                 FormatPiece::Offset => write!(out, "{}", record.offset)?,
                 FormatPiece::Timestamp => write!(out, "{}", record.timestamp)?,
+                FormatPiece::DeliveryCount => write!(out, "{}", record.delivery_count.unwrap_or(1))?,
                 FormatPiece::Key => out.write_all(record.key.as_deref().unwrap_or(null.as_bytes()))?,
                 FormatPiece::Value => out.write_all(record.value.as_deref().unwrap_or(null.as_bytes()))?,
                 FormatPiece::Headers => {
@@ -108,6 +111,9 @@ struct RecordView<'a> {
     partition: i32,
     offset: i64,
     timestamp: i64,
+    /// Only in share groups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    delivery_count: Option<i16>,
     #[serde(flatten)]
     content: Map<String, Value>,
     headers: Vec<Map<String, Value>>,
@@ -129,6 +135,7 @@ pub(super) fn write_json(record: &ConsumerRecord, out: &mut impl Write) -> io::R
         partition: record.partition,
         offset: record.offset,
         timestamp: record.timestamp,
+        delivery_count: record.delivery_count,
         content,
         headers: headers.collect(),
     };

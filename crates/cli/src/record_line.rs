@@ -94,8 +94,8 @@ fn parse_json(line: &Bytes) -> Result<RecordContent, String> {
     let line = json_text(line)?;
     let mut fields: Map<String, Value> = serde_json::from_str(line)
         .map_err(|error| format!("it is not a JSON object: {}", describe_syntax_error(&error)))?;
-    // The record's former position does not matter.
-    for place in ["topic", "partition", "offset"] {
+    // The record's former position and its deliveries do not matter.
+    for place in ["topic", "partition", "offset", "delivery_count"] {
         fields.remove(place);
     }
     let key = take_bytes(&mut fields, "key")?.flatten();

@@ -1,18 +1,25 @@
 //! `lockgate topic`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::Subcommand;
 use lockgate_client::Admin;
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource, NewPartitions, NewTopic, Topic};
+use lockgate_client::admin::{
+    Alteration, ConfigChange, ConfigResource, NewPartitions, NewTopic, OffsetSpec, Partition, TopicId, TopicPartition,
+};
 use serde::Serialize;
 
 use super::config::{ConfigView, key_value};
 use super::connection::ConnectionArgs;
+use super::delete_records::{self, DeleteRecordsArgs};
 use super::deleted_topics::{self, DeletedTopicArgs, RestoreArgs};
 use super::failure::{CliResult, ItemErrors};
 use super::input::confirm;
 use super::output::{Output, Table, join_list, or_dash};
+
+/// Time that `describe` waits for offsets and sizes, which a leader that hangs never sends.
+const FIGURES_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Subcommand)]
 pub enum TopicCommand {
@@ -25,7 +32,9 @@ pub enum TopicCommand {
         #[arg(long, conflicts_with = "internal")]
         deleted: bool,
     },
-    /// Show partitions, replicas and the configs that differ from the defaults
+    /// Show partitions with replicas, offsets and sizes, and the configs that differ from the defaults
+    ///
+    /// Sizes need Describe on the cluster, and are empty without it.
     Describe {
         #[arg(required = true, value_name = "TOPIC")]
         topics: Vec<String>,
@@ -55,6 +64,8 @@ pub enum TopicCommand {
         #[arg(long, short)]
         yes: bool,
     },
+    /// Delete the oldest records of a topic, or all of them
+    DeleteRecords(DeleteRecordsArgs),
     /// Bring back a deleted topic in its grace period, with its records, id, configs and committed offsets
     Restore(RestoreArgs),
     /// Delete the records of a deleted topic before its grace period ends
@@ -86,10 +97,21 @@ pub enum TopicCommand {
 
 #[derive(Serialize)]
 struct TopicView {
-    #[serde(flatten)]
-    topic: Topic,
+    name: String,
+    topic_id: Option<TopicId>,
+    internal: bool,
+    partitions: Vec<PartitionView>,
     replication_factor: usize,
     configs: Vec<ConfigView>,
+}
+
+#[derive(Serialize)]
+struct PartitionView {
+    #[serde(flatten)]
+    partition: Partition,
+    start_offset: Option<i64>,
+    end_offset: Option<i64>,
+    bytes: Option<i64>,
 }
 
 #[derive(Serialize)]
@@ -101,6 +123,7 @@ struct TopicChange<'a> {
 pub(super) async fn run(command: TopicCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
     match command {
         TopicCommand::List { deleted: true, .. } => deleted_topics::list(&connection.admin().await?, output).await,
+        TopicCommand::DeleteRecords(args) => delete_records::run(&connection.admin().await?, args, output).await,
         TopicCommand::Restore(args) => deleted_topics::restore(&connection.admin().await?, args, output).await,
         TopicCommand::Purge { deleted, yes } => {
             deleted_topics::purge(&connection.admin().await?, deleted, yes, output).await
@@ -152,17 +175,28 @@ async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult 
     for (name, described) in admin.describe_topics(&names).await? {
         let Some(topic) = failures.collect(&format!("topic {name}"), described) else { continue };
         let replication_factor = topic.replication_factor();
-        views.push(TopicView { topic, replication_factor, configs: Vec::new() });
+        let view = |partition| PartitionView { partition, start_offset: None, end_offset: None, bytes: None };
+        views.push(TopicView {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            internal: topic.internal,
+            partitions: topic.partitions.into_iter().map(view).collect(),
+            replication_factor,
+            configs: Vec::new(),
+        });
     }
-    let resources: Vec<_> = views.iter().map(|view| ConfigResource::Topic(view.topic.name.clone())).collect();
+    let resources: Vec<_> = views.iter().map(|view| ConfigResource::Topic(view.name.clone())).collect();
     if !resources.is_empty() {
         for (resource, entries) in admin.describe_configs(&resources).await? {
             let Some(entries) = failures.collect(&format!("configs of {resource}"), entries) else { continue };
-            let view = views.iter_mut().find(|view| ConfigResource::Topic(view.topic.name.clone()) == resource);
+            let view = views.iter_mut().find(|view| ConfigResource::Topic(view.name.clone()) == resource);
             if let Some(view) = view {
                 view.configs = entries.into_iter().filter(|entry| !entry.is_default()).map(ConfigView::from).collect();
             }
         }
+    }
+    if tokio::time::timeout(FIGURES_TIMEOUT, add_figures(admin, &mut views)).await.is_err() {
+        eprintln!("lockgate: warning: offsets or sizes are missing: no answer within {FIGURES_TIMEOUT:?}");
     }
     if output.is_json() {
         output.print_line(&views, "")?;
@@ -175,29 +209,68 @@ async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult 
     failures.into_result()
 }
 
+/// Adds the offsets and sizes that can be had. The command has to work while a leader is down, when it is needed most.
+async fn add_figures(admin: &Admin, views: &mut [TopicView]) {
+    let mut led = BTreeMap::new();
+    for TopicView { name, partitions, .. } in views {
+        for view in partitions.iter_mut().filter(|view| view.partition.leader >= 0) {
+            led.insert(TopicPartition { topic: name.clone(), partition: view.partition.index }, view);
+        }
+    }
+    if led.is_empty() {
+        return;
+    }
+    let partitions: Vec<TopicPartition> = led.keys().cloned().collect();
+    let starts = known("start offsets", admin.list_offsets(&partitions, OffsetSpec::Earliest).await);
+    let ends = known("end offsets", admin.list_offsets(&partitions, OffsetSpec::Latest).await);
+    for (partition, view) in &mut led {
+        (view.start_offset, view.end_offset) = (starts.get(partition).copied(), ends.get(partition).copied());
+    }
+    let sizes = known("sizes", admin.partition_sizes(&partitions).await);
+    for (partition, view) in &mut led {
+        view.bytes = sizes.get(partition).copied();
+    }
+}
+
+/// The figures that were answered. Warns of the others, unless the user only lacks the right.
+fn known(
+    what: &str,
+    figures: lockgate_client::Result<BTreeMap<TopicPartition, lockgate_client::Result<i64>>>,
+) -> BTreeMap<TopicPartition, i64> {
+    let of_partitions = figures.iter().flat_map(BTreeMap::values).filter_map(|figure| figure.as_ref().err());
+    if let Some(error) = of_partitions.chain(figures.as_ref().err()).find(|error| !error.is_denied()) {
+        eprintln!("lockgate: warning: {what} are missing: {error}");
+    }
+    figures.into_iter().flatten().filter_map(|(partition, figure)| Some((partition, figure.ok()?))).collect()
+}
+
 fn summary(view: &TopicView) -> Table {
     let mut table = Table::new(&["TOPIC", "PARTITIONS", "REPLICATION", "ID", "CONFIGS"]);
     let configs: Vec<String> =
         view.configs.iter().map(|entry| format!("{}={}", entry.name, or_dash(entry.value.clone()))).collect();
     table.add_row(vec![
-        view.topic.name.clone(),
-        view.topic.partitions.len().to_string(),
+        view.name.clone(),
+        view.partitions.len().to_string(),
         view.replication_factor.to_string(),
-        or_dash(view.topic.topic_id),
+        or_dash(view.topic_id),
         if configs.is_empty() { "-".to_owned() } else { configs.join(",") },
     ]);
     table
 }
 
 fn partitions(view: &TopicView) -> Table {
-    let mut table = Table::new(&["  PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC"]);
-    for partition in &view.topic.partitions {
+    let mut table = Table::new(&["  PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC", "START", "END", "BYTES"]);
+    let or_empty = |figure: &Option<i64>| figure.map(|figure| figure.to_string()).unwrap_or_default();
+    for PartitionView { partition, start_offset, end_offset, bytes } in &view.partitions {
         table.add_row(vec![
             format!("  {}", partition.index),
             if partition.leader < 0 { "none".to_owned() } else { partition.leader.to_string() },
             partition.leader_epoch.to_string(),
             join_list(&partition.replicas),
             join_list(&partition.in_sync_replicas),
+            or_empty(start_offset),
+            or_empty(end_offset),
+            or_empty(bytes),
         ]);
     }
     table

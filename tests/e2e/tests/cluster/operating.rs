@@ -11,6 +11,7 @@ use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::until;
 use lockgate_harness::wire::Login;
+use serde_json::Value;
 
 /// Runs a command as this user, with only this broker's address.
 fn lockgate(through: &Broker, login: &Login, args: &[&str]) -> Result<Output> {
@@ -125,7 +126,26 @@ fn group_commands_work_through_single_port() -> Result<()> {
         let described = asked(&["group", "describe", "billing", "shipping", "returns"])?;
         ensure!(described.matches("orders").count() >= 24, "{described}");
         asked(&["group", "reset-offsets", "billing", "--to-earliest"])?;
+        // Several names, so that some have their coordinator at another broker.
+        for queue in ["jobs", "mails", "prints"] {
+            asked(&["group", "reset-offsets", queue, "--share", "--topic", "orders", "--to-latest"])?;
+            let described = asked(&["group", "describe", queue])?;
+            ensure!(described.matches("orders").count() == 8, "{described}");
+            asked(&["group", "delete-offsets", queue, "--topic", "orders"])?;
+        }
     }
+    let through = &cluster.brokers[0];
+    let partitions = || -> Result<Vec<Value>> {
+        let mut topics: Value = serde_json::from_str(&done(through, &["topic", "describe", "orders", "--json"])?)?;
+        Ok(serde_json::from_value(topics[0]["partitions"].take())?)
+    };
+    until(Duration::from_secs(60), "all leaders tell offsets and sizes", || {
+        let is_complete = |partition: &Value| partition["end_offset"] == 1 && partition["bytes"].as_i64() > Some(0);
+        partitions().ok()?.iter().all(is_complete).then_some(())
+    })?;
+    done(through, &["topic", "delete-records", "orders", "--all"])?;
+    let emptied = partitions()?;
+    ensure!(emptied.iter().all(|partition| partition["start_offset"] == 1), "{emptied:?}");
     Ok(())
 }
 

@@ -1,8 +1,10 @@
 //! The requests of Kafka's admin tools in every version, with and without permission, and the records and errors of
 //! `lockgate produce` and `lockgate consume`.
 
+mod offsets;
 mod other_programs;
 mod records;
+mod share_groups;
 
 use std::collections::BTreeMap;
 

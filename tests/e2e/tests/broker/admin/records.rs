@@ -14,6 +14,7 @@ use lockgate_harness::requests::{
     add_to_transaction, end_transaction, init_transactions, produce, produce_request, produced, transactional_id,
     when_loaded,
 };
+use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check, tls_config};
 
 use super::{Fixture, PASSWORD};
@@ -21,20 +22,20 @@ use super::{Fixture, PASSWORD};
 /// Far less than the time that a command would wait for records.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(20);
 
-fn as_admin(broker: &Broker, arguments: &[&str]) -> Result<Command> {
+pub(super) fn as_admin(broker: &Broker, arguments: &[&str]) -> Result<Command> {
     let mut command = Command::new(binary("lockgate")?);
     command.args(["--cluster", &format!("file://{}", broker.data().display())]).args(arguments);
     Ok(command)
 }
 
-fn as_guest(broker: &Broker, arguments: &[&str]) -> Result<Command> {
+pub(super) fn as_guest(broker: &Broker, arguments: &[&str]) -> Result<Command> {
     let mut command = Command::new(binary("lockgate")?);
     command.args(["--bootstrap-servers", &broker.bootstrap(), "--sasl-username", "guest", "--tls-ca-file"]);
     command.arg(broker.ca_path()).args(arguments).env("LOCKGATE_SASL_PASSWORD", PASSWORD);
     Ok(command)
 }
 
-fn start(mut command: Command, input: &[u8]) -> Result<Child> {
+pub(super) fn start(mut command: Command, input: &[u8]) -> Result<Child> {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let mut stdin = child.stdin.take().context("piped")?;
     let input = input.to_owned();
@@ -44,7 +45,7 @@ fn start(mut command: Command, input: &[u8]) -> Result<Child> {
 }
 
 /// The output of a command that must end by itself.
-fn end(mut child: Child) -> Result<Output> {
+pub(super) fn end(mut child: Child) -> Result<Output> {
     let began = Instant::now();
     while child.try_wait()?.is_none() {
         if began.elapsed() > RECORD_TIMEOUT {
@@ -57,13 +58,13 @@ fn end(mut child: Child) -> Result<Output> {
 }
 
 /// The standard output and the warnings of a successful command.
-fn succeeds(command: Command, input: &[u8]) -> Result<(String, String)> {
+pub(super) fn succeeds(command: Command, input: &[u8]) -> Result<(String, String)> {
     let output = end(start(command, input)?)?;
     ensure!(output.status.success(), "{output:?}");
     Ok((String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?))
 }
 
-fn fails(child: Child, because: &[&str]) -> Result<()> {
+pub(super) fn fails(child: Child, because: &[&str]) -> Result<()> {
     let output = end(child)?;
     let error_text = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(1), "{output:?}");
@@ -151,6 +152,23 @@ fn read_committed_omits_aborted_records() -> Result<()> {
         let arguments = [&["consume", "open-b", "--from-beginning", "--exit-at-end"][..], level].concat();
         let (found, _) = succeeds(as_admin(&fixture.broker, &arguments)?, b"")?;
         ensure!(found == expected, "{level:?}: {found:?}");
+    }
+    let last = |count, level| -> Result<String> {
+        let arguments = ["consume", "open-b", "--offset", count, "--exit-at-end", "--isolation-level", level];
+        Ok(succeeds(as_admin(&fixture.broker, &arguments)?, b"")?.0)
+    };
+    ensure!(last("-1", "read_committed")? == "kept\n", "an aborted or open transaction hides the last record");
+    check(end_transaction(&mut connection, "t", producer, true)?, "EndTxn")?;
+    until(RECORD_TIMEOUT, "the last record is before a marker", || {
+        last("-1", "read_committed").ok().filter(|found| found == "open\n")
+    })?;
+    for (count, level, expected) in [
+        ("-1", "read_uncommitted", "open\n"),
+        ("-2", "read_uncommitted", "aborted\nopen\n"),
+        ("-2", "read_committed", "kept\nopen\n"),
+    ] {
+        let found = last(count, level)?;
+        ensure!(found == expected, "{count} {level}: {found:?}");
     }
     Ok(())
 }

@@ -1,0 +1,138 @@
+//! Finds the last records of partitions. Counting offsets is not enough: transaction markers, aborted records and the gaps
+//! of compaction have offsets too.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::time::Duration;
+
+use lockgate_client::admin::TopicPartition;
+
+use super::log::{LogReader, Offsets};
+use super::partition_of;
+use crate::failure::CliResult;
+
+/// Short, because a poll that passes only a transaction marker returns nothing and waits this long.
+const POLL_TIMEOUT: Duration = Duration::from_millis(20);
+/// Offsets that the first step reads beyond the wanted number, so that a few markers need no second step.
+const SPARE_OFFSETS: i64 = 16;
+
+impl LogReader {
+    /// The offset in each partition from which it has `count` records, or all that it has.
+    pub(super) async fn find_last_records(
+        &mut self,
+        count: i64,
+        firsts: &Offsets,
+        ends: Offsets,
+    ) -> CliResult<Offsets> {
+        let mut starts = Offsets::new();
+        let mut searches = BTreeMap::new();
+        for (partition, end) in ends {
+            let first = firsts.get(&partition).copied().unwrap_or(0);
+            if end - first > count {
+                searches.insert(partition.clone(), Search::new(first..end, count));
+            }
+            starts.insert(partition, first);
+        }
+        self.pause_at(&starts).await?;
+        while !searches.is_empty() {
+            self.read_windows(&mut searches).await?;
+            searches.retain(|partition, search| {
+                search.finish_window().map(|start| starts.insert(partition.clone(), start)).is_none()
+            });
+        }
+        Ok(starts)
+    }
+
+    async fn read_windows(&mut self, searches: &mut BTreeMap<TopicPartition, Search>) -> CliResult {
+        let mut unread: Offsets =
+            searches.iter().map(|(partition, search)| (partition.clone(), search.window.start)).collect();
+        self.seek(&unread).await?;
+        while !unread.is_empty() {
+            for record in self.poll(POLL_TIMEOUT).await? {
+                if let Some(search) = searches.get_mut(&partition_of(&record)) {
+                    search.add(record.offset);
+                }
+            }
+            for (key @ TopicPartition { topic, partition }, search) in &*searches {
+                if unread.contains_key(key)
+                    && self.consumer.position(topic, *partition).await >= Some(search.window.end)
+                {
+                    self.pause_at(&Offsets::from([(key.clone(), search.window.end)])).await?;
+                    unread.remove(key);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Goes back through one partition in windows that grow.
+struct Search {
+    first: i64,
+    window: Range<i64>,
+    /// Records that the later windows did not have.
+    missing: usize,
+    /// Offsets of the window's last records, at most `missing`.
+    found: VecDeque<i64>,
+}
+
+impl Search {
+    fn new(log: Range<i64>, count: i64) -> Self {
+        let window = (log.end - count - SPARE_OFFSETS).max(log.start)..log.end;
+        Self { first: log.start, window, missing: usize::try_from(count).unwrap_or(usize::MAX), found: VecDeque::new() }
+    }
+
+    fn add(&mut self, offset: i64) {
+        if self.window.contains(&offset) {
+            if self.found.len() == self.missing {
+                self.found.pop_front();
+            }
+            self.found.push_back(offset);
+        }
+    }
+
+    /// Returns the start, or moves on to the window before.
+    fn finish_window(&mut self) -> Option<i64> {
+        self.missing -= self.found.len();
+        if self.missing == 0 {
+            return self.found.front().copied();
+        }
+        if self.window.start == self.first {
+            return Some(self.first);
+        }
+        let length = (self.window.end - self.window.start).saturating_mul(4);
+        self.window = (self.window.start - length).max(self.first)..self.window.start;
+        self.found.clear();
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn search_finds_the_last_records_between_any_gaps() {
+        let mut random = StdRng::seed_from_u64(49);
+        for _ in 0..300 {
+            let (first, count) = (random.random_range(0..100), random.random_range(1..20));
+            let log = first..first + count + random.random_range(1..1_000);
+            let share = [0.0, 0.01, 0.5, 1.0][random.random_range(0..4)];
+            let records: Vec<i64> = log.clone().filter(|_| random.random_bool(share)).collect();
+            let mut search = Search::new(log, count);
+            let start = loop {
+                // A consumer also returns records after the window.
+                let from = search.window.start;
+                records.iter().filter(|offset| **offset >= from).for_each(|offset| search.add(*offset));
+                if let Some(start) = search.finish_window() {
+                    break start;
+                }
+            };
+            let expected = records.len().checked_sub(count as usize).map_or(first, |index| records[index]);
+            assert_eq!(start, expected, "{count} of {records:?}");
+        }
+    }
+}

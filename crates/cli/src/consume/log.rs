@@ -1,0 +1,255 @@
+//! Reads partitions in order: alone, or as a member of a consumer group.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use krafka::consumer::{AutoOffsetReset, Consumer};
+use krafka::{ConsumerRecord, KrafkaError};
+use lockgate_client::admin::{OffsetSpec, OutOfRange, TopicPartition};
+use lockgate_client::{Admin, IsolationLevel};
+use lockgate_common::clock::{Clock, SystemClock};
+
+use super::period::Period;
+use super::{ConsumeArgs, POLL_TIMEOUT, Printer, partition_of};
+use crate::failure::{CliError, CliResult};
+use crate::offsets::offsets;
+use crate::unreadable::ReadCheck;
+
+pub(super) type Offsets = BTreeMap<TopicPartition, i64>;
+
+pub(super) struct LogReader {
+    admin: Admin,
+    pub(super) consumer: Consumer,
+    read_check: ReadCheck,
+    partitions: Vec<TopicPartition>,
+    /// Where partitions end with this isolation level.
+    end: OffsetSpec,
+    period: Period,
+    /// The ends when the command started, with `--exit-at-end`.
+    first_ends: Option<Offsets>,
+    /// Where the period ends, in the partitions in which that is known.
+    period_ends: Offsets,
+}
+
+impl LogReader {
+    pub(super) async fn start(
+        args: &ConsumeArgs,
+        isolation: IsolationLevel,
+        period: Period,
+        admin: Admin,
+        read_check: ReadCheck,
+        partitions: Vec<TopicPartition>,
+    ) -> CliResult<Self> {
+        let end = match isolation {
+            IsolationLevel::ReadCommitted => OffsetSpec::LastStable,
+            _ => OffsetSpec::Latest,
+        };
+        let first_ends = if args.exit_at_end { Some(offsets(&admin, &partitions, end).await?) } else { None };
+        let consumer = consumer(args, isolation, &admin).await?;
+        let mut reader =
+            Self { admin, consumer, read_check, partitions, end, period, first_ends, period_ends: Offsets::new() };
+        if args.group.is_none() {
+            reader.assign().await?;
+            let starts = reader.starts(args).await?;
+            reader.seek(&starts).await?;
+        }
+        Ok(reader)
+    }
+
+    async fn assign(&self) -> CliResult {
+        let mut by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+        for TopicPartition { topic, partition } in &self.partitions {
+            by_topic.entry(topic).or_default().push(*partition);
+        }
+        for (topic, partitions) in by_topic {
+            let assigned = self.consumer.assign(topic, partitions).await;
+            assigned.map_err(|error| self.admin.krafka_error("starting the consumer", &error))?;
+        }
+        Ok(())
+    }
+
+    /// The start offset of each partition.
+    async fn starts(&mut self, args: &ConsumeArgs) -> CliResult<Offsets> {
+        let Some(offset) = args.offset else {
+            return match self.period.since {
+                Some(since) => self.offsets(OffsetSpec::AtTime(since)).await,
+                None if args.from_beginning || args.until.is_some() => self.offsets(OffsetSpec::Earliest).await,
+                None => self.offsets(OffsetSpec::Latest).await,
+            };
+        };
+        let firsts = self.offsets(OffsetSpec::Earliest).await?;
+        if offset < 0 {
+            let ends = self.offsets(self.end).await?;
+            return self.find_last_records(offset.saturating_neg(), &firsts, ends).await;
+        }
+        let mut starts = self.offsets(OffsetSpec::Latest).await?;
+        for (partition, start) in &mut starts {
+            let (first, end) = (firsts.get(partition).copied().unwrap_or(0).min(*start), *start);
+            *start = offset.clamp(first, end);
+            if *start != offset {
+                eprintln!("lockgate: {partition} {}; starting at {start}", OutOfRange { wanted: offset, first, end });
+            }
+        }
+        Ok(starts)
+    }
+
+    async fn offsets(&self, spec: OffsetSpec) -> CliResult<Offsets> {
+        offsets(&self.admin, &self.partitions, spec).await
+    }
+
+    /// Continues at these offsets, also in paused partitions.
+    pub(super) async fn seek(&self, offsets: &Offsets) -> CliResult {
+        for (TopicPartition { topic, partition }, offset) in offsets {
+            let sought = self.consumer.seek(topic, *partition, *offset).await;
+            sought.map_err(|error| self.admin.krafka_error("seeking to a record", &error))?;
+            self.consumer.resume(topic, &[*partition]).await;
+        }
+        Ok(())
+    }
+
+    /// Seeking drops the records that were fetched ahead. They would stay in the buffer, and keep other partitions from being read.
+    pub(super) async fn pause_at(&self, offsets: &Offsets) -> CliResult {
+        self.seek(offsets).await?;
+        for TopicPartition { topic, partition } in offsets.keys() {
+            self.consumer.pause(topic, &[*partition]).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn run(mut self, printer: Printer<'_>) -> CliResult {
+        let read = self.read(printer).await;
+        // Commits the printed records and leaves the group, also after an error.
+        let closed = self.consumer.close().await;
+        read?;
+        closed.map_err(|error| self.admin.krafka_error("leaving the group", &error).into())
+    }
+
+    async fn read(&mut self, mut printer: Printer<'_>) -> CliResult {
+        let interrupt = tokio::signal::ctrl_c();
+        tokio::pin!(interrupt);
+        while printer.wants_more() {
+            let mut records = tokio::select! {
+                records = self.next_records() => match records? {
+                    Some(records) => records,
+                    None => return Ok(()),
+                },
+                _ = &mut interrupt => return Ok(()),
+            };
+            let printed = printer.print(&mut records).await;
+            // Moves back to the first records that were not printed, so that only printed ones are committed.
+            let unprinted = first_offsets(records.iter().skip(*printed.as_ref().unwrap_or(&0)));
+            let rewound = self.seek(&unprinted).await;
+            printed?;
+            rewound?;
+        }
+        Ok(())
+    }
+
+    /// The next records of the period, which may be none. `None` at the end.
+    async fn next_records(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>> {
+        if self.is_at_end().await? {
+            return Ok(None);
+        }
+        let mut records = self.poll(POLL_TIMEOUT).await?;
+        let period = self.period;
+        let ended = first_offsets(records.iter().filter(|record| period.has_ended(record.timestamp)));
+        keep_lower(&mut self.period_ends, &ended);
+        self.pause_at(&ended).await?;
+        let ends = &self.period_ends;
+        let is_before_end = |record: &ConsumerRecord| {
+            ends.is_empty() || ends.get(&partition_of(record)).is_none_or(|end| record.offset < *end)
+        };
+        records.retain(|record| period.has_begun(record.timestamp) && is_before_end(record));
+        Ok(Some(records))
+    }
+
+    async fn is_at_end(&mut self) -> CliResult<bool> {
+        let Some(until) = self.period.until else {
+            return Ok(match &self.first_ends {
+                Some(ends) => at_end(&self.consumer, ends).await,
+                None => false,
+            });
+        };
+        // Until the time has come, a partition without a later record may get more.
+        if self.period_ends.len() < self.partitions.len() && self.period.has_ended(SystemClock.now_ms()) {
+            for spec in [OffsetSpec::AtTime(until), self.end] {
+                let ends = self.offsets(spec).await?;
+                keep_lower(&mut self.period_ends, &ends);
+            }
+        }
+        let mut ends = self.first_ends.clone().unwrap_or_default();
+        keep_lower(&mut ends, &self.period_ends);
+        Ok(ends.len() == self.partitions.len() && at_end(&self.consumer, &ends).await)
+    }
+
+    /// The next records. May be empty.
+    pub(super) async fn poll(&mut self, timeout: Duration) -> CliResult<Vec<ConsumerRecord>> {
+        match self.consumer.poll(timeout).await {
+            Ok(records) if records.is_empty() => {
+                self.read_check.check_after_empty_poll(&self.admin).await.map(|()| records)
+            }
+            Ok(records) => Ok(records),
+            Err(KrafkaError::NoOffset { partitions }) => self.skip_deleted(partitions).await.map(|()| Vec::new()),
+            Err(error) => Err(self.admin.krafka_error("reading", &error).into()),
+        }
+    }
+
+    /// Continues at the first existing records, if retention has deleted the next ones.
+    async fn skip_deleted(&self, partitions: Vec<(String, i32)>) -> CliResult {
+        let partitions: Vec<_> =
+            partitions.into_iter().map(|(topic, partition)| TopicPartition { topic, partition }).collect();
+        let firsts = offsets(&self.admin, &partitions, OffsetSpec::Earliest).await?;
+        for (partition, first) in &firsts {
+            eprintln!("lockgate: records of {partition} were deleted before they were read; continuing at {first}");
+        }
+        self.seek(&firsts).await
+    }
+}
+
+fn first_offsets<'a>(records: impl Iterator<Item = &'a ConsumerRecord>) -> Offsets {
+    let mut offsets = Offsets::new();
+    for record in records {
+        offsets.entry(partition_of(record)).or_insert(record.offset);
+    }
+    offsets
+}
+
+fn keep_lower(offsets: &mut Offsets, others: &Offsets) {
+    for (partition, other) in others {
+        let offset = offsets.entry(partition.clone()).or_insert(*other);
+        *offset = (*offset).min(*other);
+    }
+}
+
+async fn consumer(args: &ConsumeArgs, isolation: IsolationLevel, admin: &Admin) -> CliResult<Consumer> {
+    let failed = |error| CliError::from(admin.krafka_error("starting the consumer", &error));
+    let kafka = admin.kafka().await?;
+    let Some(group) = &args.group else {
+        // Without a reset policy, krafka returns an error if the next records are deleted.
+        let builder = kafka.consumer_without_group().auto_offset_reset(AutoOffsetReset::None).enable_auto_commit(false);
+        return builder.isolation_level(isolation).metrics_push(false).build().await.map_err(failed);
+    };
+    let reset = if args.from_beginning { AutoOffsetReset::Earliest } else { AutoOffsetReset::Latest };
+    let builder = kafka.consumer(group).auto_offset_reset(reset).enable_auto_commit(true);
+    let consumer = builder.isolation_level(isolation).metrics_push(false).build().await.map_err(failed)?;
+    consumer.subscribe(&args.topics).await.map_err(failed)?;
+    Ok(consumer)
+}
+
+/// Whether all assigned partitions are read up to `ends`. False while a group member has no partitions.
+pub(crate) async fn at_end(consumer: &Consumer, ends: &Offsets) -> bool {
+    let mut any = false;
+    for (topic, partitions) in consumer.assignment().await {
+        for partition in partitions {
+            any = true;
+            let key = TopicPartition { topic: topic.clone(), partition };
+            let end = ends.get(&key).copied().unwrap_or(0);
+            // Without a position nothing was read, which is the end of an empty partition only.
+            let position = consumer.position(&topic, partition).await.unwrap_or(0);
+            if position < end {
+                return false;
+            }
+        }
+    }
+    any
+}

@@ -1,0 +1,205 @@
+//! `lockgate consume`.
+
+mod last_records;
+mod log;
+mod period;
+mod share;
+
+use std::io::{self, BufWriter, Write};
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use krafka::ConsumerRecord;
+use lockgate_client::admin::{GroupKind, TopicPartition};
+use lockgate_client::time_argument::RecordTime;
+use lockgate_client::{Admin, IsolationLevel};
+use rustix::event::{PollFd, PollFlags, Timespec};
+
+use self::log::LogReader;
+pub(super) use self::log::at_end;
+use self::period::Period;
+use self::share::{Acknowledgement, ShareReader};
+use super::connection::ConnectionArgs;
+use super::escapes::unescape;
+use super::failure::{CliError, CliResult};
+use super::group::group_kind;
+use super::offsets::{partitions, time_ms};
+use super::output::Output;
+use super::record_format::{RecordFormat, write_json};
+use super::record_schema::RecordDecoder;
+use super::unreadable::ReadCheck;
+
+/// Time that one poll waits for records.
+pub(super) const POLL_TIMEOUT: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Args)]
+pub struct ConsumeArgs {
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Read as a member of this group, and commit or acknowledge what was printed
+    #[arg(long, short)]
+    group: Option<String>,
+    /// If the group does not exist, create a share group and not a consumer group
+    #[arg(long, requires = "group", conflicts_with_all = ["offset", "partitions", "since", "until"])]
+    share: bool,
+    /// What a share group does with the printed records; by default accept
+    #[arg(long, value_enum, value_name = "HOW", requires = "group")]
+    acknowledge: Option<Acknowledgement>,
+    /// Start at the first record (with --group: of partitions without a committed offset)
+    #[arg(long, short = 'b', conflicts_with = "offset")]
+    from_beginning: bool,
+    /// Start at this offset; -N starts at the last N records of each partition
+    #[arg(long, short, conflicts_with = "group", allow_negative_numbers = true)]
+    offset: Option<i64>,
+    /// Start at this time: an age (90s, 15m, 1h, 7d), a day in UTC (2026-01-31), a time (2026-01-31T14:00:00Z), or
+    /// milliseconds since 1970
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["group", "offset", "from_beginning"])]
+    since: Option<RecordTime>,
+    /// Stop before this time, in the same forms as --since; without another start, begin at the first record
+    #[arg(long, value_name = "TIME", conflicts_with = "group")]
+    until: Option<RecordTime>,
+    /// Read this partition only, repeatable
+    #[arg(long = "partition", short, value_name = "INDEX", conflicts_with = "group")]
+    partitions: Vec<i32>,
+    /// Stop after this many records
+    #[arg(long, short = 'n', value_name = "COUNT")]
+    max_messages: Option<u64>,
+    /// Stop at the end offsets that the topics had when the command started
+    #[arg(long, short = 'e')]
+    exit_at_end: bool,
+    /// How to print a record: %t topic, %p partition, %o offset, %T timestamp, %k key, %v value, %h headers, %d
+    /// delivery count in a share group, \n \t \\ %%
+    #[arg(long, short = 'f', default_value = "%v\\n")]
+    format: RecordFormat,
+    /// What --format prints for a key or value that is null; produce takes the same text
+    #[arg(long, value_name = "TEXT", value_parser = unescape, default_value = "", hide_default_value = true)]
+    null_marker: String,
+    /// read_committed leaves out records of transactions that are open or were aborted; when not given, isolation.level
+    /// in the properties file applies, or else read_uncommitted
+    #[arg(long, value_enum, value_name = "LEVEL")]
+    isolation_level: Option<Isolation>,
+    /// Print keys and values that have a schema of the registry as JSON
+    #[arg(long)]
+    decode: bool,
+    /// Print Avro's logical types as people write them, such as 19.99 and "2024-01-31", and not as in Avro's JSON encoding
+    #[arg(long, requires = "decode")]
+    logical_types: bool,
+}
+
+/// Isolation levels with Kafka's names.
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
+enum Isolation {
+    #[value(name = "read_uncommitted")]
+    ReadUncommitted,
+    #[value(name = "read_committed")]
+    ReadCommitted,
+}
+
+impl From<Isolation> for IsolationLevel {
+    fn from(isolation: Isolation) -> Self {
+        match isolation {
+            Isolation::ReadUncommitted => Self::ReadUncommitted,
+            Isolation::ReadCommitted => Self::ReadCommitted,
+        }
+    }
+}
+
+pub(super) async fn run(args: ConsumeArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
+    let period = Period::new(args.since.map(time_ms), args.until.map(time_ms))?;
+    let prepare = async {
+        let settings = connection.resolved()?;
+        // The default of Kafka's console consumer.
+        let isolation = args.isolation_level.map(IsolationLevel::from).or(settings.isolation_level);
+        let isolation = isolation.unwrap_or(IsolationLevel::ReadUncommitted);
+        let admin = Admin::open(settings).await?;
+        let partitions = partitions(&admin, &args.topics, &args.partitions).await?;
+        let read_check = ReadCheck::start(&admin, partitions.clone()).await?;
+        let printer = Printer::new(&args, &admin, output);
+        let reader = match share_group(&args, &admin).await? {
+            Some(group) => Reader::Share(ShareReader::start(&args, group, admin, read_check, &partitions).await?),
+            None => Reader::Log(LogReader::start(&args, isolation, period, admin, read_check, partitions).await?),
+        };
+        Ok::<_, CliError>((reader, printer))
+    };
+    let (reader, printer) = tokio::select! {
+        prepared = prepare => prepared?,
+        _ = tokio::signal::ctrl_c() => return Err(CliError::Interrupted),
+    };
+    match reader {
+        Reader::Log(reader) => reader.run(printer).await,
+        Reader::Share(reader) => reader.run(printer).await,
+    }
+}
+
+enum Reader {
+    Log(LogReader),
+    Share(ShareReader),
+}
+
+/// The group, if it is a share group or is to become one.
+async fn share_group<'a>(args: &'a ConsumeArgs, admin: &Admin) -> CliResult<Option<&'a str>> {
+    let Some(group) = args.group.as_deref() else { return Ok(None) };
+    let is_share = group_kind(admin, group, args.share).await? == Some(GroupKind::Share) || args.share;
+    if is_share && args.isolation_level.is_some() {
+        return Err(CliError::Usage(format!(
+            "a share group has one isolation level for all members; set it with `lockgate config set --group {group} \
+             share.isolation.level=LEVEL`"
+        )));
+    }
+    if !is_share && args.acknowledge.is_some() {
+        return Err(CliError::Usage("--acknowledge needs a share group; add --share".to_owned()));
+    }
+    Ok(is_share.then_some(group))
+}
+
+/// Prints records until there are enough.
+struct Printer<'a> {
+    args: &'a ConsumeArgs,
+    decoder: Option<RecordDecoder>,
+    output: Output,
+    left: u64,
+}
+
+impl<'a> Printer<'a> {
+    fn new(args: &'a ConsumeArgs, admin: &Admin, output: Output) -> Self {
+        let decoder = args.decode.then(|| RecordDecoder::new(admin.schema_registry(), args.logical_types));
+        Self { args, decoder, output, left: args.max_messages.unwrap_or(u64::MAX) }
+    }
+
+    fn wants_more(&self) -> bool {
+        self.left > 0 && !is_stdout_closed()
+    }
+
+    /// Prints the first records, and returns how many.
+    async fn print(&mut self, records: &mut [ConsumerRecord]) -> CliResult<usize> {
+        let count = usize::try_from(self.left).unwrap_or(usize::MAX).min(records.len());
+        if let Some(decoder) = &mut self.decoder {
+            decoder.decode(&mut records[..count]).await?;
+        }
+        self.left -= count as u64;
+        let mut out = BufWriter::new(io::stdout().lock());
+        for record in &records[..count] {
+            if self.output.is_json() {
+                write_json(record, &mut out)?;
+            } else {
+                self.args.format.write(record, &self.args.null_marker, &mut out)?;
+            }
+        }
+        out.flush()?;
+        Ok(count)
+    }
+}
+
+fn partition_of(record: &ConsumerRecord) -> TopicPartition {
+    TopicPartition { topic: record.topic.to_string(), partition: record.partition }
+}
+
+/// Whether the reader of the output has closed the pipe (`lockgate consume … | head`). Without records to print, no
+/// write would fail.
+fn is_stdout_closed() -> bool {
+    let out = io::stdout();
+    // Errors and hang-ups are always reported, so no other events are requested.
+    let mut fds = [PollFd::new(&out, PollFlags::empty())];
+    let now = Timespec { tv_sec: 0, tv_nsec: 0 };
+    rustix::event::poll(&mut fds, Some(&now)).is_ok() && fds[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
+}

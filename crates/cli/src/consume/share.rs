@@ -1,0 +1,170 @@
+//! Reads as a member of a share group, and acknowledges what was printed.
+
+use std::time::{Duration, Instant};
+
+use clap::ValueEnum;
+use krafka::share_consumer::{AcknowledgementMode, AcquireMode, ShareConsumer};
+use krafka::{ConsumerRecord, KrafkaError};
+use lockgate_client::admin::{GroupKind, OffsetSpec, TopicPartition};
+use lockgate_client::{Admin, ErrorCode};
+
+use super::log::Offsets;
+use super::{ConsumeArgs, POLL_TIMEOUT, Printer};
+use crate::failure::{CliError, CliResult, ItemErrors};
+use crate::offsets::offsets;
+use crate::unreadable::ReadCheck;
+
+/// Records that one fetch acquires, as in Kafka's clients.
+const MAX_POLL_RECORDS: u16 = 500;
+/// Kafka stores a start offset only with the first acknowledgement. A partition without one has nothing to deliver if no record
+/// has come for this long.
+const IDLE_WITHOUT_START: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(super) enum Acknowledgement {
+    /// They are done
+    Accept,
+    /// They are delivered again, up to the group's limit of deliveries
+    Release,
+    /// They are not delivered again, and go to the group's dead letter topic if it has one
+    Reject,
+}
+
+pub(super) struct ShareReader {
+    admin: Admin,
+    consumer: ShareConsumer,
+    read_check: ReadCheck,
+    group: String,
+    acknowledgement: Acknowledgement,
+    /// The ends when the command started, with `--exit-at-end`.
+    ends: Option<Offsets>,
+    next_end_check: Instant,
+    /// Since when this member has had partitions and got no record.
+    idle_since: Instant,
+}
+
+impl ShareReader {
+    pub(super) async fn start(
+        args: &ConsumeArgs,
+        group: &str,
+        admin: Admin,
+        read_check: ReadCheck,
+        partitions: &[TopicPartition],
+    ) -> CliResult<Self> {
+        let ends = if args.exit_at_end { Some(offsets(&admin, partitions, OffsetSpec::Latest).await?) } else { None };
+        if args.from_beginning {
+            start_at_beginning(&admin, group, partitions).await?;
+        }
+        let builder = admin.kafka().await?.share_consumer(group).metrics_push(false);
+        let mut builder = builder.acknowledgement_mode(AcknowledgementMode::Explicit);
+        if let Some(count) = args.max_messages {
+            // A record that is acquired and not printed loses one of its deliveries.
+            let count = u16::try_from(count).unwrap_or(u16::MAX).clamp(1, MAX_POLL_RECORDS);
+            builder = builder.acquire_mode(AcquireMode::RecordLimit).max_poll_records(count.into());
+        }
+        let failed = |error| CliError::from(admin.krafka_error("joining the share group", &error));
+        let consumer = builder.build().await.map_err(failed)?;
+        consumer.subscribe(&args.topics).await.map_err(failed)?;
+        let (acknowledgement, now) = (args.acknowledge.unwrap_or(Acknowledgement::Accept), Instant::now());
+        let group = group.to_owned();
+        Ok(Self { admin, consumer, read_check, group, acknowledgement, ends, next_end_check: now, idle_since: now })
+    }
+
+    pub(super) async fn run(mut self, printer: Printer<'_>) -> CliResult {
+        let read = self.read(printer).await;
+        // Releases the records that were not printed and leaves the group, also after an error.
+        let closed = self.consumer.close().await;
+        read?;
+        closed.map_err(|error| self.admin.krafka_error("leaving the group", &error).into())
+    }
+
+    async fn read(&mut self, mut printer: Printer<'_>) -> CliResult {
+        let interrupt = tokio::signal::ctrl_c();
+        tokio::pin!(interrupt);
+        while printer.wants_more() {
+            let mut records = tokio::select! {
+                records = self.next_records() => match records? {
+                    Some(records) => records,
+                    None => return Ok(()),
+                },
+                _ = &mut interrupt => return Ok(()),
+            };
+            let printed = printer.print(&mut records).await?;
+            self.acknowledge(&records[..printed]).await?;
+        }
+        Ok(())
+    }
+
+    /// The next records, which may be none. `None` at the end.
+    async fn next_records(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>> {
+        if self.is_at_end().await? {
+            return Ok(None);
+        }
+        let polled = self.consumer.poll(POLL_TIMEOUT).await;
+        let records = polled.map_err(|error| self.admin.krafka_error("reading", &error))?;
+        if !records.is_empty() || self.consumer.assignment().is_empty() {
+            self.idle_since = Instant::now();
+        }
+        if records.is_empty() {
+            self.read_check.check_after_empty_poll(&self.admin).await?;
+        }
+        Ok(Some(records))
+    }
+
+    async fn acknowledge(&self, records: &[ConsumerRecord]) -> CliResult {
+        if records.is_empty() {
+            return Ok(());
+        }
+        let failed = |error: &KrafkaError| self.admin.krafka_error("acknowledging records", error);
+        let noted = records.iter().map(|record| match self.acknowledgement {
+            Acknowledgement::Accept => self.consumer.ack(record),
+            Acknowledgement::Release => self.consumer.release(record),
+            Acknowledgement::Reject => self.consumer.reject(record),
+        });
+        let mut errors: Vec<KrafkaError> = noted.filter_map(Result::err).collect();
+        let committed = self.consumer.commit().await.map_err(|error| failed(&error))?;
+        errors.extend(committed.into_values().filter_map(Result::err));
+        match errors.first().map(failed) {
+            Some(error) if error.is_denied() => return Err(error.into()),
+            // A lock has expired or a leader has changed, which at-least-once delivery allows for.
+            Some(error) => eprintln!("lockgate: warning: printed records may be delivered again: {error}"),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Whether the group, with all its members, is done with the records before the ends.
+    async fn is_at_end(&mut self) -> CliResult<bool> {
+        let Some(ends) = self.ends.as_ref().filter(|_| Instant::now() >= self.next_end_check) else { return Ok(false) };
+        self.next_end_check = Instant::now() + POLL_TIMEOUT;
+        let starts = match self.admin.share_group_offsets(&self.group).await {
+            Err(error) if error.is_transient() => return Ok(false),
+            starts => starts?,
+        };
+        Ok(ends.iter().all(|(partition, end)| match starts.get(partition) {
+            Some(offset) => offset.as_ref().is_ok_and(|offset| offset.start >= *end || offset.lag == Some(0)),
+            None => *end == 0 || self.idle_since.elapsed() >= IDLE_WITHOUT_START,
+        }))
+    }
+}
+
+/// Gives the partitions without a start offset their first one. Members cannot ask for that as those of consumer groups do.
+async fn start_at_beginning(admin: &Admin, group: &str, partitions: &[TopicPartition]) -> CliResult {
+    let starts = match admin.share_group_offsets(group).await {
+        Err(error) if error.is_not_found() => Default::default(),
+        starts => starts?,
+    };
+    let new: Vec<_> = partitions.iter().filter(|partition| !starts.contains_key(partition)).cloned().collect();
+    if new.is_empty() {
+        return Ok(());
+    }
+    let firsts = offsets(admin, &new, OffsetSpec::Earliest).await?;
+    match admin.set_group_offsets(group, GroupKind::Share, &firsts).await {
+        Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => eprintln!(
+            "lockgate: warning: --from-beginning has no effect while the share group {group} has members; its config \
+             share.auto.offset.reset decides where it starts"
+        ),
+        results => _ = ItemErrors::all(results?)?,
+    }
+    Ok(())
+}

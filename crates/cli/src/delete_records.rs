@@ -1,0 +1,70 @@
+//! `lockgate topic delete-records`.
+
+use clap::Args;
+use lockgate_client::Admin;
+use lockgate_client::admin::{OffsetSpec, OffsetTarget};
+use lockgate_client::time_argument::RecordTime;
+
+use super::failure::{CliError, CliResult, ItemErrors};
+use super::input::confirm;
+use super::offsets::{moves_table, new_offsets, offsets, partitions, time_ms};
+use super::output::Output;
+
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("records").required(true))]
+pub struct DeleteRecordsArgs {
+    topic: String,
+    /// Only in this partition, repeatable
+    #[arg(long = "partition", short, value_name = "INDEX")]
+    partitions: Vec<i32>,
+    /// All records that exist now
+    #[arg(long, group = "records")]
+    all: bool,
+    /// The records before this offset; needs --partition
+    #[arg(long, group = "records", requires = "partitions", value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
+    before_offset: Option<i64>,
+    /// The records before the first one at or after this time: an age (90s, 15m, 1h, 7d), a day in UTC (2026-01-31), a
+    /// time (2026-01-31T14:00:00Z), or milliseconds since 1970
+    #[arg(long, group = "records", value_name = "TIME")]
+    before_time: Option<RecordTime>,
+    /// Show the new first offsets, delete nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+}
+
+pub(super) async fn run(admin: &Admin, args: DeleteRecordsArgs, output: Output) -> CliResult {
+    let target = match (args.before_offset, args.before_time) {
+        (Some(offset), _) => OffsetTarget::Offset(offset),
+        (None, Some(time)) => OffsetTarget::Time(time_ms(time)),
+        (None, None) => OffsetTarget::Latest,
+    };
+    let partitions = partitions(admin, std::slice::from_ref(&args.topic), &args.partitions).await?;
+    let firsts = offsets(admin, &partitions, OffsetSpec::Earliest).await?;
+    let mut moves: Vec<_> =
+        ItemErrors::all(admin.plan_offsets(&partitions, &firsts, target).await?)?.into_values().collect();
+    for planned in &moves {
+        // A mistyped offset must not empty the partition.
+        if let Some(out_of_range) = planned.out_of_range.filter(|range| range.wanted > range.end) {
+            let partition = &planned.partition;
+            return Err(CliError::Text(format!("{partition} {out_of_range}. To delete all records, use --all.")));
+        }
+    }
+    let mut failures = ItemErrors::default();
+    if !args.dry_run {
+        let count: i64 = moves.iter().map(|planned| planned.after - planned.before.unwrap_or(0)).sum();
+        confirm(&format!("Delete up to {count} records of {}? They cannot be restored.", args.topic), args.yes)?;
+        let mut deleted = admin.delete_records(&new_offsets(&moves)).await?;
+        moves.retain_mut(|planned| {
+            let result = deleted.remove(&planned.partition);
+            let first = result.and_then(|result| failures.collect(&planned.partition.to_string(), result));
+            first.map(|first| planned.after = first).is_some()
+        });
+    }
+    if output.is_json() || !moves.is_empty() {
+        output.print(&moves, || moves_table(&moves))?;
+    }
+    failures.into_result()
+}

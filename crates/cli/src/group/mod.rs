@@ -1,0 +1,174 @@
+//! `lockgate group`.
+
+mod offsets;
+
+use clap::Subcommand;
+use lockgate_client::Admin;
+use lockgate_client::admin::{Group, GroupKind, GroupMember, Lag};
+use serde::Serialize;
+
+pub(super) use self::offsets::group_kind;
+use self::offsets::{DeleteOffsetsArgs, ResetArgs};
+use super::connection::ConnectionArgs;
+use super::failure::{CliResult, ItemErrors};
+use super::input::confirm;
+use super::output::{Output, Table, or_dash};
+
+#[derive(Debug, Subcommand)]
+pub enum GroupCommand {
+    /// List consumer groups and share groups
+    List,
+    /// Show members, committed offsets (of a share group: start offsets) and lag
+    Describe {
+        #[arg(required = true, value_name = "GROUP")]
+        groups: Vec<String>,
+    },
+    /// Delete groups with their offsets
+    Delete {
+        #[arg(required = true, value_name = "GROUP")]
+        groups: Vec<String>,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Set the offsets of a group without members
+    ResetOffsets(ResetArgs),
+    /// Delete a group's offsets of topics that it does not read at the moment
+    DeleteOffsets(DeleteOffsetsArgs),
+}
+
+#[derive(Serialize)]
+struct GroupView {
+    #[serde(flatten)]
+    group: Group,
+    offsets: Vec<Lag>,
+}
+
+#[derive(Serialize)]
+struct DeletedGroups<'a> {
+    groups: &'a [String],
+}
+
+pub(super) async fn run(command: GroupCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
+    match command {
+        GroupCommand::List => list(&connection.admin().await?, output).await,
+        GroupCommand::Describe { groups } => describe(&connection.admin().await?, &groups, output).await,
+        GroupCommand::Delete { groups, yes } => {
+            confirm(&format!("Delete {} with all committed offsets?", groups.join(", ")), yes)?;
+            delete(&connection.admin().await?, &groups, output).await
+        }
+        GroupCommand::ResetOffsets(args) => offsets::reset(&connection.admin().await?, args, output).await,
+        GroupCommand::DeleteOffsets(args) => offsets::delete(&connection.admin().await?, args, output).await,
+    }
+}
+
+async fn list(admin: &Admin, output: Output) -> CliResult {
+    let groups = admin.list_groups().await?;
+    let table = || {
+        let mut table = Table::new(&["GROUP", "STATE", "TYPE", "PROTOCOL"]);
+        for group in &groups {
+            table.add_row(vec![
+                group.group.clone(),
+                or_dash(group.state.clone()),
+                group.protocol_type.clone(),
+                or_dash(group.group_type.clone()),
+            ]);
+        }
+        table
+    };
+    Ok(output.print(&groups, table)?)
+}
+
+async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult {
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let mut failures = ItemErrors::default();
+    let mut views = Vec::new();
+    for (name, described) in admin.describe_groups(&names).await? {
+        let Some(group) = failures.collect(&format!("group {name}"), described) else { continue };
+        let lag = match group.kind() {
+            GroupKind::Consumer => admin.group_lag(&name).await,
+            GroupKind::Share => admin.share_group_lag(&name).await,
+        };
+        let offsets = failures.collect(&format!("offsets of group {name}"), lag).unwrap_or_default();
+        views.push(GroupView { group, offsets });
+    }
+    if output.is_json() {
+        output.print_line(&views, "")?;
+    } else {
+        for view in &views {
+            output.print(&(), || members(view))?;
+            output.print(&(), || lags(view))?;
+        }
+    }
+    failures.into_result()
+}
+
+fn members(view: &GroupView) -> Table {
+    let mut table = Table::new(&["GROUP", "STATE", "MEMBER", "CLIENT", "HOST", "PARTITIONS"]);
+    if view.group.members.is_empty() {
+        table.add_row(vec![
+            view.group.group.clone(),
+            view.group.state.clone(),
+            "-".into(),
+            "-".into(),
+            "-".into(),
+            "-".into(),
+        ]);
+    }
+    for member in &view.group.members {
+        let partitions: usize = member.assignment.iter().map(|topic| topic.partitions.len()).sum();
+        table.add_row(vec![
+            view.group.group.clone(),
+            view.group.state.clone(),
+            member.member_id.clone(),
+            member.client_id.clone(),
+            member.host.clone(),
+            partitions.to_string(),
+        ]);
+    }
+    table
+}
+
+fn lags(view: &GroupView) -> Table {
+    let kind = view.group.kind();
+    let mut table = Table::new(match kind {
+        GroupKind::Consumer => &["  TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "MEMBER"],
+        GroupKind::Share => &["  TOPIC", "PARTITION", "START", "END", "LAG", "MEMBERS"],
+    });
+    for lag in &view.offsets {
+        let holds = |member: &&GroupMember| {
+            member
+                .assignment
+                .iter()
+                .any(|topic| topic.topic == lag.partition.topic && topic.partitions.contains(&lag.partition.partition))
+        };
+        let mut holders = view.group.members.iter().filter(holds);
+        table.add_row(vec![
+            format!("  {}", lag.partition.topic),
+            lag.partition.partition.to_string(),
+            lag.committed.to_string(),
+            or_dash(lag.end),
+            or_dash(lag.lag),
+            match kind {
+                GroupKind::Consumer => or_dash(holders.next().map(|member| &member.member_id)),
+                GroupKind::Share => holders.count().to_string(),
+            },
+        ]);
+    }
+    table
+}
+
+async fn delete(admin: &Admin, names: &[String], output: Output) -> CliResult {
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let mut failures = ItemErrors::default();
+    let mut deleted = Vec::new();
+    for (name, result) in admin.delete_groups(&names).await? {
+        if failures.collect(&format!("group {name}"), result).is_some() {
+            deleted.push(name);
+        }
+    }
+    if output.is_json() || !deleted.is_empty() {
+        output.print_line(&DeletedGroups { groups: &deleted }, &format!("Deleted {}.", deleted.join(", ")))?;
+    }
+    failures.into_result()
+}

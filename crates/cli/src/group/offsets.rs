@@ -1,0 +1,149 @@
+//! `lockgate group reset-offsets` and `delete-offsets`.
+
+use clap::Args;
+use lockgate_client::Admin;
+use lockgate_client::admin::{GroupKind, OffsetTarget};
+use lockgate_client::time_argument::RecordTime;
+use serde::Serialize;
+
+use crate::failure::{CliError, CliResult, ItemErrors};
+use crate::input::confirm;
+use crate::offsets::{moves_table, new_offsets, partitions, time_ms};
+use crate::output::Output;
+
+#[derive(Debug, Args)]
+pub struct ResetArgs {
+    group: String,
+    /// Topic, repeatable; by default all topics with committed offsets
+    #[arg(long = "topic", short, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Only this partition of the topics, repeatable
+    #[arg(long = "partition", short, value_name = "INDEX", requires = "topics")]
+    partitions: Vec<i32>,
+    #[command(flatten)]
+    target: TargetArgs,
+    /// If the group does not exist, create a share group and not a consumer group
+    #[arg(long)]
+    share: bool,
+    /// Show the new offsets without changing them
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct TargetArgs {
+    /// To the first existing record
+    #[arg(long)]
+    to_earliest: bool,
+    /// To the end
+    #[arg(long)]
+    to_latest: bool,
+    /// To this offset in every partition
+    #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
+    to_offset: Option<i64>,
+    /// To the first record at or after this time: an age (90s, 15m, 1h, 7d), a day in UTC (2026-01-31), a time
+    /// (2026-01-31T14:00:00Z), or milliseconds since 1970
+    #[arg(long, value_name = "TIME")]
+    to_time: Option<RecordTime>,
+    /// Forward by this many offsets, or back if it is negative
+    #[arg(long, value_name = "COUNT", allow_negative_numbers = true)]
+    shift_by: Option<i64>,
+}
+
+impl TargetArgs {
+    fn target(&self) -> OffsetTarget {
+        match *self {
+            Self { to_offset: Some(offset), .. } => OffsetTarget::Offset(offset),
+            Self { to_time: Some(time), .. } => OffsetTarget::Time(time_ms(time)),
+            Self { shift_by: Some(count), .. } => OffsetTarget::Shift(count),
+            Self { to_earliest: true, .. } => OffsetTarget::Earliest,
+            Self { .. } => OffsetTarget::Latest,
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub struct DeleteOffsetsArgs {
+    group: String,
+    /// Topic, repeatable
+    #[arg(long = "topic", short, required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+}
+
+#[derive(Serialize)]
+struct DeletedOffsets<'a> {
+    group: &'a str,
+    topics: &'a [&'a str],
+}
+
+/// The kind of a group, or `None` if it does not exist. `is_share` is the user's word, which an existing group must match.
+pub(crate) async fn group_kind(admin: &Admin, group: &str, is_share: bool) -> CliResult<Option<GroupKind>> {
+    match admin.group_kind(group).await {
+        Ok(Some(GroupKind::Consumer)) if is_share => Err(CliError::Text(format!(
+            "The group {group} is a consumer group; leave out --share, or choose another name."
+        ))),
+        Ok(kind) => Ok(kind),
+        // A group is not described while it is being loaded, or if it reads a topic that the user may not see. The requests
+        // that follow may work all the same, and the broker refuses those for the wrong kind.
+        Err(_) => Ok(Some(if is_share { GroupKind::Share } else { GroupKind::Consumer })),
+    }
+}
+
+pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> CliResult {
+    let (group, target) = (args.group.as_str(), args.target.target());
+    let existing = group_kind(admin, group, args.share).await?;
+    let kind = existing.unwrap_or(if args.share { GroupKind::Share } else { GroupKind::Consumer });
+    let before = ItemErrors::all(match admin.group_offsets(group, kind).await {
+        Err(error) if error.is_not_found() => Default::default(),
+        offsets => offsets?,
+    })?;
+    let chosen = match args.topics.is_empty() {
+        true => before.keys().cloned().collect(),
+        false => partitions(admin, &args.topics, &args.partitions).await?,
+    };
+    if chosen.is_empty() {
+        return Err(CliError::Text(format!(
+            "The group {group} has committed no offsets; specify the topics with --topic."
+        )));
+    }
+    if existing.is_none() && before.is_empty() {
+        let name = if args.share { "share" } else { "consumer" };
+        eprintln!("lockgate: warning: the group {group} does not exist yet; a reset creates it as a {name} group");
+    }
+    // Offsets are only changed if there is a target for every partition.
+    let moves: Vec<_> = ItemErrors::all(admin.plan_offsets(&chosen, &before, target).await?)?.into_values().collect();
+    for planned in &moves {
+        if let Some(out_of_range) = planned.out_of_range {
+            eprintln!("lockgate: {} {out_of_range}; using {}", planned.partition, planned.after);
+        }
+    }
+    if !args.dry_run {
+        ItemErrors::all(admin.set_group_offsets(group, kind, &new_offsets(&moves)).await?)?;
+    }
+    Ok(output.print(&moves, || moves_table(&moves))?)
+}
+
+pub(super) async fn delete(admin: &Admin, args: DeleteOffsetsArgs, output: Output) -> CliResult {
+    let group = args.group.as_str();
+    let Some(kind) = group_kind(admin, group, false).await? else {
+        return Err(CliError::Text(format!(
+            "The group {group} does not exist; `lockgate group list` shows the groups."
+        )));
+    };
+    confirm(&format!("Delete the offsets of {group} in {}?", args.topics.join(", ")), args.yes)?;
+    let mut failures = ItemErrors::default();
+    let mut topics = Vec::new();
+    for topic in &args.topics {
+        let deleted = admin.delete_group_offsets(group, kind, topic).await;
+        topics.extend(failures.collect(&format!("topic {topic}"), deleted).map(|()| topic.as_str()));
+    }
+    if output.is_json() || !topics.is_empty() {
+        let line = format!("Deleted the offsets of {group} in {}.", topics.join(", "));
+        output.print_line(&DeletedOffsets { group, topics: &topics }, &line)?;
+    }
+    failures.into_result()
+}

@@ -1,0 +1,87 @@
+//! Partitions, offsets and times as several commands choose and show them.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use lockgate_client::admin::{OffsetMove, OffsetSpec, TopicPartition};
+use lockgate_client::time_argument::RecordTime;
+use lockgate_client::{Admin, Error, ErrorCode};
+use lockgate_common::clock::{Clock, SystemClock};
+
+use super::failure::{CliError, CliResult, ItemErrors};
+use super::output::{Table, or_dash};
+
+/// Time to wait for a new leader. A failover takes about ten seconds with default settings.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The partitions of topics: those in `only`, or all. Fails if a topic does not exist.
+pub(super) async fn partitions(admin: &Admin, topics: &[String], only: &[i32]) -> CliResult<Vec<TopicPartition>> {
+    let names: Vec<&str> = topics.iter().map(String::as_str).collect();
+    let mut failures = ItemErrors::default();
+    let mut partitions = Vec::new();
+    for (name, topic) in admin.describe_topics(&names).await? {
+        let Some(topic) = failures.collect(&format!("topic {name}"), topic) else { continue };
+        let known: Vec<i32> = topic.partitions.iter().map(|partition| partition.index).collect();
+        if let Some(missing) = only.iter().find(|index| !known.contains(index)) {
+            return Err(CliError::Text(format!(
+                "The topic {name} has no partition {missing}; it has {}.",
+                known.len()
+            )));
+        }
+        let wanted = known.into_iter().filter(|index| only.is_empty() || only.contains(index));
+        partitions.extend(wanted.map(|partition| TopicPartition { topic: name.clone(), partition }));
+    }
+    failures.into_result()?;
+    Ok(partitions)
+}
+
+/// An offset of each partition. Waits for a failover, and fails if an offset is still not available.
+pub(super) async fn offsets(
+    admin: &Admin,
+    partitions: &[TopicPartition],
+    spec: OffsetSpec,
+) -> CliResult<BTreeMap<TopicPartition, i64>> {
+    let began = Instant::now();
+    let mut is_reported = false;
+    let listed = loop {
+        let listed = admin.list_offsets(partitions, spec).await;
+        let cause = match &listed {
+            Ok(offsets) => offsets.values().filter_map(|offset| offset.as_ref().err()).find(|error| is_failover(error)),
+            Err(error) => Some(error).filter(|error| is_failover(error)),
+        };
+        let Some(cause) = cause.filter(|_| began.elapsed() < FAILOVER_TIMEOUT) else { break listed? };
+        if !std::mem::replace(&mut is_reported, true) {
+            eprintln!("lockgate: waiting for the leader of a partition: {cause}");
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    };
+    ItemErrors::all(listed)
+}
+
+/// Whether a broker has failed or a partition moves, which the cluster resolves by itself.
+fn is_failover(error: &Error) -> bool {
+    use ErrorCode::{BrokerNotAvailable, LeaderNotAvailable, NotLeaderForPartition};
+    matches!(error, Error::Connection { .. } | Error::Unreachable { .. })
+        || matches!(error.code(), Some(BrokerNotAvailable | LeaderNotAvailable | NotLeaderForPartition))
+}
+
+/// Milliseconds since 1970. Prints a warning if the user seems to have given seconds.
+pub(super) fn time_ms(time: RecordTime) -> i64 {
+    if let Some(warning) = time.warning() {
+        eprintln!("lockgate: warning: {warning}");
+    }
+    time.time_ms(SystemClock.now_ms())
+}
+
+pub(super) fn new_offsets(moves: &[OffsetMove]) -> BTreeMap<TopicPartition, i64> {
+    moves.iter().map(|planned| (planned.partition.clone(), planned.after)).collect()
+}
+
+pub(super) fn moves_table(moves: &[OffsetMove]) -> Table {
+    let mut table = Table::new(&["TOPIC", "PARTITION", "BEFORE", "AFTER"]);
+    for OffsetMove { partition: TopicPartition { topic, partition }, before, after, .. } in moves {
+        table.add_row(vec![topic.clone(), partition.to_string(), or_dash(*before), after.to_string()]);
+    }
+    table
+}

@@ -1,0 +1,169 @@
+//! Commands that take offsets and times: moving a group, reading a period, deleting records.
+
+use anyhow::{Result, ensure};
+use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::batch::{Batch, now_ms};
+use lockgate_harness::guide::{Guide, shell};
+use lockgate_harness::requests::produce;
+use serde_json::{Value, json};
+
+use super::Fixture;
+use super::records::{as_admin, as_guest, fails, start, succeeds};
+
+const MINUTE_MS: i64 = 60_000;
+
+impl Fixture {
+    /// Also a topic "orders" with three partitions. Each has the records "old", "mid" and "new", written 150, 90 and 30 minutes ago.
+    pub(super) fn with_orders() -> Result<Self> {
+        let fixture = Self::start()?;
+        fixture.operator.topic("orders", 3, &[])?;
+        let mut connection = fixture.admin()?;
+        for (value, age) in [("old", 150), ("mid", 90), ("new", 30)] {
+            let batch = Batch { timestamp: now_ms() - age * MINUTE_MS, ..Batch::of([value]) };
+            for partition in 0..3 {
+                produce(&mut connection, "orders", partition, batch.encode().freeze())?;
+            }
+        }
+        Ok(fixture)
+    }
+
+    /// The standard output and the warnings of an administrator's command.
+    pub(super) fn run(&self, line: &str) -> Result<(String, String)> {
+        succeeds(as_admin(&self.broker, &words(line))?, b"")
+    }
+
+    pub(super) fn prints(&self, line: &str, expected: &str) -> Result<()> {
+        let (found, _) = self.run(line)?;
+        ensure!(found.split_whitespace().eq(expected.split_whitespace()), "{line}: {found:?}");
+        Ok(())
+    }
+
+    pub(super) fn refuses(&self, line: &str, because: &str) -> Result<()> {
+        fails(start(as_admin(&self.broker, &words(line))?, b"")?, &[because])
+    }
+
+    pub(super) fn json(&self, line: &str) -> Result<Value> {
+        Ok(serde_json::from_str(&self.run(&format!("{line} --json"))?.0)?)
+    }
+
+    /// Runs the commands of a page or section.
+    pub(super) fn follow(&self, guide: &Guide) -> Result<String> {
+        let folder = self.broker.data();
+        shell(folder, &format!("export LOCKGATE_CLUSTER=file://{}\n{}", folder.display(), guide.blocks("sh").concat()))
+    }
+}
+
+pub(super) fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+/// One field of each element.
+pub(super) fn column(rows: &Value, field: &str) -> Value {
+    rows.as_array().into_iter().flatten().map(|row| row[field].clone()).collect()
+}
+
+#[test]
+fn reset_moves_single_partitions_and_takes_times() -> Result<()> {
+    let fixture = Fixture::with_orders()?;
+    let reset = |flags: &str, warning: &str, expected: Value| {
+        let (_, warnings) = fixture.run(&format!("group reset-offsets billing {flags}"))?;
+        ensure!(warnings.contains(warning) && warnings.is_empty() == warning.is_empty(), "{flags}: {warnings}");
+        let found = column(&fixture.json("group describe billing")?[0]["offsets"], "committed");
+        ensure!(found == expected, "{flags}: {found}");
+        Ok(())
+    };
+    fixture.refuses("group reset-offsets billing -t orders --shift-by 1", "orders-0: The group has no offset")?;
+    reset("-t orders --to-time 2h", "the group billing does not exist yet", json!([1, 1, 1]))?;
+    reset("-t orders -p 2 --shift-by 1", "", json!([1, 1, 2]))?;
+    reset("-t orders -p 0 --to-offset 3", "", json!([3, 1, 2]))?;
+    reset("--shift-by -2", "orders-1 has the offsets 0 to 3, so -1 is out of range", json!([1, 0, 0]))?;
+    reset("--to-latest --dry-run", "", json!([1, 0, 0]))?;
+    let hour_ago = now_ms() - 60 * MINUTE_MS;
+    reset(&format!("--to-time {hour_ago}"), "", json!([2, 2, 2]))?;
+    reset(&format!("--to-time {}", hour_ago / 1_000), "looks like seconds", json!([0, 0, 0]))?;
+    reset("--to-time 9999-12-26T06:50:00Z", "", json!([3, 3, 3]))?;
+    fixture.refuses("group reset-offsets billing -t orders -p 3 --to-earliest", "has no partition 3")?;
+    fixture.refuses("group delete-offsets bliling -t orders", "does not exist")?;
+
+    fixture.run("group reset-offsets billing -t open-b --to-earliest")?;
+    let page = Guide::read("docs/consumer-groups.md")?;
+    fixture.follow(&page.section("## Members and lag")?)?;
+    fixture.follow(&page.section("## Reset offsets")?)?;
+    let topics = column(&fixture.json("group describe billing")?[0]["offsets"], "topic");
+    ensure!(topics == json!(["open-b"]), "{topics}");
+    Ok(())
+}
+
+#[test]
+fn consume_reads_a_period() -> Result<()> {
+    let fixture = Fixture::with_orders()?;
+    fixture.prints("consume orders --since 2h --until 1h", "mid mid mid")?;
+    fixture.prints("consume orders -p 1 --until 1h", "old mid")?;
+    fixture.prints("consume orders -p 1 --since 2h -e", "mid new")?;
+    fixture.prints("consume orders -p 1 --since 1m --until 1s", "")?;
+    fixture.prints(&format!("consume orders -p 1 --since 1h --until {}", now_ms() + 500), "new")?;
+
+    // Partition 0 has more records after the period than the consumer's buffer holds.
+    let mut connection = fixture.admin()?;
+    let mut write = |partition, age: i64, value: &'static str, count| {
+        let batch = Batch { timestamp: now_ms() - age * MINUTE_MS, ..Batch::of(vec![value; count]) };
+        produce(&mut connection, "open-a", partition, batch.encode().freeze())
+    };
+    write(0, 90, "x", 1)?;
+    write(0, 30, "late", 20_000)?;
+    write(1, 90, "x", 3_000)?;
+    write(1, 150, "early", 1)?;
+    write(1, 90, "x", 1)?;
+    fixture.prints("consume open-a --since 2h --until 1h", &"x ".repeat(3_002))
+}
+
+#[test]
+fn delete_records_moves_the_start_that_describe_shows() -> Result<()> {
+    let fixture = Fixture::with_orders()?;
+    let starts = |expected: Value| {
+        let found = column(&fixture.json("topic describe orders")?[0]["partitions"], "start_offset");
+        ensure!(found == expected, "{found}");
+        Ok(())
+    };
+    let planned = column(&fixture.json("topic delete-records orders --before-time 1h --dry-run")?, "after");
+    ensure!(planned == json!([2, 2, 2]), "{planned}");
+    fixture.refuses("topic delete-records orders -p 0 --before-offset 4", "so 4 is out of range")?;
+    starts(json!([0, 0, 0]))?;
+    fixture.run("topic delete-records orders --before-time 2h")?;
+    fixture.run("topic delete-records orders -p 0 --before-offset 2")?;
+    fixture.run("topic delete-records orders -p 0 --before-offset 1")?;
+    starts(json!([2, 1, 1]))?;
+    fixture.prints("consume orders -p 0 -b -e", "new")?;
+    fixture.operator.topic("table", 1, &[("cleanup.policy", "compact")])?;
+    fixture.refuses("topic delete-records table --all", "the topic is compacted")?;
+
+    fixture.operator.allow(
+        "guest",
+        AclResourceType::Topic,
+        "orders",
+        &[AclOperation::Describe, AclOperation::DescribeConfigs],
+    )?;
+    let last_row =
+        |table: &str| table.lines().last().unwrap_or_default().split_whitespace().collect::<Vec<_>>().join(" ");
+    let (table, warnings) = succeeds(as_guest(&fixture.broker, &words("topic describe orders"))?, b"")?;
+    ensure!(last_row(&table).ends_with(" 1 3") && warnings.is_empty(), "{table}{warnings}");
+    ensure!(!fixture.broker.log_text().contains("denied"), "{}", fixture.broker.log_tail());
+    let bytes = &fixture.json("topic describe orders")?[0]["partitions"][2]["bytes"];
+    let (table, _) = fixture.run("topic describe orders")?;
+    ensure!(bytes.as_i64() > Some(0) && last_row(&table).ends_with(&format!(" 1 3 {bytes}")), "{table}");
+    let denied = start(as_guest(&fixture.broker, &words("topic delete-records orders --all"))?, b"")?;
+    fails(denied, &["orders-0: TOPIC_AUTHORIZATION_FAILED"])?;
+
+    let printed = fixture.follow(&Guide::read("docs/cli-records.md")?)?;
+    ensure!(printed.starts_with("new\nnew\nnew\nmid\nmid\nTOPIC"), "{printed}");
+    starts(json!([3, 3, 3]))
+}
+
+#[test]
+fn bash_completes_commands() -> Result<()> {
+    let complete = "source <(lockgate completion bash); COMP_WORDS=(lockgate topic delete-r); COMP_CWORD=2; \
+                    _lockgate lockgate delete-r topic; echo ${COMPREPLY[@]}";
+    let found = shell(&std::env::temp_dir(), &format!("bash -c '{complete}'"))?;
+    ensure!(found == "delete-records\n", "{found:?}");
+    Ok(())
+}
