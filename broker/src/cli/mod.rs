@@ -1,6 +1,7 @@
 //! The command tree: the commands of [`lockgate_cli`], and those that need the broker's crates.
 
 mod check_config;
+mod completion;
 mod console;
 #[cfg(target_os = "linux")]
 mod program_pages;
@@ -33,6 +34,11 @@ enum Command {
     CheckConfig(check_config::CheckConfigArgs),
     /// Open the cluster's console in the browser
     Console(console::ConsoleArgs),
+    /// Print the script that completes commands and flags in a shell
+    ///
+    /// For bash, add `source <(lockgate completion bash)` to ~/.bashrc. The packages install the scripts for bash, zsh
+    /// and fish.
+    Completion(completion::CompletionArgs),
     #[command(flatten)]
     Client(Box<lockgate_cli::Command>),
 }
@@ -85,6 +91,7 @@ pub fn run() -> ExitCode {
             global.refuse_connection(NO_CLUSTER).unwrap_or_else(|| report(check_config::run(&args, output)))
         }
         Command::Console(args) => report(block_on(until_interrupted(console::run(args, &global.connection, output)))),
+        Command::Completion(args) => report(completion::run(&args)),
         Command::Client(command) => lockgate_cli::run(global, *command),
     }
 }

@@ -32,6 +32,16 @@ fn usage_errors_have_exit_status_2() {
         "lockgate config set a=b",
         "lockgate group reset-offsets g",
         "lockgate group reset-offsets g --to-earliest --to-latest",
+        "lockgate group reset-offsets g --partition 0 --shift-by 1",
+        "lockgate group reset-offsets g --to-time yesterday",
+        "lockgate group delete-offsets g",
+        "lockgate topic delete-records orders",
+        "lockgate topic delete-records orders --before-offset 5",
+        "lockgate topic delete-records orders --all --before-time 1h",
+        "lockgate consume orders --share",
+        "lockgate consume orders --share --offset 3",
+        "lockgate consume orders --group g --since 1h",
+        "lockgate completion csh",
         "lockgate transaction describe",
         "lockgate cluster status --brokers 3",
         "lockgate broker drain",
@@ -95,7 +105,7 @@ fn cli_page_is_current() {
 fn page() -> String {
     let mut page = String::from(
         "# The command line\n\n<!-- Made from the command tree by a test; do not edit. -->\n\n\
-         Every command but `serve`, `check-config`, `fleet` and `init` connects to a cluster, named by the connection settings below, which \
+         Every command but `serve`, `check-config`, `completion`, `fleet` and `init` connects to a cluster, named by the connection settings below, which \
          may stand before or after the command. `--cluster` excludes the TLS and SASL settings but for \
          `--tls-server-name`. What is not given is taken from the `LOCKGATE_` variables, never mixing one cluster's \
          settings with another's.\n\nOne sentence on stderr says what went wrong. Exit status: 0 done, 1 failed, 2 wrong \

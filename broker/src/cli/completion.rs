@@ -1,0 +1,20 @@
+//! `lockgate completion`.
+
+use std::io::{self, Write};
+
+use clap::Args;
+use clap_complete::Shell;
+use lockgate_cli::CliResult;
+
+#[derive(Debug, Args)]
+pub struct CompletionArgs {
+    /// The shell that reads the script
+    shell: Shell,
+}
+
+pub(super) fn run(args: &CompletionArgs) -> CliResult {
+    // The generator panics if a write fails, as it does when the reader closes the pipe.
+    let mut script = Vec::new();
+    clap_complete::generate(args.shell, &mut super::command(), "lockgate", &mut script);
+    Ok(io::stdout().write_all(&script)?)
+}
