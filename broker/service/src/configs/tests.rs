@@ -3,7 +3,7 @@ use lockgate_auth::{Principal, Session};
 use super::*;
 
 /// The records of an alteration by a super user.
-fn decide(
+fn decide_as_admin(
     image: &CatalogImage,
     config: &Config,
     node_id: i32,
@@ -52,7 +52,7 @@ fn alter_topic(
 ) -> Result<Vec<CatalogRecord>, ConfigsError> {
     let mut image = CatalogImage::default();
     image.apply(&CatalogRecord::Topic(topic(configs)));
-    decide(&image, &Config::default(), 1, &alteration(TOPIC, "orders", edits, replace))
+    decide_as_admin(&image, &Config::default(), 1, &alteration(TOPIC, "orders", edits, replace))
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn broker_defaults_change_and_fixed_configs_do_not() {
     };
     image.apply(&record("log.roll.ms", Some("7")));
     let decide_change = |name: &'static str, edits: &[(&str, ConfigEdit)], replace| {
-        decide(&image, &Config::default(), 1, &alteration(BROKER, name, edits, replace))
+        decide_as_admin(&image, &Config::default(), 1, &alteration(BROKER, name, edits, replace))
     };
     let edits = [("log.retention.ms", set("5"))];
     assert_eq!(decide("", &edits, false), Ok(vec![record("log.retention.ms", Some("5"))]));
@@ -168,7 +168,7 @@ fn replacement_of_broker_defaults_keeps_what_the_broker_stores_for_itself() {
     for name in ["lockgate.mask.min.insync.replicas", "log.retention.ms"] {
         image.apply(&CatalogRecord::BrokerConfig { name: name.to_owned(), value: Some("1".to_owned()) });
     }
-    let records = decide(&image, &Config::default(), 1, &alteration(BROKER, "", &[], true));
+    let records = decide_as_admin(&image, &Config::default(), 1, &alteration(BROKER, "", &[], true));
     assert_eq!(records, Ok(vec![CatalogRecord::BrokerConfig { name: "log.retention.ms".to_owned(), value: None }]));
 }
 
@@ -179,7 +179,8 @@ fn throttles_of_a_reassignment_can_be_deleted_where_nothing_can_be_set() {
     image.apply(&CatalogRecord::Topic(Topic { name, ..topic(&[]) }));
     for (kind, name, config) in [(BROKER, "1", BROKER_THROTTLES[0]), (TOPIC, "__consumer_offsets", TOPIC_THROTTLES[0])]
     {
-        let decide = |edits: &[_]| decide(&image, &Config::default(), 1, &alteration(kind, name, edits, false));
+        let decide =
+            |edits: &[_]| decide_as_admin(&image, &Config::default(), 1, &alteration(kind, name, edits, false));
         assert_eq!(decide(&[(config, ConfigEdit::Delete)]), Ok(vec![]));
         assert!(decide(&[(config, set("1"))]).is_err());
         assert!(decide(&[(config, ConfigEdit::Delete), ("retention.ms", ConfigEdit::Delete)]).is_err());

@@ -3,6 +3,7 @@
 mod acknowledgement;
 mod catch_up;
 mod coordinators;
+mod dead_letter_config;
 mod deleted_topics;
 mod group_acls;
 mod mirrors;

@@ -84,17 +84,18 @@ impl ConfigModel for GroupConfigModel {
 
     fn schema() -> Schema {
         Schema::new(
-            "Configs of a consumer group, which apply to members with `group.protocol=consumer`. The resource owns the keys that it \
-             sets, and no others. Destroying it resets them, and leaves the group and its offsets. Apache Kafka has these configs from \
-             version 4.0.",
+            "Configs of a share group, or of a consumer group whose members have `group.protocol=consumer`. The resource owns the keys \
+             that it sets, and no others. Destroying it resets them, and leaves the group and its offsets. A dead letter topic needs \
+             Write on that topic, and copies of records need Read on the group's topics. Apache Kafka has group configs from version \
+             4.0.",
             vec![
                 Attribute::required("group", Type::String, "Id of the group. It does not have to exist yet.")
                     .replaces(),
                 Attribute::required(
                     "config",
                     Type::string_map(),
-                    "Values by Kafka's names of group configs, such as `consumer.session.timeout.ms`. The cluster validates them during \
-                     the plan.",
+                    "Values by Kafka's names of group configs, such as `consumer.session.timeout.ms` or `share.delivery.count.limit`. \
+                     The cluster validates them during the plan.",
                 ),
             ],
         )
