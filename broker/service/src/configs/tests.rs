@@ -139,7 +139,7 @@ fn duplicate_resources_are_refused() {
 #[test]
 fn group_configs_need_no_members() {
     let alter_group = |image: &CatalogImage, edits: &[(&str, ConfigEdit)], replace| {
-        decide(image, &Config::default(), 1, &alteration(GROUP, "payments", edits, replace))
+        decide_as_admin(image, &Config::default(), 1, &alteration(GROUP, "payments", edits, replace))
     };
     let record = |name: &str, value: Option<&str>| CatalogRecord::GroupConfig {
         group: "payments".to_owned(),
