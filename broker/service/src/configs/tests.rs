@@ -114,7 +114,7 @@ fn broker_defaults_change_and_fixed_configs_do_not() {
         value: value.map(str::to_owned),
     };
     image.apply(&record("log.roll.ms", Some("7")));
-    let decide_change = |name: &'static str, edits: &[(&str, ConfigEdit)], replace| {
+    let decide = |name: &'static str, edits: &[(&str, ConfigEdit)], replace| {
         decide_as_admin(&image, &Config::default(), 1, &alteration(BROKER, name, edits, replace))
     };
     let edits = [("log.retention.ms", set("5"))];
