@@ -76,3 +76,64 @@ offset_changes! {
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestTopic: Operation::Read;
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequestTopic: Operation::Delete;
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use lockgate_catalog::acl::{AclBinding, PatternType, Permission};
+    use lockgate_catalog::{CatalogImage, CatalogRecord};
+    use lockgate_messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+    use lockgate_messages::{ShareGroupHeartbeatRequest, TopicName};
+
+    use super::*;
+    use crate::{Principal, Session};
+
+    /// May read the group and the topic "mine".
+    fn access() -> Access {
+        let mut image = CatalogImage::default();
+        for resource_type in [ResourceType::Group, ResourceType::Topic] {
+            image.apply(&CatalogRecord::Acl(AclBinding {
+                resource_type,
+                pattern_type: PatternType::Literal,
+                resource_name: "mine".to_owned(),
+                principal: "User:me".to_owned(),
+                host: "*".to_owned(),
+                operation: Operation::Read,
+                permission: Permission::Allow,
+            }));
+        }
+        let session = Session { principal: Principal::user("me"), host: [127, 0, 0, 1].into(), listener: "l".into() };
+        Access::new(Arc::new(session), Arc::new(image), Arc::new([]))
+    }
+
+    #[test]
+    fn requests_need_their_operation_on_the_group_and_lose_denied_topics() {
+        let (access, refused) = (access(), AuthorizationError(ResponseError::GroupAuthorizationFailed));
+        let [mine, other] = ["mine", "other"].map(|id| GroupId(id.into()));
+        let names = ["mine", "other"].map(|name| TopicName(name.into()));
+        for (group, expected) in [(&mine, Ok(())), (&other, Err(refused))] {
+            assert_eq!(ShareFetchRequest::default().with_group_id(Some(group.clone())).authorize(&access), expected);
+            assert_eq!(
+                ShareAcknowledgeRequest::default().with_group_id(Some(group.clone())).authorize(&access),
+                expected
+            );
+        }
+        let heartbeat = ShareGroupHeartbeatRequest::default().with_group_id(mine.clone());
+        assert_eq!(heartbeat.with_subscribed_topic_names(Some(names.to_vec())).authorize(&access), Ok(true));
+        let mut delete = DeleteShareGroupOffsetsRequest::default().with_group_id(mine.clone());
+        assert_eq!(delete.authorize(&access), Err(refused));
+
+        let topics = names.clone().map(|name| AlterShareGroupOffsetsRequestTopic::default().with_topic_name(name));
+        let mut alter =
+            AlterShareGroupOffsetsRequest::default().with_group_id(mine.clone()).with_topics(topics.to_vec());
+        assert_eq!(alter.authorize(&access), Ok(topics[1..].to_vec()));
+
+        let topics = names.map(|name| DescribeShareGroupOffsetsRequestTopic::default().with_topic_name(name));
+        let group = DescribeShareGroupOffsetsRequestGroup::default().with_topics(Some(topics.to_vec()));
+        let groups = [&mine, &other].map(|id| group.clone().with_group_id(id.clone()));
+        let denied = DescribeShareGroupOffsetsRequest::default().with_groups(groups.into()).authorize(&access);
+        let denied = denied.expect("never refused as a whole");
+        assert_eq!((denied.groups, denied.topics), (vec![other], vec![(mine, topics[1..].to_vec())]));
+    }
+}
