@@ -1,5 +1,6 @@
 //! The broker's settings, from a TOML file, environment variables and defaults. Plain data without behaviour.
 
+mod console;
 mod difference;
 pub mod kafka_configs;
 mod kerberos;
@@ -24,6 +25,7 @@ use lockgate_catalog::group_config::GroupTimes;
 use lockgate_catalog::share_config::ShareGroupSettings;
 use serde::{Deserialize, Serialize};
 
+pub use console::ConsoleSettings;
 pub use difference::changed_settings;
 pub use kerberos::keytab_warnings;
 pub use load::{ConfigError, load};
@@ -35,7 +37,7 @@ pub use mirror_credential::{MirrorCredential, MirrorMechanism};
 pub use schema_registry::SchemaRegistrySettings;
 pub use unchecked::unchecked_setting;
 pub use validate::host_and_port;
-pub use zone_subnet::{ZoneSubnet, ZoneSubnetError};
+pub use zone_subnet::{Subnet, ZoneSubnet, ZoneSubnetError};
 
 /// Value of an address or a zone that the broker determines itself.
 pub const AUTO: &str = "auto";
@@ -78,6 +80,7 @@ pub struct Config {
     pub issuers: Vec<IssuerSettings>,
     pub kerberos: KerberosSettings,
     pub http: HttpSettings,
+    pub console: ConsoleSettings,
     pub schema_registry: SchemaRegistrySettings,
     pub log: LogSettings,
     pub limits: LimitSettings,
@@ -217,14 +220,8 @@ pub struct HttpSettings {
     /// File with the bearer token for `/metrics`. By default a cluster uses the one in its bucket, on other addresses
     /// than loopback.
     pub token_file: Option<PathBuf>,
-    /// Whether the listener serves the console; by default only on loopback.
+    /// Whether the listener serves the console; by default on loopback, or with a public URL.
     pub console: Option<bool>,
-}
-
-impl HttpSettings {
-    pub fn serves_console(&self) -> bool {
-        self.console.unwrap_or(self.bind.ip().is_loopback())
-    }
 }
 
 /// The section `[limits]`. Limits that cannot be configured are in [`lockgate_common::limits`].
@@ -386,6 +383,7 @@ impl Default for Config {
             issuers: Vec::new(),
             kerberos: KerberosSettings::default(),
             http: HttpSettings::default(),
+            console: ConsoleSettings::default(),
             schema_registry: SchemaRegistrySettings::default(),
             log: LogSettings::default(),
             limits: LimitSettings::default(),

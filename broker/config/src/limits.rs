@@ -14,3 +14,5 @@ pub(crate) const MAX_DELETION_GRACE_MS: u64 = 365 * 86_400_000;
 pub(crate) const LOG_RETENTION_DAYS: RangeInclusive<u32> = 1..=3_650;
 /// `log.bucket_bytes_per_minute`. With less, long entries would never fit; with more, the buffer would fill between uploads.
 pub(crate) const LOG_BYTES_PER_MINUTE: RangeInclusive<usize> = 64 << 10..=32 << 20;
+/// Length of `console.cluster_name`, which has to fit into the head of a page.
+pub(crate) const MAX_CLUSTER_NAME_CHARS: usize = 64;

@@ -132,6 +132,11 @@ pub(super) fn all_settings() -> Table {
             ..Default::default()
         },
         http,
+        console: super::ConsoleSettings {
+            cluster_name: Some("production".to_owned()),
+            public_url: Some("https://host/kafka".to_owned()),
+            ..Default::default()
+        },
         schema_registry,
         cluster,
         mask_min_insync_replicas: Some(true),

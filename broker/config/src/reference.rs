@@ -219,7 +219,10 @@ const HTTP: &[Setting] = &[
         "File with the bearer token for `/metrics` and `/sd`. By default, a cluster uses a token in its bucket on \
          other addresses than loopback, which `lockgate cluster metrics-token` prints.",
     ),
-    setting("console", "Whether this listener serves the [console](console.md). By default only on loopback."),
+    setting(
+        "console",
+        "Whether this listener serves the [console](console.md). By default on loopback, or with `console.public_url`.",
+    ),
 ];
 
 const SCHEMA_REGISTRY: &[Setting] = &[
@@ -333,6 +336,7 @@ const SECTIONS: &[(&str, &str, &[Setting])] = &[
     ("issuers", "Tokens of [several issuers](identities.md): one `[[issuers]]` section for each", tokens::ISSUER),
     ("kerberos", "Kerberos: `[kerberos]`, for listeners whose `mechanisms` name GSSAPI", super::kerberos::SETTINGS),
     ("http", "Operations over HTTP: `[http]`", HTTP),
+    ("console", "Console: `[console]`", super::console::SETTINGS),
     ("schema_registry", "Schema registry: `[schema_registry]`", SCHEMA_REGISTRY),
     ("log", "The broker's own log: `[log]`", LOG),
     ("limits", "Limits: `[limits]`", LIMITS),

@@ -30,6 +30,7 @@ pub(super) fn find_problems(config: &Config, origin: &SettingOrigins) -> Vec<Str
     check_zone_subnets(config, &mut found);
     super::tokens::check(config, &mut found);
     check_http(config, &mut found);
+    config.console.check(&mut found);
     check_schema_registry(config, &mut found);
     super::kerberos::problems(config).into_iter().for_each(|(key, sentence)| found.require(false, key, sentence));
     for (name, credential) in &config.mirror_credentials {

@@ -1,4 +1,4 @@
-//! The entries of `cluster.zone_subnets`, such as `10.0.1.0/24=eu-central-1a`.
+//! Subnets, and the entries of `cluster.zone_subnets`, such as `10.0.1.0/24=eu-central-1a`.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -8,11 +8,18 @@ use std::sync::Arc;
 use lockgate_common::limits::HOST_NAME;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+/// `10.0.1.0/24`, or a single address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Subnet {
+    network: IpAddr,
+    prefix: u32,
+}
+
 /// A subnet of clients, and the zone that it is in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ZoneSubnet {
-    network: IpAddr,
-    prefix: u32,
+    subnet: Subnet,
     pub zone: Arc<str>,
 }
 
@@ -37,15 +44,15 @@ impl ZoneSubnet {
     pub fn zone_of(subnets: &[Self], address: IpAddr) -> Option<&Arc<str>> {
         let address = address.to_canonical();
         let containing = subnets.iter().filter(|subnet| subnet.contains(address));
-        containing.max_by_key(|subnet| subnet.prefix).map(|subnet| &subnet.zone)
+        containing.max_by_key(|entry| entry.subnet.prefix).map(|subnet| &subnet.zone)
     }
 
     fn contains(&self, address: IpAddr) -> bool {
-        address.is_ipv4() == self.network.is_ipv4() && bits(address) & mask(self.prefix) == bits(self.network)
+        self.subnet.contains(address)
     }
 
     pub(super) fn conflicts_with(&self, other: &Self) -> bool {
-        (self.network, self.prefix) == (other.network, other.prefix) && self.zone != other.zone
+        self.subnet == other.subnet && self.zone != other.zone
     }
 }
 
@@ -61,12 +68,17 @@ fn mask(prefix: u32) -> u128 {
     !u128::MAX.checked_shr(prefix).unwrap_or(0)
 }
 
-impl FromStr for ZoneSubnet {
+impl Subnet {
+    pub fn contains(&self, address: IpAddr) -> bool {
+        address.is_ipv4() == self.network.is_ipv4() && bits(address) & mask(self.prefix) == bits(self.network)
+    }
+}
+
+impl FromStr for Subnet {
     type Err = ZoneSubnetError;
 
     fn from_str(text: &str) -> Result<Self, ZoneSubnetError> {
-        let (subnet, zone) = text.split_once('=').ok_or(ZoneSubnetError::Form)?;
-        let (network, prefix) = subnet.trim().split_once('/').ok_or(ZoneSubnetError::Form)?;
+        let (network, prefix) = text.split_once('/').unwrap_or((text, if text.contains(':') { "128" } else { "32" }));
         let network: IpAddr = network.parse().map_err(|_| ZoneSubnetError::Address)?;
         if network != network.to_canonical() {
             return Err(ZoneSubnetError::Mapped);
@@ -76,14 +88,39 @@ impl FromStr for ZoneSubnet {
         if bits(network) & !mask(prefix) != 0 {
             return Err(ZoneSubnetError::HostBits);
         }
+        Ok(Self { network, prefix })
+    }
+}
+
+impl TryFrom<String> for Subnet {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse().map_err(|error| format!("invalid subnet {text:?}: {error}"))
+    }
+}
+
+impl From<Subnet> for String {
+    fn from(subnet: Subnet) -> Self {
+        format!("{}/{}", subnet.network, subnet.prefix)
+    }
+}
+
+impl FromStr for ZoneSubnet {
+    type Err = ZoneSubnetError;
+
+    fn from_str(text: &str) -> Result<Self, ZoneSubnetError> {
+        let (subnet, zone) =
+            text.split_once('=').filter(|(subnet, _)| subnet.contains('/')).ok_or(ZoneSubnetError::Form)?;
+        let subnet = subnet.trim().parse()?;
         let zone = Some(zone.trim()).filter(|zone| (1..=HOST_NAME).contains(&zone.len()));
-        Ok(Self { network, prefix, zone: zone.ok_or(ZoneSubnetError::Zone)?.into() })
+        Ok(Self { subnet, zone: zone.ok_or(ZoneSubnetError::Zone)?.into() })
     }
 }
 
 impl fmt::Display for ZoneSubnet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}={}", self.network, self.prefix, self.zone)
+        write!(f, "{}={}", String::from(self.subnet), self.zone)
     }
 }
 

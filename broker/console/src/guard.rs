@@ -2,7 +2,7 @@
 //! cookies, login links, and the headers that keep users' text from becoming code.
 
 use std::collections::VecDeque;
-use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use askama::Template;
@@ -11,13 +11,14 @@ use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_DISPOSITION, CONTENT_TYPE, COOKIE, HOST, HeaderValue, LOCATION, ORIGIN, SET_COOKIE};
-use hyper::http::uri::Authority;
-use hyper::{HeaderMap, Method, Request, Response, StatusCode};
+use hyper::header::{CONTENT_DISPOSITION, CONTENT_TYPE, COOKIE, HeaderValue, LOCATION, ORIGIN, SET_COOKIE};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 
+use super::destination::Destination;
 use super::session_path::{self, SessionPath};
+use super::site::{Address, Site};
 use super::view::{Frame, View};
 use super::{MAX_FORM_BYTES, PageError, PageRequest, PageResponse, ROOT, assets};
 
@@ -61,6 +62,7 @@ struct Secrets<U> {
 impl<U: Clone + PartialEq> Secrets<U> {
     fn issue(&self, user: U) -> String {
         let mut entries = self.entries.lock();
+        entries.retain(|(_, issued, _)| issued.elapsed() < self.lifetime);
         let own: Vec<_> = (0..entries.len()).filter(|index| entries[*index].2 == user).collect();
         if own.len() >= MAX_SECRETS_PER_USER {
             entries.remove(own[0]);
@@ -93,23 +95,15 @@ impl<U: Clone + PartialEq> Secrets<U> {
 /// A request from one of the console's own addresses.
 pub struct BrowserRequest {
     pub page: PageRequest,
-    authority: Authority,
-    tls: bool,
-    headers: HeaderMap,
+    pub(super) address: Address,
+    cluster: Arc<str>,
+    pub(super) headers: HeaderMap,
 }
 
 impl BrowserRequest {
-    pub(super) fn origin(&self) -> String {
-        format!("{}://{}", if self.tls { "https" } else { "http" }, self.authority)
-    }
-
     /// With the port, because all ports of a host share their cookies.
     fn cookie_name(&self, purpose: &str) -> String {
-        format!(
-            "{}lockgate-{purpose}-{}",
-            if self.tls { "__Secure-" } else { "" },
-            self.authority.port_u16().unwrap_or(0)
-        )
+        format!("{}lockgate-{purpose}-{}", if self.address.is_secure { "__Secure-" } else { "" }, self.address.port)
     }
 
     pub(super) fn cookie(&self, purpose: &str) -> &str {
@@ -123,16 +117,32 @@ impl BrowserRequest {
         cookies.find_map(|cookie| cookie.trim().strip_prefix(&name)?.strip_prefix('=')).unwrap_or_default()
     }
 
-    fn session_path(&self) -> Option<SessionPath> {
-        Some(self.cookie(SESSION_COOKIE)).filter(|secret| !secret.is_empty()).map(SessionPath::of)
+    pub(super) fn has_session_cookie(&self) -> bool {
+        !self.cookie(SESSION_COOKIE).is_empty()
+    }
+
+    fn session_path(&self) -> SessionPath {
+        SessionPath::of(&self.address.root, self.cookie(SESSION_COOKIE))
+    }
+
+    /// The path of all sessions.
+    pub(super) fn root(&self) -> SessionPath {
+        SessionPath::of(&self.address.root, "")
     }
 
     /// The response with a page whose links stay in this request's session.
     pub fn response(&self, page: PageResponse) -> HttpResponse {
-        match self.session_path() {
-            Some(path) => path.apply(page).into(),
-            None => page.into(),
-        }
+        self.session_path().apply(page).into()
+    }
+
+    /// A page of the login.
+    pub(super) fn show(&self, status: u16, view: &View) -> HttpResponse {
+        self.response(Frame { cluster: &self.cluster, ..Frame::default() }.page(status, view))
+    }
+
+    /// A page that repeats this request as a POST.
+    pub(super) fn repost(&self) -> HttpResponse {
+        self.show(200, &View::new("Log in", &Repost { request: &self.page }))
     }
 
     /// An empty value removes the cookie.
@@ -143,7 +153,7 @@ impl BrowserRequest {
         value: &str,
         path: &str,
     ) -> HttpResponse {
-        let secure = if self.tls { "; Secure" } else { "" };
+        let secure = if self.address.is_secure { "; Secure" } else { "" };
         let end = if value.is_empty() { "; Max-Age=0" } else { "" };
         let cookie =
             format!("{}={value}; Path={path}{secure}; HttpOnly; SameSite=Strict{end}", self.cookie_name(purpose));
@@ -153,40 +163,40 @@ impl BrowserRequest {
 }
 
 pub struct BrowserGuard<U> {
-    tls: bool,
-    /// Names of this machine, besides `localhost`.
-    hosts: Vec<String>,
+    site: Site,
+    cluster: Arc<str>,
     sessions: Secrets<U>,
     links: Secrets<U>,
 }
 
 impl<U: Clone + PartialEq> BrowserGuard<U> {
-    pub fn new(tls: bool, hosts: Vec<String>) -> Self {
+    /// `cluster` is what pages call the cluster.
+    pub fn new(site: Site, cluster: impl Into<Arc<str>>) -> Self {
         let secrets = |lifetime| Secrets { lifetime, entries: Mutex::default() };
-        Self { tls, hosts, sessions: secrets(SESSION_LIFETIME), links: secrets(LINK_LIFETIME) }
+        Self { site, cluster: cluster.into(), sessions: secrets(SESSION_LIFETIME), links: secrets(LINK_LIFETIME) }
     }
 
-    /// The path of a link that logs the user in once.
+    /// What follows the console's URL in a link that logs the user in once.
     pub fn login_path(&self, user: U) -> String {
-        format!("{ROOT}/link?secret={}", self.links.issue(user))
+        format!("/link?secret={}", self.links.issue(user))
     }
 
-    pub(super) fn log_in(&self, request: &BrowserRequest, user: U) -> HttpResponse {
+    pub(super) fn log_in(&self, request: &BrowserRequest, user: U, destination: &Destination) -> HttpResponse {
         self.sessions.take(request.cookie(SESSION_COOKIE));
         let secret = self.sessions.issue(user);
-        let path = SessionPath::of(&secret);
-        let overview = PageResponse::Redirect(path.as_str().to_owned()).into();
-        request.with_cookie(overview, SESSION_COOKIE, &secret, path.as_str())
+        let path = SessionPath::of(&request.address.root, &secret);
+        let location = match destination.as_str() {
+            "" => path.as_str().to_owned(),
+            page => format!("{}/{page}", path.as_str()),
+        };
+        request.with_cookie(PageResponse::Redirect(location).into(), SESSION_COOKIE, &secret, path.as_str())
     }
 
     /// Leads to the session's own path, from which the script learns that the session has ended.
     fn log_out(&self, request: &BrowserRequest) -> HttpResponse {
         self.sessions.take(request.cookie(SESSION_COOKIE));
         let overview = request.response(PageResponse::Redirect(ROOT.to_owned()));
-        match request.session_path() {
-            Some(path) => request.with_cookie(overview, SESSION_COOKIE, "", path.as_str()),
-            None => overview,
-        }
+        request.with_cookie(overview, SESSION_COOKIE, "", request.session_path().as_str())
     }
 
     /// Handles the requests that need no page. `pages` gets all other requests, with the user who is logged in.
@@ -198,64 +208,58 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
     where
         F: Future<Output = Result<HttpResponse, PageError>>,
     {
+        let (head, body) = request.into_parts();
+        let address = match self.site.address(&head.headers) {
+            Ok(address) => address,
+            // Another site could read this page, so it does not name the cluster.
+            Err(error) => return Frame::default().error(&error).into(),
+        };
+        let path = session_path::page_of(&address.root, head.uri.path()).to_owned();
+        let page = PageRequest { is_post: head.method == Method::POST, path, fields: Default::default() };
+        let mut request = BrowserRequest { page, address, cluster: self.cluster.clone(), headers: head.headers };
+        let session_path = request.session_path();
         let answer = async {
-            let request = self.check(request).await?;
+            let form = read_form(&request, head.method, head.uri, body).await?;
+            request.page.fields = url::form_urlencoded::parse(&form).into_owned().collect();
             if let Some((media_type, content)) = assets::find(&request.page.path) {
                 return Ok(response(200, media_type, content));
             }
             match (request.page.is_post, request.page.path.as_str()) {
                 // Programs that only preview the link must not use it up.
-                (false, "link") => Ok(repost(&request.page).into()),
+                (false, "link") => Ok(request.repost()),
                 (true, "link") => match self.links.take(request.page.field("secret")) {
-                    Some(user) => Ok(self.log_in(&request, user)),
+                    Some(user) => Ok(self.log_in(&request, user, &Destination::default())),
                     None => Err(PageError::new(
                         403,
-                        "This link was used already, or is older than ten minutes. lockgate console prints a new one.",
+                        "This link was used already, is older than ten minutes, or is for another broker. lockgate console prints a new one.",
                     )),
                 },
                 (true, "logout") => Ok(self.log_out(&request)),
                 _ => {
                     let user = self.sessions.get(request.cookie(SESSION_COOKIE));
-                    let Some(path) = request.session_path() else { return pages(request, user).await };
-                    Ok(pages(request, user)
-                        .await
-                        .unwrap_or_else(|error| path.apply(Frame::default().error(&error)).into()))
+                    pages(request, user).await
                 }
             }
         };
-        answer.await.unwrap_or_else(|error| Frame::default().error(&error).into())
+        let frame = Frame { cluster: &self.cluster, ..Frame::default() };
+        answer.await.unwrap_or_else(|error| session_path.apply(frame.error(&error)).into())
     }
+}
 
-    async fn check(&self, request: Request<Incoming>) -> Result<BrowserRequest, PageError> {
-        let (head, body) = request.into_parts();
-        let authority = head.headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
-        let authority = authority.filter(|authority| self.is_own(authority.host()));
-        let authority = authority.ok_or_else(|| {
-            PageError::new(421, "Open the console by an IP address, or by a host that the broker advertises.")
-        })?;
-        let path = session_path::page_of(head.uri.path()).to_owned();
-        let page = PageRequest { is_post: head.method == Method::POST, path, fields: Default::default() };
-        let mut request = BrowserRequest { page, authority, tls: self.tls, headers: head.headers };
-        let form = match head.method {
-            Method::GET | Method::HEAD => Bytes::from(head.uri.query().unwrap_or_default().to_owned()),
-            Method::POST if request.headers.get(ORIGIN).is_some_and(|origin| *origin == request.origin()) => {
-                let body = tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, MAX_FORM_BYTES).collect()).await;
-                body.ok()
-                    .and_then(Result::ok)
-                    .ok_or_else(|| PageError::new(413, "The form is too large or incomplete."))?
-                    .to_bytes()
-            }
-            Method::POST => return Err(PageError::new(403, "The form does not come from the console.")),
-            _ => return Err(PageError::new(405, "The console accepts only GET and POST.")),
-        };
-        request.page.fields = url::form_urlencoded::parse(&form).into_owned().collect();
-        Ok(request)
-    }
-
-    /// Another site can point its name at this machine, but cannot have an address as its name.
-    fn is_own(&self, host: &str) -> bool {
-        let mut names = self.hosts.iter().map(String::as_str).chain(["localhost"]);
-        host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() || names.any(|name| name.eq_ignore_ascii_case(host))
+/// The query, or the body of a POST from the console's own origin.
+async fn read_form(request: &BrowserRequest, method: Method, uri: Uri, body: Incoming) -> Result<Bytes, PageError> {
+    match method {
+        Method::GET | Method::HEAD => Ok(Bytes::from(uri.query().unwrap_or_default().to_owned())),
+        Method::POST if request.headers.get(ORIGIN).is_some_and(|origin| *origin == request.address.origin) => {
+            let body = tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, MAX_FORM_BYTES).collect()).await;
+            let body = body.ok().and_then(Result::ok);
+            Ok(body.ok_or_else(|| PageError::new(413, "The form is too large or incomplete."))?.to_bytes())
+        }
+        Method::POST => Err(PageError::new(
+            403,
+            "The form does not come from the console. Behind a reverse proxy, set console.public_url.",
+        )),
+        _ => Err(PageError::new(405, "The console accepts only GET and POST.")),
     }
 }
 
@@ -263,11 +267,6 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
 #[template(path = "repost.html")]
 struct Repost<'a> {
     request: &'a PageRequest,
-}
-
-/// A page that repeats a request as a POST.
-pub(super) fn repost(request: &PageRequest) -> PageResponse {
-    Frame::default().page(200, &View::new("Log in", &Repost { request }))
 }
 
 fn response(status: u16, media_type: &'static str, body: impl Into<Bytes>) -> HttpResponse {

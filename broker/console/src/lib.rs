@@ -8,6 +8,7 @@ mod assets;
 mod changes;
 mod chart;
 mod context;
+mod destination;
 pub mod guard;
 pub mod listener;
 mod login;
@@ -16,6 +17,7 @@ mod pages;
 mod queries;
 pub(crate) mod render;
 mod session_path;
+mod site;
 mod view;
 
 use std::collections::BTreeMap;
@@ -34,6 +36,7 @@ use tokio::sync::Semaphore;
 #[cfg(fuzzing)]
 pub use queries::fuzz_record_text;
 pub use queries::record_history;
+pub use site::Site;
 
 /// The path below which all pages are.
 pub const ROOT: &str = "/console";
@@ -86,7 +89,7 @@ impl Console {
 
 /// What pages call the cluster.
 fn cluster_name(services: &Services) -> &str {
-    &services.cluster.id
+    services.config.console.cluster_name.as_deref().unwrap_or(&services.cluster.id)
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

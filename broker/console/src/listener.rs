@@ -14,13 +14,18 @@ use lockgate_config::Config;
 use lockgate_service::Services;
 use parking_lot::Mutex;
 
-use super::guard::{BrowserGuard, BrowserRequest, HttpResponse, repost};
-use super::view::{Frame, View};
-use super::{Console, PageError, ROOT, login, oauth, pages};
+use super::destination::Destination;
+use super::guard::{BrowserGuard, BrowserRequest, HttpResponse};
+use super::login::Login;
+use super::site::{Address, Site, client_address};
+use super::view::View;
+use super::{Console, PageError, ROOT, cluster_name, login, oauth, pages};
 
 /// Failed logins within [`FAILURE_WINDOW`]: for one name from one address, from one address, and of all.
 const MAX_FAILURES: [usize; 3] = [5, 30, 1_000];
 const FAILURE_WINDOW: Duration = Duration::from_secs(60);
+
+const UNKNOWN_SESSION: &str = "This broker does not know your session: it has ended, or it is at another broker.";
 
 /// If clients can only use tokens or tickets, so can people.
 fn takes_passwords(config: &Config) -> bool {
@@ -40,65 +45,91 @@ pub(super) fn login_link(console: &Console, services: &Services, principal: &Pri
         return Err(PageError::invalid("Anonymous clients get no login link; leave out --link."));
     }
     login::check(services, principal)?;
-    Ok(format!("{}{}", listener.origin, listener.guard.login_path(principal.clone())))
+    Ok(format!("{}{}", listener.url, listener.guard.login_path(Login::new(principal.clone(), None))))
 }
 
 pub struct ConsoleListener {
-    pub origin: String,
-    guard: BrowserGuard<Principal>,
+    /// Without a slash at its end.
+    pub url: String,
+    guard: BrowserGuard<Login>,
     /// Logins that have failed or are being checked, oldest first.
     attempts: Mutex<VecDeque<(Instant, IpAddr, String)>>,
 }
 
 impl ConsoleListener {
-    pub fn new(tls: bool, address: &str, hosts: Vec<String>) -> Self {
-        Self {
-            origin: format!("{}://{address}", if tls { "https" } else { "http" }),
-            guard: BrowserGuard::new(tls, hosts),
-            attempts: Mutex::default(),
-        }
+    /// `address` and `hosts` are the broker's own.
+    pub fn new(services: &Services, address: &str, hosts: Vec<String>) -> Self {
+        let tls = services.config.http.tls;
+        let (url, site) = match services.config.console.public_url() {
+            Some(url) => {
+                let Address { origin, root, .. } = Address::of(&url);
+                (origin + &root, Site::Public(url))
+            }
+            None => (format!("{}://{address}{ROOT}", if tls { "https" } else { "http" }), Site::Own { tls, hosts }),
+        };
+        Self { url, guard: BrowserGuard::new(site, cluster_name(services)), attempts: Mutex::default() }
     }
 
     pub async fn respond(
         &self,
         console: &Arc<Console>,
-        services: &Services,
+        services: &Arc<Services>,
         request: Request<Incoming>,
         host: IpAddr,
     ) -> HttpResponse {
-        let peer = Session { principal: Principal::anonymous(), host, listener: "console".into() };
-        let pages = |request: BrowserRequest, user: Option<Principal>| async move {
-            let user = user.filter(|user| login::check(services, user).is_ok());
+        let pages = |request: BrowserRequest, login: Option<Login>| async move {
+            let host = client_address(host, &request.headers, &services.config.console.trusted_proxies)?;
+            let peer = Session { principal: Principal::anonymous(), host, listener: "console".into() };
+            let is_unknown = login.is_none() && request.has_session_cookie();
+            let user = match login {
+                Some(login) => login.principal(services.clone(), peer.clone()).await?,
+                None => None,
+            };
             match (request.page.is_post, request.page.path.as_str(), user) {
                 (true, "oauth-start", _) => oauth::start(&services.config.single_sign_on(), &request),
                 // The request from the issuer's site has no cookies.
-                (false, "oauth", _) => Ok(repost(&request.page).into()),
-                (true, "login" | "oauth", _) => Ok(match self.log_in(services, &request, &peer).await {
-                    Ok(user) => request.with_cookie(self.guard.log_in(&request, user), oauth::COOKIE, "", ROOT),
-                    Err(error) => login_page(&services.config, &error),
-                }),
+                (false, "oauth", _) => Ok(request.repost()),
+                (true, path @ ("login" | "oauth"), _) => {
+                    let next = if path == "oauth" {
+                        oauth::started(&request).1
+                    } else {
+                        Destination::parse(request.page.field("next"))
+                    };
+                    Ok(match self.log_in(services, &request, &peer).await {
+                        Ok(login) => request.with_cookie(
+                            self.guard.log_in(&request, login, &next),
+                            oauth::COOKIE,
+                            "",
+                            request.root().as_str(),
+                        ),
+                        Err(error) => login_page(services, &request, &next, &error),
+                    })
+                }
                 (_, _, Some(principal)) => {
                     let session = Arc::new(Session { principal, ..peer });
                     Ok(request.response(pages::respond(console, services, session, request.page.clone()).await))
                 }
-                (_, _, None) => Ok(login_page(&services.config, &PageError::new(401, ""))),
+                (_, _, None) => {
+                    let error = PageError::new(401, if is_unknown { UNKNOWN_SESSION } else { "" });
+                    Ok(login_page(services, &request, &Destination::of(&request.page), &error))
+                }
             }
         };
         self.guard.serve(request, pages).await
     }
 
-    async fn log_in(
-        &self,
-        services: &Services,
-        request: &BrowserRequest,
-        peer: &Session,
-    ) -> Result<Principal, PageError> {
+    async fn log_in(&self, services: &Services, request: &BrowserRequest, peer: &Session) -> Result<Login, PageError> {
         let name = request.page.field("user");
         let attempt = self.admit(peer.host, name)?;
+        let mut refresh_token = None;
         let (credentials, refusal) = match request.page.path.as_str() {
             "oauth" => {
-                let token = oauth::fetch_token(&services.config.single_sign_on(), request).await?;
-                (HttpCredentials::Token(token), "The broker refuses the issuer's token. Its audit log says why.")
+                let tokens = oauth::redeem_code(&services.config.single_sign_on(), request).await?;
+                refresh_token = tokens.refresh;
+                (
+                    HttpCredentials::Token(tokens.access),
+                    "The broker refuses the issuer's token. Its audit log says why.",
+                )
             }
             _ if takes_passwords(&services.config) => {
                 let password = request.page.field("password").to_owned();
@@ -110,7 +141,7 @@ impl ConsoleListener {
             credentials.verify(&services.clients.authenticator, services.clients.authorizer.audit(), peer).await;
         let (principal, _) = verified.ok_or_else(|| PageError::new(401, refusal))?;
         self.attempts.lock().retain(|other| *other != attempt);
-        Ok(principal)
+        Ok(Login::new(principal, refresh_token))
     }
 
     /// An attempt counts before its result is known, so that parallel ones are limited too.
@@ -130,16 +161,22 @@ impl ConsoleListener {
 
 #[derive(Template)]
 #[template(path = "login.html")]
-struct LoginForm {
+struct LoginForm<'a> {
     passwords: bool,
     oauth: bool,
+    next: &'a str,
+    has_several_brokers: bool,
 }
 
-fn login_page(config: &Config, error: &PageError) -> HttpResponse {
-    let oauth = config.single_sign_on().console_client_id.is_some();
-    let view = View::new("Log in", &LoginForm { passwords: takes_passwords(config), oauth });
+fn login_page(services: &Services, request: &BrowserRequest, next: &Destination, error: &PageError) -> HttpResponse {
+    let form = LoginForm {
+        passwords: takes_passwords(&services.config),
+        oauth: services.config.single_sign_on().console_client_id.is_some(),
+        next: next.as_str(),
+        has_several_brokers: services.cluster.membership.ids().len() > 1,
+    };
     let problem = Some(error.message.clone()).filter(|message| !message.is_empty());
-    Frame::default().page(error.status, &view.problem(problem)).into()
+    request.show(error.status, &View::new("Log in", &form).problem(problem))
 }
 
 #[cfg(test)]

@@ -1,9 +1,83 @@
-//! How long a login is valid: as long as the password, token or certificate that it was made with.
+//! How long a login is valid: as long as the password, token or certificate that it was made with. A single sign-on
+//! gets new tokens.
 
-use lockgate_auth::{Principal, Proof};
+use std::sync::Arc;
+
+use lockgate_auth::credentials::HttpCredentials;
+use lockgate_auth::{Principal, Proof, Session};
 use lockgate_service::Services;
+use tokio::sync::Mutex;
 
-use super::PageError;
+use super::{PageError, oauth};
+
+/// The user of a session on the operations listener. Logins of the same user are equal.
+#[derive(Clone)]
+pub(super) struct Login {
+    user: Principal,
+    /// Locked during a refresh: an issuer may accept a refresh token only once.
+    renewal: Option<Arc<Mutex<Renewal>>>,
+}
+
+struct Renewal {
+    /// From the newest access token, with its groups.
+    principal: Principal,
+    /// `None` after the issuer has refused it.
+    refresh_token: Option<String>,
+}
+
+impl PartialEq for Login {
+    fn eq(&self, other: &Self) -> bool {
+        self.user == other.user
+    }
+}
+
+impl Login {
+    pub(super) fn new(user: Principal, refresh_token: Option<String>) -> Self {
+        let renewal = refresh_token.map(|token| Renewal { principal: user.clone(), refresh_token: Some(token) });
+        Self { user, renewal: renewal.map(|renewal| Arc::new(Mutex::new(renewal))) }
+    }
+
+    /// `None` if the login has ended. Fails while the issuer is not available.
+    pub(super) async fn principal(
+        self,
+        services: Arc<Services>,
+        peer: Session,
+    ) -> Result<Option<Principal>, PageError> {
+        let Some(renewal) = self.renewal else {
+            return Ok(check(&services, &self.user).is_ok().then_some(self.user));
+        };
+        // Runs to its end, so that a new refresh token is kept even if the browser leaves.
+        let renewed = tokio::spawn(async move {
+            let mut renewal = renewal.lock().await;
+            renewal.principal(&services, &peer).await
+        });
+        renewed.await.map_err(PageError::unavailable)?
+    }
+}
+
+impl Renewal {
+    async fn principal(&mut self, services: &Services, peer: &Session) -> Result<Option<Principal>, PageError> {
+        if check(services, &self.principal).is_ok() {
+            return Ok(Some(self.principal.clone()));
+        }
+        let Some(used) = self.refresh_token.take() else { return Ok(None) };
+        let tokens = match oauth::refresh(&services.config.single_sign_on(), &used).await {
+            Ok(tokens) => tokens,
+            Err(error) if error.status == 401 => return Ok(None),
+            Err(error) => {
+                self.refresh_token = Some(used);
+                return Err(error);
+            }
+        };
+        let (clients, credentials) = (&services.clients, HttpCredentials::Token(tokens.access));
+        let verified = credentials.verify(&clients.authenticator, clients.authorizer.audit(), peer).await;
+        let Some((principal, _)) = verified.filter(|(principal, _)| *principal == self.principal) else {
+            return Ok(None);
+        };
+        *self = Self { principal: principal.clone(), refresh_token: tokens.refresh.or(Some(used)) };
+        Ok(Some(principal))
+    }
+}
 
 /// Fails if the principal could not log in again with the same credential.
 pub(super) fn check(services: &Services, principal: &Principal) -> Result<(), PageError> {

@@ -1,4 +1,5 @@
-//! Login at the token issuer, by authorization code with PKCE (RFC 7636). The verifier is in a cookie, so nothing is stored here.
+//! Login at the token issuer, by authorization code with PKCE (RFC 7636). The verifier is in a cookie, so nothing is stored
+//! before the login. A refresh token stays in the session, and never reaches the browser.
 
 use askama::Template;
 use base64::Engine;
@@ -9,12 +10,18 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 use url::Url;
 
+use super::PageError;
+use super::destination::Destination;
 use super::guard::{BrowserRequest, HttpResponse, random_secret};
-use super::view::{Frame, View};
-use super::{PageError, ROOT};
+use super::view::View;
 
 pub(super) const COOKIE: &str = "verifier";
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
+
+pub(super) struct Tokens {
+    pub(super) access: String,
+    pub(super) refresh: Option<String>,
+}
 
 type Parameter = (&'static str, String);
 
@@ -27,15 +34,22 @@ fn state_of(verifier: &str) -> String {
     hash(&format!("state {verifier}"))
 }
 
-/// The URL of an endpoint, and the parameters that both endpoints get.
-fn endpoint(
-    url: &Option<String>,
-    settings: &OauthBearerSettings,
-    request: &BrowserRequest,
-) -> Result<(Url, [Parameter; 2]), PageError> {
+/// The URL of an endpoint, and the client's id.
+fn endpoint(url: &Option<String>, settings: &OauthBearerSettings) -> Result<(Url, Parameter), PageError> {
     let configured = url.as_deref().and_then(|url| Url::parse(url).ok()).zip(settings.console_client_id.clone());
     let (url, client_id) = configured.ok_or_else(|| PageError::new(404, "Single sign-on is not configured."))?;
-    Ok((url, [("client_id", client_id), ("redirect_uri", format!("{}{ROOT}/oauth", request.origin()))]))
+    Ok((url, ("client_id", client_id)))
+}
+
+fn redirect_uri(request: &BrowserRequest) -> String {
+    format!("{}{}/oauth", request.address.origin, request.address.root)
+}
+
+/// The verifier, and the page that the login was started from.
+pub(super) fn started(request: &BrowserRequest) -> (&str, Destination) {
+    let cookie = request.cookie(COOKIE);
+    let (verifier, destination) = cookie.split_once('.').unwrap_or((cookie, ""));
+    (verifier, Destination::parse(destination))
 }
 
 #[derive(Template)]
@@ -46,7 +60,7 @@ struct Continue<'a> {
 
 /// A page with a link: the content security policy does not let a form lead to another site.
 pub(super) fn start(settings: &OauthBearerSettings, request: &BrowserRequest) -> Result<HttpResponse, PageError> {
-    let (mut url, client) = endpoint(&settings.console_authorization_url, settings, request)?;
+    let (mut url, client) = endpoint(&settings.console_authorization_url, settings)?;
     if !settings.scopes.is_empty() && !url.query_pairs().any(|(name, _)| name == "scope") {
         url.query_pairs_mut().append_pair("scope", &settings.scopes.join(" "));
     }
@@ -57,41 +71,61 @@ pub(super) fn start(settings: &OauthBearerSettings, request: &BrowserRequest) ->
         ("code_challenge", &hash(&verifier)),
         ("code_challenge_method", "S256"),
     ];
-    url.query_pairs_mut().extend_pairs(client).extend_pairs(own);
-    Ok(request.with_cookie(
-        Frame::default().page(200, &View::new("Log in", &Continue { link: url.as_str() })).into(),
-        COOKIE,
-        &verifier,
-        ROOT,
-    ))
+    url.query_pairs_mut().extend_pairs([client, ("redirect_uri", redirect_uri(request))]).extend_pairs(own);
+    let page = request.show(200, &View::new("Log in", &Continue { link: url.as_str() }));
+    let cookie = format!("{verifier}.{}", Destination::parse(request.page.field("next")).as_str());
+    Ok(request.with_cookie(page, COOKIE, &cookie, request.root().as_str()))
 }
 
-/// Exchanges the code in the request for an access token.
-pub(super) async fn fetch_token(settings: &OauthBearerSettings, request: &BrowserRequest) -> Result<String, PageError> {
-    let (url, client) = endpoint(&settings.console_token_url, settings, request)?;
-    let (verifier, code) = (request.cookie(COOKIE), request.page.field("code"));
+fn refusal(error: &str) -> PageError {
+    PageError::new(401, format!("The issuer refuses the login: {error}"))
+}
+
+/// Exchanges the code in the request for tokens.
+pub(super) async fn redeem_code(settings: &OauthBearerSettings, request: &BrowserRequest) -> Result<Tokens, PageError> {
+    let ((verifier, _), code) = (started(request), request.page.field("code"));
     if verifier.is_empty() || request.page.field("state") != state_of(verifier) {
         return Err(PageError::new(401, "This login was not started in this browser. Try again."));
     }
-    let refusal = |error: &str| PageError::new(401, format!("The issuer refuses the login: {error}"));
     if code.is_empty() {
         return Err(refusal(request.page.field("error")));
     }
-    let own = [("grant_type", "authorization_code"), ("code", code), ("code_verifier", verifier)];
-    let form: Vec<_> = client.iter().map(|(name, value)| (*name, value.as_str())).chain(own).collect();
+    let redirect_uri = redirect_uri(request);
+    let grant = [
+        ("grant_type", "authorization_code"),
+        ("code", code),
+        ("code_verifier", verifier),
+        ("redirect_uri", redirect_uri.as_str()),
+    ];
+    fetch_tokens(settings, &grant).await
+}
+
+/// RFC 6749, section 6.
+pub(super) async fn refresh(settings: &OauthBearerSettings, token: &str) -> Result<Tokens, PageError> {
+    fetch_tokens(settings, &[("grant_type", "refresh_token"), ("refresh_token", token)]).await
+}
+
+/// The error's status is 401 if the issuer refuses, and 503 if another attempt may succeed.
+async fn fetch_tokens(settings: &OauthBearerSettings, grant: &[(&str, &str)]) -> Result<Tokens, PageError> {
+    let (url, (name, client_id)) = endpoint(&settings.console_token_url, settings)?;
+    let mut form = grant.to_vec();
+    form.push((name, client_id.as_str()));
     let unreachable = |error: reqwest::Error| {
         PageError::unavailable(format!("The issuer cannot be reached: {}", error.without_url()))
     };
     let http = issuer_client(&url, settings.ca_file.as_deref()).map_err(PageError::unavailable)?;
     let (mut response, mut body) = (http.post(url).form(&form).send().await.map_err(unreachable)?, Vec::new());
+    let status = response.status();
+    if status.is_server_error() || status.as_u16() == 429 {
+        return Err(PageError::unavailable(format!("The issuer is not available: {status}. Try again.")));
+    }
     while body.len() < MAX_RESPONSE_BYTES
         && let Some(chunk) = response.chunk().await.map_err(unreachable)?
     {
         body.extend(chunk);
     }
     let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
-    answer["access_token"]
-        .as_str()
-        .map(str::to_owned)
-        .ok_or_else(|| refusal(answer["error"].as_str().unwrap_or("it sent no token")))
+    let text = |name: &str| answer[name].as_str().map(str::to_owned);
+    let access = text("access_token").ok_or_else(|| refusal(answer["error"].as_str().unwrap_or("it sent no token")))?;
+    Ok(Tokens { access, refresh: text("refresh_token") })
 }

@@ -12,17 +12,21 @@ use super::{PageResponse, ROOT};
 const MARK: char = '~';
 const RANDOM_BYTES: usize = 12;
 
+/// Pages write their links below [`ROOT`]. This is where the browser finds them.
 pub(super) struct SessionPath(String);
 
 impl SessionPath {
-    /// The path does not reveal the cookie's secret.
-    pub(super) fn of(secret: &str) -> Self {
+    /// Without a secret, the root itself. The path does not reveal the cookie's secret.
+    pub(super) fn of(root: &str, secret: &str) -> Self {
+        if secret.is_empty() {
+            return Self(root.to_owned());
+        }
         let hash = Sha256::digest(secret);
-        Self(format!("{ROOT}/{MARK}{}", BASE64_URL_SAFE_NO_PAD.encode(&hash[..RANDOM_BYTES])))
+        Self(format!("{root}/{MARK}{}", BASE64_URL_SAFE_NO_PAD.encode(&hash[..RANDOM_BYTES])))
     }
 
     pub(super) fn as_str(&self) -> &str {
-        &self.0
+        if self.0.is_empty() { "/" } else { &self.0 }
     }
 
     /// Moves the links of a page below this path. Done after rendering, since the page may come from a broker of an earlier
@@ -30,20 +34,36 @@ impl SessionPath {
     pub(super) fn apply(&self, page: PageResponse) -> PageResponse {
         match page {
             PageResponse::Html { status, body } => {
+                // The root of a host is not the empty link.
+                let body = if self.0.is_empty() {
+                    body.replace(&format!("\"{ROOT}\""), &format!("\"{ROOT}/\""))
+                } else {
+                    body
+                };
                 let moved = |body: String, attribute: &str| {
                     body.replace(&format!(" {attribute}=\"{ROOT}"), &format!(" {attribute}=\"{}", self.0))
                 };
-                PageResponse::Html { status, body: ["href", "action", "formaction"].into_iter().fold(body, moved) }
+                PageResponse::Html {
+                    status,
+                    body: ["href", "action", "formaction", "src"].into_iter().fold(body, moved),
+                }
             }
-            PageResponse::Redirect(location) => PageResponse::Redirect(location.replacen(ROOT, &self.0, 1)),
+            PageResponse::Redirect(location) => PageResponse::Redirect(if location == ROOT {
+                self.as_str().to_owned()
+            } else {
+                location.replacen(ROOT, &self.0, 1)
+            }),
             file @ PageResponse::File { .. } => file,
         }
     }
 }
 
 /// The page that a URL's path names, with or without a session's path before it.
-pub(super) fn page_of(path: &str) -> &str {
-    let path = path.strip_prefix(ROOT).unwrap_or_default().trim_matches('/');
+/// A proxy may keep its `root`, replace it with [`ROOT`], or remove it.
+pub(super) fn page_of<'a>(root: &str, path: &'a str) -> &'a str {
+    let below = [root, ROOT].into_iter().filter_map(|root| path.strip_prefix(root));
+    let below = below.filter(|rest| rest.is_empty() || rest.starts_with('/')).min_by_key(|rest| rest.len());
+    let path = below.unwrap_or(path).trim_matches('/');
     if path.starts_with(MARK) { path.split_once('/').map_or("", |(_, page)| page) } else { path }
 }
 
@@ -55,17 +75,31 @@ mod tests {
 
     #[test]
     fn pages_are_found_with_and_without_the_path() {
-        let own = SessionPath::of("secret");
-        assert_ne!(own.as_str(), SessionPath::of("other").as_str());
-        for root in [ROOT, own.as_str()] {
-            let pages = ["", "/", "/topics", "/topics/"].map(|rest| page_of(&format!("{root}{rest}")).to_owned());
-            assert_eq!(pages, ["", "", "topics", "topics"]);
+        assert_ne!(SessionPath::of(ROOT, "secret").as_str(), SessionPath::of(ROOT, "other").as_str());
+        for (root, passed) in [(ROOT, ROOT), ("/a/b", "/a/b"), ("/a/b", ROOT), ("/a/b", ""), ("", ROOT), ("", "")] {
+            for before in [passed, SessionPath::of(passed, "secret").as_str()] {
+                let pages = ["", "/", "/topics", "/topics/", "/console.css"]
+                    .map(|rest| page_of(root, &format!("{before}{rest}")).to_owned());
+                assert_eq!(pages, ["", "", "topics", "topics", "console.css"]);
+            }
+        }
+    }
+
+    #[test]
+    fn links_of_the_login_follow_the_public_path() {
+        for (root, home) in [("", "/"), ("/kafka", "/kafka")] {
+            let page = SessionPath::of(root, "").apply(Frame::default().error(&PageError::new(401, "")));
+            let PageResponse::Html { body, .. } = page else { panic!("not a page") };
+            assert!(
+                body.contains(&format!("href=\"{home}\"")) && body.contains(&format!("src=\"{root}/console.js\"")),
+                "{body}"
+            );
         }
     }
 
     #[test]
     fn links_move_and_text_stays() {
-        let own = SessionPath::of("secret");
+        let own = SessionPath::of(ROOT, "secret");
         let page = Frame { user: "alice", ..Frame::default() }.error(&PageError::new(404, r#"a href="/console/text""#));
         let PageResponse::Html { body, .. } = own.apply(page) else { panic!("not a page") };
         for link in ["href=\"{}/topics\"", "href=\"{}\"", "action=\"{}/logout\""] {

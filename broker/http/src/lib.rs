@@ -45,9 +45,23 @@ pub struct OperationsSources {
     pub console: Option<ConsoleRoute>,
 }
 
-/// Answers a request below `/console` from this address. The console has its own logins.
-pub type ConsoleRoute =
+/// Answers a request from this address.
+pub type ConsoleHandler =
     Box<dyn Fn(Request<Incoming>, IpAddr) -> BoxFuture<'static, Response<Full<Bytes>>> + Send + Sync>;
+
+/// The paths below `/console`. The console has its own logins.
+pub struct ConsoleRoute {
+    pub respond: ConsoleHandler,
+    /// It also gets all paths that the listener does not know, because a reverse proxy may pass its own.
+    pub is_behind_proxy: bool,
+}
+
+impl ConsoleRoute {
+    fn takes(&self, path: &str) -> bool {
+        path.split('/').nth(1) == Some("console")
+            || (self.is_behind_proxy && !["/healthz", "/readyz", "/metrics", "/sd"].contains(&path))
+    }
+}
 
 /// The bearer token for reading metrics.
 pub enum MetricsToken {
@@ -230,10 +244,8 @@ async fn respond(
     request: Request<Incoming>,
     host: IpAddr,
 ) -> Response<Full<Bytes>> {
-    if let Some(console) =
-        operations.console.as_ref().filter(|_| request.uri().path().split('/').nth(1) == Some("console"))
-    {
-        return console(request, host).await;
+    if let Some(console) = operations.console.as_ref().filter(|console| console.takes(request.uri().path())) {
+        return (console.respond)(request, host).await;
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return text_response(StatusCode::METHOD_NOT_ALLOWED, "method not allowed; use GET or HEAD\n");

@@ -263,7 +263,7 @@ impl Server {
 
     /// The console's URL, if the operations listener serves it.
     pub fn console_url(&self) -> Option<String> {
-        self.console.listener.get().map(|listener| format!("{}{}", listener.origin, lockgate_console::ROOT))
+        self.console.listener.get().map(|listener| listener.url.clone())
     }
 
     pub fn trust(&self) -> &ClusterTrust {

@@ -8,7 +8,9 @@ use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use lockgate_config as config;
 use lockgate_console::listener::ConsoleListener;
-use lockgate_http::{ConsoleRoute, MetricsToken, OperationsListener, OperationsSources, TlsConfigSource};
+use lockgate_http::{
+    ConsoleHandler, ConsoleRoute, MetricsToken, OperationsListener, OperationsSources, TlsConfigSource,
+};
 use lockgate_tls as tls;
 use lockgate_tls::ListenerTls;
 use lockgate_trust::ClusterTrust;
@@ -70,7 +72,7 @@ impl Server {
             targets: Box::new(move || targets.targets()),
             not_ready: Box::new(move || not_ready.not_ready()),
             token,
-            console: settings.serves_console().then(|| self.console_route(address, hosts)),
+            console: self.services.config.serves_console().then(|| self.console_route(address, hosts)),
         };
         let tls = tls.map(|tls| -> TlsConfigSource { Arc::new(move || tls.config()) });
         self.addresses.push(("http".into(), address));
@@ -85,12 +87,14 @@ impl Server {
             bound.to_string()
         };
         let (console, services) = (self.console.clone(), self.services.clone());
-        let listener = Arc::new(ConsoleListener::new(services.config.http.tls, &address, hosts));
+        let listener = Arc::new(ConsoleListener::new(&services, &address, hosts));
         console.listener.get_or_init(|| listener.clone());
-        Box::new(move |request, host| {
+        let is_behind_proxy = services.config.console.public_url.is_some();
+        let respond: ConsoleHandler = Box::new(move |request, host| {
             let (listener, console, services) = (listener.clone(), console.clone(), services.clone());
             Box::pin(async move { listener.respond(&console, &services, request, host).await })
-        })
+        });
+        ConsoleRoute { respond, is_behind_proxy }
     }
 }
 

@@ -15,7 +15,7 @@ use lockgate_cli::{CliError, CliResult};
 use lockgate_client::Admin;
 use lockgate_common::limits;
 use lockgate_console::guard::{BrowserGuard, BrowserRequest, HttpResponse};
-use lockgate_console::{PageError, PageRequest, PageResponse, ProxyRequest};
+use lockgate_console::{PageError, PageRequest, PageResponse, ProxyRequest, ROOT, Site};
 use lockgate_http as http;
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -52,7 +52,10 @@ impl Proxy {
 }
 
 pub(super) async fn run(args: ConsoleArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
-    let proxy = Arc::new(Proxy { admin: connection.admin().await?, guard: BrowserGuard::new(false, Vec::new()) });
+    let admin = connection.admin().await?;
+    let cluster = admin.describe_cluster().await.map(|cluster| cluster.cluster_id).unwrap_or_default();
+    let proxy =
+        Arc::new(Proxy { admin, guard: BrowserGuard::new(Site::Own { tls: false, hosts: Vec::new() }, cluster) });
     // A cluster without a console is reported here, and not in the browser.
     let overview = ProxyRequest::Page(PageRequest { is_post: false, path: String::new(), fields: Default::default() });
     let first = proxy.ask(if args.link { &ProxyRequest::LoginLink } else { &overview }).await;
@@ -68,7 +71,7 @@ pub(super) async fn run(args: ConsoleArgs, connection: &ConnectionArgs, output: 
     }
     let host =
         if address.ip().is_unspecified() { format!("localhost:{}", address.port()) } else { address.to_string() };
-    let link = format!("http://{host}{}", proxy.guard.login_path(()));
+    let link = format!("http://{host}{ROOT}{}", proxy.guard.login_path(()));
     output.print_line(&json!({"link": link}), &link)?;
     eprintln!("The link works once. Ctrl-C closes the console.");
     let _page = if !args.no_browser && std::io::stdout().is_terminal() { open_browser(&link).ok() } else { None };

@@ -85,6 +85,10 @@ fn route_of(path: &str, is_post: bool) -> Option<&'static Route> {
     find(is_post).or_else(|| find(false))
 }
 
+pub(super) fn exists(path: &str) -> bool {
+    route_of(path, false).is_some()
+}
+
 pub(super) async fn respond(
     console: &Arc<Console>,
     services: &Services,
