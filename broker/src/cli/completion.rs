@@ -7,7 +7,7 @@ use clap_complete::Shell;
 use lockgate_cli::CliResult;
 
 #[derive(Debug, Args)]
-pub struct CompletionArgs {
+pub(super) struct CompletionArgs {
     /// The shell that reads the script
     shell: Shell,
 }

@@ -117,7 +117,9 @@ pub(super) async fn run(args: ConsumeArgs, connection: &ConnectionArgs, output: 
         let printer = Printer::new(&args, &admin, output);
         let reader = match share_group(&args, &admin).await? {
             Some(group) => Reader::Share(ShareReader::start(&args, group, admin, read_check, &partitions).await?),
-            None => Reader::Log(LogReader::start(&args, isolation, period, admin, read_check, partitions).await?),
+            None => {
+                Reader::Log(Box::new(LogReader::start(&args, isolation, period, admin, read_check, partitions).await?))
+            }
         };
         Ok::<_, CliError>((reader, printer))
     };
@@ -132,7 +134,7 @@ pub(super) async fn run(args: ConsumeArgs, connection: &ConnectionArgs, output: 
 }
 
 enum Reader {
-    Log(LogReader),
+    Log(Box<LogReader>),
     Share(ShareReader),
 }
 
