@@ -8,6 +8,7 @@ const STYLE: &str = concat!(
 );
 const SCRIPT: &str = concat!(
     include_str!("assets/console.js"),
+    include_str!("assets/records.js"),
     // Last, because browsers may refuse access to localStorage.
     include_str!("assets/session.js"),
 );

@@ -22,7 +22,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 const REQUEST_BYTES: usize = 8 << 20;
 
 pub(super) struct PageContext {
-    console: Arc<Console>,
+    pub(super) console: Arc<Console>,
     pub(super) services: Arc<Services>,
     pub(super) access: Access,
     /// Connected to this broker as the user.

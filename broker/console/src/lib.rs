@@ -10,6 +10,7 @@ mod chart;
 mod context;
 mod destination;
 pub mod guard;
+mod limits;
 pub mod listener;
 mod login;
 mod oauth;

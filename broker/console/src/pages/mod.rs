@@ -4,6 +4,7 @@ mod access;
 mod groups;
 mod mirrors;
 mod overview;
+mod records;
 mod topics;
 
 use std::sync::Arc;
@@ -59,6 +60,13 @@ const PAGES: &[Route] = &[
     Route::get("", Navigation::Link("Overview"), |context| overview::overview(context).boxed()),
     Route::get("topics", Navigation::Link("Topics"), |context| topics::list(context).boxed()),
     Route::get("topic", Navigation::Under("Topics"), |context| topics::details(context).boxed()),
+    Route::get("records", Navigation::Under("Topics"), |context| records::records(context).boxed()),
+    Route::get("record", Navigation::Under("Topics"), |context| records::detail::record(context).boxed()),
+    Route::get("download", Navigation::Under("Topics"), |context| records::detail::download(context).boxed()),
+    Route::get("produce", Navigation::Under("Topics"), |context| records::send::produce(context).boxed()),
+    Route::post("produce", Navigation::Under("Topics"), |context| records::send::produce(context).boxed()),
+    Route::get("resend", Navigation::Under("Topics"), |context| records::send::resend(context).boxed()),
+    Route::post("resend", Navigation::Under("Topics"), |context| records::send::resend(context).boxed()),
     Route::get("topic-access", Navigation::Under("Topics"), |context| ready(access::of_topic(context)).boxed()),
     Route::get("groups", Navigation::Link("Groups"), |context| groups::list(context).boxed()),
     Route::get("group", Navigation::Under("Groups"), |context| groups::details(context).boxed()),

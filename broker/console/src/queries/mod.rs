@@ -3,8 +3,7 @@
 mod alerts;
 mod history;
 mod rates;
-mod scan;
-mod text;
+pub(crate) mod records;
 
 use std::sync::Arc;
 
@@ -25,9 +24,12 @@ pub(super) use alerts::{Alert, runbook};
 pub use history::record_history;
 pub(super) use history::{History, SAMPLE_MS, Sample};
 pub(super) use rates::{TopicLoad, TopicRates, may_see_load};
-pub(super) use scan::{RECORDS_PER_PAGE, Scan, ScanResult, ScanStart};
 #[cfg(fuzzing)]
-pub use text::fuzz_record_text;
+pub use records::fuzz_record_text;
+use records::{Lookup, Produce, Scan};
+
+/// The refusal of a query that a broker does not know. All releases have this text.
+pub(super) const OTHER_RELEASE: &str = "it runs another release";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Query {
@@ -50,6 +52,8 @@ pub(super) enum Query {
         group: String,
     },
     Records(Scan),
+    Record(Lookup),
+    Produce(Produce),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -106,7 +110,7 @@ pub(crate) async fn answer_relayed(
     services: &Services,
     request: RelayedRequest,
 ) -> Result<Bytes, String> {
-    let query = serde_json::from_slice(&request.body).map_err(|_| "it runs another release")?;
+    let query = serde_json::from_slice(&request.body).map_err(|_| OTHER_RELEASE)?;
     let answer = answer(console, services, &services.access(&Arc::new(request.session)), query).await;
     answer.map(|answer| answer.to_string().into()).map_err(|error| error.message)
 }
@@ -143,6 +147,8 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
             json!(if sees_all { console.history.lags_of(&group) } else { Vec::new() })
         }
         Query::Records(scan) => json!(scan.run(console, services, access).await?),
+        Query::Record(lookup) => json!(lookup.run(console, services, access).await?),
+        Query::Produce(produce) => json!(produce.run(&source.services(), access.session()).await),
     })
 }
 

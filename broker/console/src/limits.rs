@@ -1,0 +1,24 @@
+//! Limits of the console. All are in docs/limits.md.
+
+use std::time::Duration;
+
+/// Records on a page.
+pub(crate) const RECORDS_PER_PAGE: usize = 50;
+/// What one page reads, of all its partitions together (bytes, also after decompression). Each scan gets at least one step.
+pub(crate) const PAGE_BYTES: usize = 32 << 20;
+pub(crate) const PAGE_TIME: Duration = Duration::from_secs(2);
+/// The start of a key or value in the line of a record (bytes).
+pub(crate) const LINE_BYTES: usize = 240;
+/// What an opened record shows of a key or value: as a tree or text, and in hex (bytes).
+pub(crate) const SHOWN_TEXT_BYTES: usize = 64 << 10;
+pub(crate) const SHOWN_HEX_BYTES: usize = 8 << 10;
+pub(crate) const TREE_LINES: usize = 5_000;
+pub(crate) const TREE_DEPTH: usize = 32;
+pub(crate) const SHOWN_HEADERS: usize = 100;
+pub(crate) const SHOWN_HEADER_BYTES: usize = 8 << 10;
+/// Larger keys and values are not decoded (bytes).
+pub(crate) const MAX_DECODED_BYTES: usize = 1 << 20;
+/// Largest record for downloads (bytes). It is in memory several times on its way to the browser.
+pub(crate) const WHOLE_RECORD_BYTES: usize = 16 << 20;
+/// Largest record that is sent (bytes). In base64 it fits into a request between brokers.
+pub(crate) const SENT_RECORD_BYTES: usize = 4 << 20;

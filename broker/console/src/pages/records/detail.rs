@@ -1,0 +1,294 @@
+//! One record: as a tree, raw and in hex, and its downloads.
+
+use askama::Template;
+use askama::filters::HtmlSafe;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use lockgate_catalog::Topic;
+use lockgate_catalog::acl::Operation;
+use serde_json::{Value, json};
+
+use super::{leader, mark, partition_field, record_link, scan};
+use crate::PageError;
+use crate::context::PageContext;
+use crate::limits::{SHOWN_HEADER_BYTES, SHOWN_HEADERS, SHOWN_HEX_BYTES, SHOWN_TEXT_BYTES, WHOLE_RECORD_BYTES};
+use crate::pages::Page;
+use crate::queries::records::json::{LineKind, TreeLine, tree};
+use crate::queries::records::{
+    Content, Lookup, LookupResult, Part, Scan, ScanStart, Shown, Side, StoredRecord, shortened, with_schemas,
+};
+use crate::queries::{OTHER_RELEASE, Query};
+use crate::render::{self, link};
+use crate::view::{Action, Reply, View};
+
+const HEX_ROW_BYTES: usize = 16;
+
+#[derive(Template)]
+#[template(path = "record.html")]
+pub(super) struct RecordDetail {
+    /// Distinguishes the controls of the records on a page.
+    id: String,
+    timestamp: i64,
+    time: String,
+    mark: Option<&'static str>,
+    note: Option<String>,
+    parts: Vec<PartView>,
+    headers: Vec<[Shown; 2]>,
+    header_count: usize,
+    /// Labels and links.
+    links: Vec<(&'static str, String)>,
+}
+
+impl HtmlSafe for RecordDetail {}
+
+#[derive(Template)]
+#[template(source = r#"<div class="card">{{ record }}</div>"#, ext = "html")]
+struct RecordPage {
+    record: RecordDetail,
+}
+
+#[derive(Default)]
+struct PartView {
+    name: &'static str,
+    format: String,
+    size: String,
+    problem: Option<String>,
+    tree: Vec<TreeLine>,
+    raw: Option<String>,
+    hex: Option<Hex>,
+    is_cut: bool,
+}
+
+/// Three columns, so that a selection has only digits or only text.
+struct Hex {
+    positions: String,
+    digits: String,
+    text: String,
+    is_cut: bool,
+}
+
+impl Hex {
+    fn new(bytes: &[u8]) -> Self {
+        let rows = || bytes[..bytes.len().min(SHOWN_HEX_BYTES)].chunks(HEX_ROW_BYTES);
+        let letter = |byte: &u8| if (b' '..=b'~').contains(byte) { char::from(*byte) } else { '·' };
+        let column = |lines: Vec<String>| lines.join("\n");
+        Self {
+            positions: column((0..rows().len()).map(|row| format!("{:04x}", row * HEX_ROW_BYTES)).collect()),
+            digits: column(rows().map(|row| Content::Binary(row).line(usize::MAX).text).collect()),
+            text: column(rows().map(|row| row.iter().map(letter).collect()).collect()),
+            is_cut: bytes.len() > SHOWN_HEX_BYTES,
+        }
+    }
+}
+
+impl PartView {
+    fn new(side: Side, part: Part<'_>) -> Self {
+        let content = part.content();
+        let (tree, is_tree_cut) =
+            if let Content::Json(json) = content { tree(json, SHOWN_TEXT_BYTES) } else { (Vec::new(), false) };
+        let raw = match content {
+            Content::Null | Content::Binary(_) => None,
+            Content::Json(_) if part.decoded.is_some() => {
+                Some(content.line(SHOWN_TEXT_BYTES)).map(|shown| (shown.text, shown.is_cut))
+            }
+            Content::Json(text) | Content::Text(text) => Some(shortened([text], SHOWN_TEXT_BYTES)),
+        };
+        Self {
+            name: side.name(),
+            format: part.decoded.as_ref().map_or(content.format(), |(_, schema)| schema.as_str()).to_owned(),
+            size: part.stored.map_or_else(String::new, |stored| render::bytes(stored.len() as f64)),
+            problem: part.problem.clone(),
+            tree,
+            is_cut: is_tree_cut || raw.as_ref().is_some_and(|(_, is_cut)| *is_cut),
+            raw: raw.map(|(text, _)| text),
+            hex: part.stored.filter(|stored| !stored.is_empty()).map(Hex::new),
+        }
+    }
+
+    /// The views that it has; the first one is shown.
+    fn views(&self) -> Vec<&'static str> {
+        let views = [("tree", !self.tree.is_empty()), ("raw", self.raw.is_some()), ("hex", self.hex.is_some())];
+        views.into_iter().filter_map(|(name, exists)| exists.then_some(name)).collect()
+    }
+}
+
+impl TreeLine {
+    fn class(&self) -> &'static str {
+        match self.kind {
+            LineKind::Open => "open",
+            LineKind::Close => "close",
+            LineKind::String => "string",
+            LineKind::Number => "digits",
+            LineKind::Constant => "constant",
+        }
+    }
+}
+
+/// The record that the fields `topic`, `partition` and `offset` name.
+pub(super) struct Source {
+    pub(super) topic: std::sync::Arc<Topic>,
+    pub(super) partition: i32,
+    pub(super) offset: i64,
+}
+
+impl Source {
+    pub(super) fn of(context: &PageContext) -> Result<Self, PageError> {
+        let topic = context.topic(Operation::Read)?;
+        let place = partition_field(&context.request, "partition", &topic)?.zip(context.request.number("offset")?);
+        let (partition, offset) =
+            place.ok_or_else(|| PageError::invalid("The link needs a partition and an offset."))?;
+        Ok(Self { topic, partition, offset })
+    }
+
+    fn missing(&self) -> PageError {
+        let Self { partition, offset, .. } = self;
+        PageError::new(
+            404,
+            format!("Partition {partition} has no record at offset {offset}. It may have been deleted."),
+        )
+    }
+
+    fn link(&self, path: &str) -> String {
+        record_link(path, self.topic.name.as_str(), self.partition, self.offset)
+    }
+
+    /// The inner error says why the whole record is not available.
+    async fn find(&self, context: &PageContext) -> Result<Result<StoredRecord, String>, PageError> {
+        let lookup = Lookup { topic: self.topic.name.to_string(), partition: self.partition, offset: self.offset };
+        let query = Query::Record(lookup);
+        match context.ask(leader(context, &self.topic, self.partition)?, &query).await {
+            Ok(LookupResult::Found(stored)) => Ok(Ok(stored)),
+            Ok(LookupResult::Missing) => Err(self.missing()),
+            Ok(LookupResult::TooLarge) => {
+                Ok(Err(format!("The record has more than {} MiB.", WHOLE_RECORD_BYTES >> 20)))
+            }
+            Err(error) if error.message.contains(OTHER_RELEASE) => {
+                Ok(Err("The partition's leader runs an earlier release.".to_owned()))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) async fn whole(&self, context: &PageContext) -> Result<StoredRecord, PageError> {
+        self.find(context)
+            .await?
+            .map_err(|reason| PageError::invalid(format!("{reason} Read it with lockgate consume.")))
+    }
+
+    /// Without links.
+    pub(super) async fn show(&self, context: &PageContext, stored: StoredRecord) -> Result<RecordDetail, PageError> {
+        let (topic, id) = (self.topic.name.to_string(), format!("{}-{}", self.partition, self.offset));
+        with_schemas(&context.console, &context.access, async move |mut schemas| {
+            let (view, mut parts) = (stored.record.view(), Vec::new());
+            for side in [Side::Key, Side::Value] {
+                parts.push(PartView::new(side, schemas.decode(&topic, side, &view).await));
+            }
+            let headers = view.each_header().take(SHOWN_HEADERS);
+            let headers =
+                headers.map(|(name, value)| [Some(name), value].map(|part| Content::of(part).line(SHOWN_HEADER_BYTES)));
+            RecordDetail {
+                id,
+                timestamp: stored.timestamp,
+                time: render::time(stored.timestamp),
+                mark: stored.transaction.map(mark),
+                note: None,
+                parts,
+                headers: headers.collect(),
+                header_count: view.each_header().count(),
+                links: Vec::new(),
+            }
+        })
+        .await
+    }
+
+    /// What a scan shows of the record, which every release answers.
+    async fn show_start(&self, context: &PageContext, reason: String) -> Result<RecordDetail, PageError> {
+        let one = Scan {
+            topic: self.topic.name.to_string(),
+            partition: self.partition,
+            start: ScanStart::From(self.offset),
+            key: String::new(),
+            text: String::new(),
+            read_committed: false,
+            shares: 1,
+            limit: Some(1),
+            as_lines: false,
+        };
+        let found = scan(context, &self.topic, one).await?.records.pop_front();
+        let record = found.filter(|record| record.offset == self.offset).ok_or_else(|| self.missing())?;
+        let part = |side: Side, Shown { format, text, is_cut }| PartView {
+            name: side.name(),
+            format,
+            raw: Some(text),
+            is_cut,
+            ..PartView::default()
+        };
+        Ok(RecordDetail {
+            id: format!("{}-{}", self.partition, self.offset),
+            timestamp: record.timestamp,
+            time: render::time(record.timestamp),
+            mark: record.transaction.map(mark),
+            note: Some(format!("{reason} The console shows only its text; lockgate consume reads all of it.")),
+            parts: vec![part(Side::Key, record.key), part(Side::Value, record.value)],
+            headers: record.headers,
+            header_count: record.header_count,
+            links: Vec::new(),
+        })
+    }
+}
+
+pub(in crate::pages) async fn record(context: &PageContext) -> Page {
+    let source = Source::of(context)?;
+    let mut record = match source.find(context).await? {
+        Ok(stored) => {
+            let (has_key, has_value) = (stored.record.view().key.is_some(), stored.record.view().value.is_some());
+            let mut record = source.show(context, stored).await?;
+            let downloads = [
+                ("Download value", "value", has_value),
+                ("Download key", "key", has_key),
+                ("Download headers", "headers", record.header_count > 0),
+            ];
+            for (label, part, exists) in downloads {
+                record.links.extend(exists.then(|| (label, format!("{}&part={part}", source.link("download")))));
+            }
+            record.links.push(("Send again", source.link("resend")));
+            record
+        }
+        Err(reason) => source.show_start(context, reason).await?,
+    };
+    if !context.request.field("fragment").is_empty() {
+        record.links.push(("Own page", source.link("record")));
+        return Ok(Reply::fragment(&record));
+    }
+    let name = source.topic.name.as_str();
+    let title = format!("{name}, partition {}, offset {}", source.partition, source.offset);
+    let all = Action::new("All records", link("records", [("topic", name)]));
+    Ok(View::new(title, &RecordPage { record }).action_if(true, all).into())
+}
+
+pub(in crate::pages) async fn download(context: &PageContext) -> Page {
+    let source = Source::of(context)?;
+    let stored = source.whole(context).await?;
+    let (view, part) = (stored.record.view(), context.request.field("part"));
+    let name = format!("{}-{}-{}-{part}", source.topic.name.as_str(), source.partition, source.offset);
+    let bytes = match part {
+        "key" => view.key,
+        "value" => view.value,
+        "headers" => {
+            let lines: String =
+                view.each_header().map(|(name, value)| format!("{}\n", header_json(name, value))).collect();
+            return Ok(Reply::file(name + ".jsonl", lines));
+        }
+        _ => return Err(PageError::invalid("The part must be key, value or headers.")),
+    };
+    let bytes = bytes.ok_or_else(|| PageError::new(404, format!("The record's {part} is null.")))?;
+    Ok(Reply::file(name + ".bin", bytes))
+}
+
+fn header_json(name: &[u8], value: Option<&[u8]>) -> Value {
+    let entry = |(field, bytes): (&str, Option<&[u8]>)| match bytes.map(str::from_utf8).transpose() {
+        Ok(text) => (field.to_owned(), json!(text)),
+        Err(_) => (format!("{field}_base64"), json!(BASE64_STANDARD.encode(bytes.unwrap_or_default()))),
+    };
+    [("name", Some(name)), ("value", value)].into_iter().map(entry).collect()
+}

@@ -1,0 +1,287 @@
+//! The list of a topic's records. The leaders scan their partitions, and `paging` merges the results.
+
+pub(super) mod detail;
+mod paging;
+pub(super) mod send;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use askama::Template;
+use askama::filters::HtmlSafe;
+use lockgate_catalog::Topic;
+use lockgate_catalog::acl::Operation;
+
+use super::Page;
+use super::topics::TopicHead;
+use crate::context::PageContext;
+use crate::limits::LINE_BYTES;
+use crate::queries::Query;
+use crate::queries::records::{Scan, ScanResult, ScanStart, Shown, ShownRecord, Uncommitted, shortened};
+use crate::render::{self, link, parse_time};
+use crate::view::{Action, Reply, View};
+use crate::{PageError, PageRequest};
+use paging::{Pager, PartitionCursor};
+
+/// A longer cursor is sent as a form, because servers and proxies limit URLs (bytes).
+const MAX_LINK_BYTES: usize = 2_000;
+/// With more partitions, the share of each would be too small to be worth a request.
+const MAX_SHARES: usize = 64;
+
+#[derive(Template)]
+#[template(path = "records.html")]
+struct RecordsPage<'a> {
+    head: TopicHead,
+    request: &'a PageRequest,
+    is_backwards: bool,
+    list: RecordList,
+}
+
+#[derive(Default, Template)]
+#[template(path = "record_list.html")]
+struct RecordList {
+    notes: Vec<String>,
+    rows: Vec<Row>,
+    is_tail: bool,
+    /// The page has ended at its limits, or a tail is behind: the script asks for the next one at once.
+    continues: bool,
+    status: String,
+    /// Offsets passed, and in total.
+    progress: Option<(u64, u64)>,
+    next_pages: Vec<NextPage>,
+}
+
+impl HtmlSafe for RecordList {}
+
+struct NextPage {
+    label: &'static str,
+    /// `None` if it would be too long.
+    link: Option<String>,
+    fields: Vec<(String, String)>,
+}
+
+struct Row {
+    link: String,
+    timestamp: i64,
+    time: String,
+    partition: i32,
+    offset: i64,
+    size: String,
+    mark: Option<&'static str>,
+    key: Shown,
+    value: Shown,
+}
+
+impl Row {
+    fn new(topic: &str, record: ShownRecord) -> Self {
+        // Brokers of earlier releases send more than a line.
+        let line = |shown: Shown| {
+            let (text, is_cut) = shortened([shown.text], LINE_BYTES);
+            Shown { text, is_cut: is_cut || shown.is_cut, format: shown.format }
+        };
+        Self {
+            link: record_link("record", topic, record.partition, record.offset),
+            timestamp: record.timestamp,
+            time: render::time(record.timestamp),
+            partition: record.partition,
+            offset: record.offset,
+            size: record.size.map_or_else(String::new, |size| render::bytes(size as f64)),
+            mark: record.transaction.map(mark),
+            key: line(record.key),
+            value: line(record.value),
+        }
+    }
+}
+
+fn mark(transaction: Uncommitted) -> &'static str {
+    match transaction {
+        Uncommitted::Aborted => "aborted",
+        Uncommitted::Open => "uncommitted",
+    }
+}
+
+fn record_link(path: &str, topic: &str, partition: i32, offset: i64) -> String {
+    link(path, [("topic", topic), ("partition", &partition.to_string()), ("offset", &offset.to_string())])
+}
+
+fn is_backwards(request: &PageRequest) -> bool {
+    matches!(request.field("start"), "" | "newest")
+}
+
+pub(super) async fn records(context: &PageContext) -> Page {
+    let (topic, request) = (context.topic(Operation::Read)?, &context.request);
+    let (list, problem) = match pager(request, &topic) {
+        Ok(pager) => (list(context, &topic, pager).await, None),
+        Err(error) => (RecordList::default(), Some(error.message)),
+    };
+    if !request.field("fragment").is_empty() {
+        return problem.map_or_else(|| Ok(Reply::fragment(&list)), |problem| Err(PageError::invalid(problem)));
+    }
+    let name = topic.name.as_str();
+    let page = RecordsPage { head: TopicHead::new(context, name), request, is_backwards: is_backwards(request), list };
+    let produce = Action::new("Produce a record", link("produce", [("topic", name)]));
+    Ok(View::new(name, &page).problem(problem).action_if(context.may_on_topic(Operation::Write, name), produce).into())
+}
+
+/// An offset or time that is typed counts in both directions, and its record is the first one.
+fn start(request: &PageRequest) -> Result<ScanStart, PageError> {
+    let (at, is_backwards) = (request.field("at").trim(), is_backwards(request));
+    Ok(match (request.field("start"), at.parse::<i64>()) {
+        ("offset", Err(_)) => return Err(PageError::invalid("Enter the offset as a number.")),
+        ("time", _) => ScanStart::Time(parse_time(at)?),
+        (_, Ok(offset)) if is_backwards => ScanStart::Before(offset.saturating_add(1)),
+        (_, Ok(offset)) => ScanStart::From(offset),
+        _ if at.is_empty() && is_backwards => ScanStart::Before(i64::MAX),
+        _ if at.is_empty() => ScanStart::From(0),
+        _ if is_backwards => ScanStart::BeforeTime(parse_time(at)? + 1),
+        _ => ScanStart::Time(parse_time(at)?),
+    })
+}
+
+fn partition_field(request: &PageRequest, name: &str, topic: &Topic) -> Result<Option<i32>, PageError> {
+    match request.number(name)? {
+        Some(index) if !(0..topic.partitions).contains(&index) => {
+            Err(PageError::invalid(format!("The topic has the partitions 0 to {}.", topic.partitions - 1)))
+        }
+        index => Ok(index),
+    }
+}
+
+/// The field `cursor` has the partitions that the page before did not finish.
+fn pager(request: &PageRequest, topic: &Topic) -> Result<Pager, PageError> {
+    let is_tail = !request.field("tail").is_empty();
+    let start = if is_tail { ScanStart::From(i64::MAX) } else { start(request)? };
+    let wanted = partition_field(request, "partition", topic)?.map_or(0..topic.partitions, |index| index..index + 1);
+    if request.field("cursor").is_empty() {
+        return Ok(Pager {
+            partitions: wanted.map(|index| PartitionCursor::new(index, None)).collect(),
+            start,
+            is_tail,
+        });
+    }
+    let mut known = BTreeSet::new();
+    let mut partitions = PartitionCursor::parse_all(request.field("cursor"))
+        .filter(|all| all.iter().all(|cursor| cursor.partition < topic.partitions && known.insert(cursor.partition)))
+        .ok_or_else(|| PageError::invalid("The link is damaged."))?;
+    if is_tail {
+        // These were added to the topic during the tail.
+        let added = wanted.filter(|index| !known.contains(index));
+        partitions.extend(added.map(|index| PartitionCursor::new(index, Some(0))));
+    }
+    Ok(Pager { partitions, start, is_tail })
+}
+
+fn leader(context: &PageContext, topic: &Topic, partition: i32) -> Result<i32, PageError> {
+    let leader = context.services.cluster.leader_of(topic, partition);
+    leader.map(|leader| leader.id).ok_or_else(|| PageError::unavailable("the partition has no leader"))
+}
+
+async fn scan(context: &PageContext, topic: &Topic, scan: Scan) -> Result<ScanResult, PageError> {
+    context.ask(leader(context, topic, scan.partition)?, &Query::Records(scan)).await
+}
+
+async fn list(context: &PageContext, topic: &Topic, mut pager: Pager) -> RecordList {
+    let (request, is_tail) = (&context.request, pager.is_tail);
+    let (key, text, shares) = (request.field("key"), request.field("text"), pager.partitions.len().min(MAX_SHARES));
+    let scan_of = |partition: i32, start: ScanStart, limit: usize| Scan {
+        topic: topic.name.to_string(),
+        partition,
+        start,
+        key: key.to_owned(),
+        text: text.to_owned(),
+        read_committed: !request.field("committed").is_empty(),
+        shares: shares as u16,
+        limit: Some(limit),
+        as_lines: true,
+    };
+    let read = pager.read(|partition, start, limit| scan(context, topic, scan_of(partition, start, limit)));
+    let (records, is_stopped) = read.await;
+    let (passed, left) = pager.progress();
+    let passed = passed.saturating_add(request.field("passed").parse().unwrap_or(0));
+    let (cursor, has_failures) = (pager.cursor(true), pager.failures().next().is_some());
+    let has_progress = !is_tail && (is_stopped || !key.is_empty() || !text.is_empty());
+    let total = passed.saturating_add(left);
+    let count = |number: u64| render::count(number.try_into().unwrap_or(i64::MAX));
+    let status = match () {
+        () if is_tail && left > 0 => format!("Live: {} offsets behind.", count(left)),
+        () if is_tail => "Live: waiting for new records.".to_owned(),
+        () if has_progress && cursor.is_empty() => format!("Searched all {} offsets.", count(passed)),
+        () if has_progress => format!("Searched {} of {} offsets.", count(passed), count(total)),
+        () => String::new(),
+    };
+    let mut next_pages = Vec::new();
+    if !cursor.is_empty() {
+        next_pages.push(next_page(request, if is_tail { "Show new records" } else { "Read on" }, &cursor, passed));
+    }
+    if pager.is_waiting() {
+        next_pages.push(next_page(request, "Read on out of order", &pager.cursor(false), passed));
+    }
+    let mut rows: Vec<_> = records.into_iter().map(|record| Row::new(topic.name.as_str(), record)).collect();
+    if is_tail {
+        rows.reverse();
+    }
+    RecordList {
+        notes: notes(&pager, !text.is_empty()),
+        rows,
+        is_tail,
+        continues: !has_failures && (is_stopped || is_tail && left > 0),
+        status,
+        progress: (has_progress && !cursor.is_empty()).then_some((passed, total)),
+        next_pages,
+    }
+}
+
+fn next_page(request: &PageRequest, label: &'static str, cursor: &str, passed: u64) -> NextPage {
+    let is_kept = |name: &str| !["cursor", "passed", "fragment", "done"].contains(&name);
+    let mut fields: Vec<_> = request.fields.clone().into_iter().filter(|(name, _)| is_kept(name)).collect();
+    fields.extend([("cursor".to_owned(), cursor.to_owned()), ("passed".to_owned(), passed.to_string())]);
+    let link = link("records", fields.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+    NextPage { label, link: (link.len() <= MAX_LINK_BYTES).then_some(link), fields }
+}
+
+fn notes(pager: &Pager, is_search: bool) -> Vec<String> {
+    let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
+    pager.failures().for_each(|(partition, reason)| by_reason.entry(reason).or_default().push(partition.to_string()));
+    let sequel = if pager.is_waiting() {
+        "To keep the order, the list stops where such a record may come"
+    } else {
+        "Those records follow later"
+    };
+    let note = |(reason, partitions): (&str, Vec<String>)| {
+        let plural = if partitions.len() == 1 { "" } else { "s" };
+        format!(
+            "Partition{plural} {} cannot be read: {}. {sequel}.",
+            partitions.join(", "),
+            reason.trim_end_matches('.')
+        )
+    };
+    let mut notes: Vec<_> = by_reason.into_iter().map(note).collect();
+    if pager.has_old_leader() && (is_search || pager.is_tail) {
+        notes.push("A broker runs an earlier release. Its partitions have no live tail, and text is found only as it is stored.".to_owned());
+    }
+    notes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_typed_offset_or_time_counts_in_both_directions() {
+        for (order, at, expected) in [
+            ("newest", "", Some(ScanStart::Before(i64::MAX))),
+            ("newest", " 7", Some(ScanStart::Before(8))),
+            ("newest", "1970-01-01 00:01", Some(ScanStart::BeforeTime(60_001))),
+            ("oldest", "", Some(ScanStart::From(0))),
+            ("oldest", "7", Some(ScanStart::From(7))),
+            ("oldest", "1970-01-01 00:01", Some(ScanStart::Time(60_000))),
+            ("offset", "7", Some(ScanStart::From(7))),
+            ("offset", "", None),
+            ("time", "7", None),
+            ("newest", "yesterday", None),
+        ] {
+            let fields = [("start", order), ("at", at)].map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let request = PageRequest { is_post: false, path: String::new(), fields: fields.into() };
+            assert_eq!(start(&request).ok(), expected, "{order} {at}");
+        }
+    }
+}

@@ -1,0 +1,309 @@
+//! Merges the scans of partitions into pages that are complete and in the order of time.
+//!
+//! A record is shown only when no partition can have one that comes before it. The cursor keeps each partition's offset and the time
+//! that it has reached, so a later page scans only the partitions that come next.
+
+use std::collections::VecDeque;
+use std::time::Instant;
+
+use futures_util::future::join_all;
+
+use crate::PageError;
+use crate::limits::{PAGE_BYTES, PAGE_TIME, RECORDS_PER_PAGE};
+use crate::queries::records::{ScanResult, ScanStart, ShownRecord};
+
+const CONCURRENT_PARTITIONS: usize = 16;
+const MIN_RECORDS_PER_SCAN: usize = 5;
+
+#[derive(Default, PartialEq)]
+enum State {
+    #[default]
+    Unread,
+    Read,
+    Finished,
+    Failed(String),
+}
+
+/// How far one partition is read.
+#[derive(Default)]
+pub(super) struct PartitionCursor {
+    pub(super) partition: i32,
+    /// Where its next scan starts; `None` for the start that the form names.
+    next: Option<i64>,
+    /// The partition's last offset in the direction of reading.
+    end: Option<i64>,
+    /// The timestamp that it has reached.
+    time: Option<i64>,
+    /// Where this page began to read.
+    first: Option<i64>,
+    /// Found, and not shown yet.
+    records: VecDeque<ShownRecord>,
+    state: State,
+    has_old_leader: bool,
+}
+
+impl PartitionCursor {
+    pub(super) fn new(partition: i32, next: Option<i64>) -> Self {
+        Self { partition, next, ..Self::default() }
+    }
+
+    /// Parses `partition[-offset[-end[-time]]]`, joined by `_`.
+    pub(super) fn parse_all(text: &str) -> Option<Vec<Self>> {
+        let parse = |text: &str| {
+            let mut fields = text.splitn(4, '-');
+            let partition = fields.next()?.parse().ok()?;
+            let mut number = || fields.next().filter(|field| !field.is_empty()).map(str::parse).transpose().ok();
+            Some(Self { partition, next: number()?, end: number()?, time: number()?, ..Self::default() })
+        };
+        text.split('_').map(parse).collect()
+    }
+
+    fn position(&self, is_backwards: bool) -> Option<i64> {
+        self.records.front().map(|record| record.offset + i64::from(is_backwards)).or(self.next)
+    }
+
+    fn next_time(&self) -> Option<i64> {
+        self.records.front().map(|record| record.timestamp).or(self.time)
+    }
+
+    /// The lowest comes next. A partition without a time may have any record.
+    fn rank(&self, is_backwards: bool) -> (Option<i128>, bool) {
+        (self.next_time().map(|time| i128::from(time) * if is_backwards { -1 } else { 1 }), self.records.is_empty())
+    }
+
+    fn needs_scan(&self) -> bool {
+        self.records.is_empty() && matches!(self.state, State::Unread | State::Read)
+    }
+
+    fn has_failed(&self) -> bool {
+        matches!(self.state, State::Failed(_))
+    }
+
+    fn take(&mut self, result: ScanResult, is_backwards: bool) {
+        self.has_old_leader = result.offsets.is_none();
+        if let Some(offsets) = result.offsets {
+            let (first, end) = if is_backwards { (offsets.end, offsets.start) } else { (offsets.start, offsets.end) };
+            (self.first, self.end) = (self.first.or(Some(first)), Some(end));
+        }
+        let last = result.records.back();
+        let end = self.end.filter(|_| !self.has_old_leader);
+        self.next = result.next.or(end).or(last.map(|record| record.offset + i64::from(!is_backwards))).or(self.next);
+        self.time = result.last_timestamp.or(last.map(|record| record.timestamp)).or(self.time);
+        self.state = if result.next.is_some() { State::Read } else { State::Finished };
+        self.records = result.records;
+    }
+}
+
+pub(super) struct Pager {
+    pub(super) partitions: Vec<PartitionCursor>,
+    pub(super) start: ScanStart,
+    /// A live tail keeps the partitions at their end, and waits for none.
+    pub(super) is_tail: bool,
+}
+
+impl Pager {
+    /// The records of a page, and whether the page's limits have ended it. `scan` gets a partition, a start and a number of records.
+    pub(super) async fn read<F>(&mut self, scan: impl Fn(i32, ScanStart, usize) -> F) -> (Vec<ShownRecord>, bool)
+    where
+        F: Future<Output = Result<ScanResult, PageError>>,
+    {
+        let (start, is_backwards, is_tail) = (self.start, self.start.is_backwards(), self.is_tail);
+        let share = (2 * RECORDS_PER_PAGE / self.partitions.len().max(1)).max(MIN_RECORDS_PER_SCAN);
+        let (mut records, began, mut bytes_read) = (Vec::new(), Instant::now(), 0usize);
+        let (mut has_read, mut is_stopped) = (false, false);
+        while records.len() < RECORDS_PER_PAGE {
+            let counts = |cursor: &&mut PartitionCursor| match cursor.state {
+                _ if !cursor.records.is_empty() => true,
+                State::Unread | State::Read => !is_stopped,
+                State::Finished => false,
+                State::Failed(_) => !is_tail && cursor.time.is_some(),
+            };
+            let next = self.partitions.iter_mut().filter(counts).min_by_key(|cursor| cursor.rank(is_backwards));
+            let Some(next) = next else { break };
+            if let Some(record) = next.records.pop_front() {
+                records.push(record);
+                continue;
+            }
+            if next.has_failed() {
+                break;
+            }
+            if has_read && (bytes_read >= PAGE_BYTES || began.elapsed() > PAGE_TIME) {
+                is_stopped = true;
+                if is_tail {
+                    continue;
+                }
+                break;
+            }
+            let mut round: Vec<_> = self.partitions.iter_mut().filter(|cursor| cursor.needs_scan()).collect();
+            round.sort_by_key(|cursor| cursor.rank(is_backwards));
+            round.truncate(CONCURRENT_PARTITIONS);
+            let (wanted, mut scans) = (RECORDS_PER_PAGE - records.len(), Vec::new());
+            for cursor in &round {
+                let at = if is_backwards { ScanStart::Before } else { ScanStart::From };
+                let limit = if cursor.state == State::Unread { share.min(wanted) } else { wanted };
+                scans.push(scan(cursor.partition, cursor.next.map_or(start, at), limit));
+            }
+            let answers = join_all(scans).await;
+            for (cursor, answer) in round.into_iter().zip(answers) {
+                match answer {
+                    Ok(result) => {
+                        (has_read, bytes_read) = (true, bytes_read.saturating_add(result.bytes_read));
+                        cursor.take(result, is_backwards);
+                    }
+                    Err(error) => cursor.state = State::Failed(error.message),
+                }
+            }
+        }
+        (records, is_stopped)
+    }
+
+    /// Empty at the end. Without `waits`, the next page does not stop for the partitions that have failed.
+    pub(super) fn cursor(&self, waits: bool) -> String {
+        let is_left =
+            |cursor: &&PartitionCursor| self.is_tail || cursor.state != State::Finished || !cursor.records.is_empty();
+        let mut left: Vec<_> = self.partitions.iter().filter(is_left).collect();
+        // The next page begins with the partitions for which this one had no time.
+        left.sort_by_key(|cursor| (cursor.state != State::Unread, cursor.has_failed()));
+        let print = |cursor: &PartitionCursor| {
+            let time = cursor.next_time().filter(|_| !self.is_tail && (waits || !cursor.has_failed()));
+            let numbers = [cursor.position(self.start.is_backwards()), cursor.end, time];
+            let numbers = numbers.map(|number| number.map_or_else(String::new, |number| number.to_string()));
+            format!("{}-{}", cursor.partition, numbers.join("-")).trim_end_matches('-').to_owned()
+        };
+        left.into_iter().map(print).collect::<Vec<_>>().join("_")
+    }
+
+    /// The offsets that this page has passed, and those that are known to be left.
+    pub(super) fn progress(&self) -> (u64, u64) {
+        let distance = |to: fn(&PartitionCursor) -> Option<i64>| {
+            let of = |cursor: &PartitionCursor| Some(cursor.position(self.start.is_backwards())?.abs_diff(to(cursor)?));
+            self.partitions.iter().filter_map(of).fold(0, u64::saturating_add)
+        };
+        (distance(|cursor| cursor.first), distance(|cursor| cursor.end))
+    }
+
+    pub(super) fn failures(&self) -> impl Iterator<Item = (i32, &str)> {
+        self.partitions.iter().filter_map(|cursor| match &cursor.state {
+            State::Failed(reason) => Some((cursor.partition, reason.as_str())),
+            State::Unread | State::Read | State::Finished => None,
+        })
+    }
+
+    /// Whether the order makes the records of others wait for a partition that has failed.
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.is_tail && self.partitions.iter().any(|cursor| cursor.has_failed() && cursor.time.is_some())
+    }
+
+    pub(super) fn has_old_leader(&self) -> bool {
+        self.partitions.iter().any(|cursor| cursor.has_old_leader)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::future::ready;
+
+    use rand::prelude::*;
+
+    use super::*;
+    use crate::queries::records::Content;
+
+    /// Scans a partition with these timestamps, of which the even ones match. It examines at most `budget` records.
+    fn scan(times: &[i64], partition: i32, start: ScanStart, limit: usize, budget: usize) -> ScanResult {
+        let (is_backwards, length) = (start.is_backwards(), times.len() as i64);
+        let mut left = match start {
+            ScanStart::Before(offset) => 0..offset.min(length),
+            ScanStart::From(offset) => offset.min(length)..length,
+            ScanStart::Time(_) | ScanStart::BeforeTime(_) => unreachable!("no test starts at a time"),
+        };
+        let mut result = ScanResult { offsets: Some(left.clone()), bytes_read: PAGE_BYTES / 8, ..Default::default() };
+        for _ in 0..budget {
+            let Some(offset) = (if is_backwards { left.next_back() } else { left.next() }) else { break };
+            let (timestamp, null) = (times[offset as usize], Content::Null.line(0));
+            result.last_timestamp = Some(timestamp);
+            let (key, value, headers, size, transaction) = (null.clone(), null, Vec::new(), None, None);
+            let record =
+                ShownRecord { partition, offset, timestamp, key, value, headers, header_count: 0, size, transaction };
+            result.records.extend((timestamp % 2 == 0).then_some(record));
+            if result.records.len() == limit {
+                break;
+            }
+        }
+        ScanResult { next: (!left.is_empty()).then_some(if is_backwards { left.end } else { left.start }), ..result }
+    }
+
+    fn first_page(count: usize, start: ScanStart, is_tail: bool) -> Pager {
+        Pager { partitions: (0..count as i32).map(|index| PartitionCursor::new(index, None)).collect(), start, is_tail }
+    }
+
+    #[tokio::test]
+    async fn pages_are_complete_and_in_order_with_errors_and_short_scans() {
+        for seed in 0..60 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let mut topic = vec![Vec::new(); [1, 3, 100][seed as usize % 3]];
+            (-20..1_180).for_each(|time| topic.choose_mut(&mut random).expect("a partition").push(time));
+            let start = if seed % 2 == 0 { ScanStart::Before(i64::MAX) } else { ScanStart::From(0) };
+            let (fails_first, is_old) = (seed % 5 == 0, seed % 5 == 1);
+            let (mut pager, mut found, random) =
+                (first_page(topic.len(), start, false), Vec::new(), RefCell::new(random));
+            let mut passed = 0;
+            loop {
+                let answer = |index: i32, at: ScanStart, limit: usize| {
+                    let mut random = random.borrow_mut();
+                    if (fails_first || at != start) && random.random_bool(0.1) {
+                        return ready(Err(PageError::unavailable("it has no leader")));
+                    }
+                    let result = scan(&topic[index as usize], index, at, limit, random.random_range(1..200));
+                    ready(Ok(if is_old {
+                        ScanResult { offsets: None, last_timestamp: None, ..result }
+                    } else {
+                        result
+                    }))
+                };
+                found.extend(pager.read(answer).await.0.iter().map(|record| record.timestamp));
+                passed += pager.progress().0;
+                let Some(partitions) = PartitionCursor::parse_all(&pager.cursor(true)) else { break };
+                pager.partitions = partitions;
+            }
+            if start.is_backwards() {
+                found.reverse();
+            }
+            // The time of a partition that has never answered is unknown.
+            if fails_first || is_old {
+                found.sort_unstable();
+            }
+            assert!(found.into_iter().eq((-20..1_180).step_by(2)), "seed {seed}");
+            assert!(is_old || passed == 1_200, "seed {seed}: {passed}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_failed_partition_is_waited_for_and_never_dropped() {
+        let answer = |index: i32, at: ScanStart, limit: usize| match index {
+            0 => ready(Ok(scan(&[2, 4, 6], index, at, limit, 9))),
+            _ => ready(Err(PageError::unavailable("it has no leader"))),
+        };
+        let mut pager = first_page(0, ScanStart::From(0), false);
+        pager.partitions = PartitionCursor::parse_all("0-0_1-7-9-3").expect("a cursor");
+        assert_eq!((pager.read(answer).await.0.len(), pager.is_waiting()), (1, true));
+        pager.partitions = PartitionCursor::parse_all(&pager.cursor(false)).expect("a cursor");
+        assert_eq!((pager.read(answer).await.0.len(), &*pager.cursor(true)), (2, "1-7-9"));
+    }
+
+    #[tokio::test]
+    async fn a_tail_shows_each_new_record_once() {
+        let (mut topic, mut pager) = (vec![vec![0]; 40], first_page(40, ScanStart::From(i64::MAX), true));
+        let mut found = Vec::new();
+        for poll in 0..30 {
+            if poll == 10 {
+                topic.iter_mut().zip(1..).for_each(|(times, index)| times.extend([4 * index, 4 * index + 2]));
+            }
+            let answer = |index: i32, at, limit| ready(Ok(scan(&topic[index as usize], index, at, limit, 9)));
+            found.extend(pager.read(answer).await.0.iter().map(|record| record.timestamp));
+            pager.partitions = PartitionCursor::parse_all(&pager.cursor(true)).expect("a cursor");
+        }
+        found.sort_unstable();
+        assert!(found.into_iter().eq((4..164).step_by(2)));
+    }
+}

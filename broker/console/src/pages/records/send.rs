@@ -1,0 +1,189 @@
+//! Producing a record, and sending a stored one again. Their forms are only posted, so that no record is in a URL.
+
+use askama::Template;
+use lockgate_catalog::Topic;
+use lockgate_catalog::acl::Operation;
+use lockgate_schema::Notation;
+use lockgate_schema::framing::{self, SchemaId};
+use lockgate_storage::log::owned_record::OwnedRecord;
+
+use super::detail::{RecordDetail, Source};
+use super::{leader, partition_field, record_link};
+use crate::context::PageContext;
+use crate::limits::SENT_RECORD_BYTES;
+use crate::pages::Page;
+use crate::pages::topics::TopicHead;
+use crate::queries::records::{Produce, ProduceResult, Side, with_schemas};
+use crate::queries::{self, OTHER_RELEASE, Query};
+use crate::render::link;
+use crate::view::{Reply, View};
+use crate::{PageError, PageRequest};
+
+/// Where Kafka Connect and Spring name the topic that a dead letter comes from.
+const ORIGIN_HEADERS: [&str; 2] = ["__connect.errors.topic", "kafka_dlt-original-topic"];
+
+#[derive(Template)]
+#[template(path = "produce.html")]
+struct ProduceForm<'a> {
+    head: TopicHead,
+    request: &'a PageRequest,
+    /// The name of each side, and the subject of its schema.
+    subjects: Vec<(&'static str, String)>,
+    has_warning: bool,
+}
+
+#[derive(Template)]
+#[template(path = "resend.html")]
+struct ResendForm<'a> {
+    request: &'a PageRequest,
+    target: String,
+    record: RecordDetail,
+}
+
+impl ProduceForm<'_> {
+    fn message(&self, side: &str) -> &str {
+        self.request.field(&format!("{side}_message"))
+    }
+}
+
+pub(in crate::pages) async fn produce(context: &PageContext) -> Page {
+    let (topic, request) = (context.topic(Operation::Write)?, &context.request);
+    let (name, mut problem, mut has_warning) = (topic.name.as_str(), None, false);
+    if request.is_post {
+        let sent = match typed_record(context).await {
+            Ok((_, Some(warning))) if request.field("despite_warning").is_empty() => {
+                has_warning = true;
+                Err(PageError::invalid(warning))
+            }
+            Ok((record, _)) => send(context, &topic, record, "produce-record", "Produce a record").await,
+            Err(error) => Err(error),
+        };
+        match sent {
+            Ok(reply) => return Ok(reply),
+            Err(error) => problem = Some(error.message),
+        }
+    }
+    let mut subjects = Vec::new();
+    for side in [Side::Key, Side::Value] {
+        let usual = side.subject(name);
+        let subject = match request.is_post {
+            true => request.field(&format!("{}_schema", side.name())).to_owned(),
+            false => context.admin.schema_registry().versions(&usual, false).await.map_or(String::new(), |_| usual),
+        };
+        subjects.push((side.name(), subject));
+    }
+    let form = ProduceForm { head: TopicHead::new(context, name), request, subjects, has_warning };
+    Ok(View::new(name, &form).problem(problem).into())
+}
+
+/// The record of the form, and a warning if a value would not be stored as it is typed.
+async fn typed_record(context: &PageContext) -> Result<(OwnedRecord, Option<String>), PageError> {
+    // Browsers send each line break as CR LF.
+    let [key, value, headers] =
+        ["key", "value", "headers"].map(|name| context.request.field(name).replace("\r\n", "\n"));
+    let (key, key_warning) = encoded(context, Side::Key, Some(key).filter(|key| !key.is_empty())).await?;
+    let value = Some(value).filter(|_| context.request.field("tombstone").is_empty());
+    let (value, value_warning) = encoded(context, Side::Value, value).await?;
+    let mut pairs = Vec::new();
+    for (index, line) in headers.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
+        let invalid =
+            || PageError::invalid(format!("Line {} of the headers must be written as name: value.", index + 1));
+        let (name, value) = line.split_once(": ").or_else(|| line.split_once(':')).ok_or_else(invalid)?;
+        pairs.push((name.as_bytes(), Some(value.as_bytes())));
+    }
+    Ok((OwnedRecord::new(key.as_deref(), value.as_deref(), &pairs), key_warning.or(value_warning)))
+}
+
+async fn encoded(
+    context: &PageContext,
+    side: Side,
+    text: Option<String>,
+) -> Result<(Option<Vec<u8>>, Option<String>), PageError> {
+    let name = side.name();
+    let [subject, message] =
+        ["schema", "message"].map(|field| context.request.field(&format!("{name}_{field}")).trim().to_owned());
+    let text = match text {
+        Some(text) if !subject.is_empty() => text,
+        plain => return Ok((plain.map(String::into_bytes), None)),
+    };
+    let id = context.admin.schema_registry().version(&subject, None).await?.id;
+    with_schemas(&context.console, &context.access, async move |mut schemas| {
+        let Some(schema) = schemas.get(SchemaId::Id(id), &subject).await else {
+            return Err(PageError::unavailable(format!("The schema {id} of {subject} cannot be loaded; try again.")));
+        };
+        match schema.encode_text(&text, Some(message.as_str()).filter(|message| !message.is_empty()), Notation::Logical)
+        {
+            Ok(encoded) => {
+                let warning = encoded.warning.map(|warning| format!("In the {name}, {warning}."));
+                Ok((Some(framing::frame(id, &encoded.bytes)), warning))
+            }
+            Err(error) => {
+                Err(PageError::invalid(format!("The {name} does not match the schema of {subject}: {error}")))
+            }
+        }
+    })
+    .await?
+}
+
+pub(in crate::pages) async fn resend(context: &PageContext) -> Page {
+    let (source, request) = (Source::of(context)?, &context.request);
+    let (stored, name, mut problem) = (source.whole(context).await?, source.topic.name.as_str(), None);
+    let origin = ORIGIN_HEADERS.iter().find_map(|header| str::from_utf8(stored.record.view().header(header)?).ok());
+    let target = if request.is_post { request.field("to").trim() } else { origin.unwrap_or(name) }.to_owned();
+    if request.is_post {
+        let topic = queries::topic(&context.access, Operation::Write, &target)?;
+        let summary = format!("Send offset {} of partition {} of {name} again", source.offset, source.partition);
+        match send(context, &topic, stored.record.clone(), "resend-record", &summary).await {
+            Ok(reply) => return Ok(reply),
+            Err(error) => problem = Some(error.message),
+        }
+    }
+    let record = source.show(context, stored).await?;
+    let title = format!("Send again: {name}, partition {}, offset {}", source.partition, source.offset);
+    Ok(View::new(title, &ResendForm { request, target, record }).problem(problem).into())
+}
+
+/// As Kafka's Java client chooses it.
+fn default_partition(key: Option<&[u8]>, partitions: i32) -> i32 {
+    (key.map_or_else(rand::random, krafka::producer::murmur2) & 0x7fff_ffff) as i32 % partitions
+}
+
+/// The audit log gets every record that may be stored, without its content.
+async fn send(context: &PageContext, topic: &Topic, record: OwnedRecord, operation: &str, summary: &str) -> Page {
+    if record.as_bytes().len() > SENT_RECORD_BYTES {
+        let limit = SENT_RECORD_BYTES >> 20;
+        return Err(PageError::invalid(format!(
+            "The record has more than {limit} MiB. Send it with lockgate produce."
+        )));
+    }
+    let (name, partition) = (topic.name.as_str(), partition_field(&context.request, "to_partition", topic)?);
+    let partition = partition.unwrap_or_else(|| default_partition(record.view().key, topic.partitions));
+    let query = Query::Produce(Produce { topic: name.to_owned(), partition, record });
+    let result = match context.ask(leader(context, topic, partition)?, &query).await {
+        Ok(result) => result,
+        Err(error) if error.message.contains(OTHER_RELEASE) => {
+            ProduceResult::Refused("the partition's leader runs an earlier release; use lockgate produce".to_owned())
+        }
+        Err(error) => ProduceResult::Unknown(error.message),
+    };
+    let audit = |outcome: &str| {
+        let entry = format!("{summary} to partition {partition} of {name}, {outcome}.");
+        context.services.clients.authorizer.audit().log_change(context.access.session(), operation, &entry);
+    };
+    match result {
+        ProduceResult::Stored { offset } => {
+            audit(&format!("at offset {offset}"));
+            let next = match context.may_on_topic(Operation::Read, name) {
+                true => record_link("record", name, partition, offset),
+                false => link("produce", [("topic", name)]),
+            };
+            Ok(Reply::redirect(next + "&done=1"))
+        }
+        ProduceResult::Refused(reason) => Err(PageError::invalid(format!("The record was refused: {reason}."))),
+        ProduceResult::Unknown(reason) => {
+            audit("outcome unknown");
+            let advice = format!("Check partition {partition} before sending the record again.");
+            Err(PageError::unavailable(format!("Outcome unknown: {}. {advice}", reason.trim_end_matches('.'))))
+        }
+    }
+}

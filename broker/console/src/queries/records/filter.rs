@@ -1,0 +1,197 @@
+//! Finds records by text that was copied from a page: from the line, the tree, the raw view or the hex view.
+
+use lockgate_storage::log::records::RecordView;
+use memchr::memmem;
+
+use super::json::is_punctuation;
+use super::schemas::Part;
+use super::text::Content;
+
+/// A long text is searched in parts of this size (bytes).
+const WINDOW_BYTES: usize = 64 << 10;
+/// Fewer pairs of hex digits are only searched in binary data: `42` would find every text with a `B`.
+const MIN_HEX_BYTES_IN_TEXT: usize = 4;
+
+pub(super) struct Filter<'a> {
+    key: Pattern<'a>,
+    text: Pattern<'a>,
+}
+
+struct Pattern<'a> {
+    typed: &'a str,
+    compact: String,
+    /// If it is pairs of hex digits.
+    bytes: Option<Vec<u8>>,
+}
+
+impl<'a> Filter<'a> {
+    /// The whole key, and a part of key, value or headers. Empty ones match all.
+    pub(super) fn new(key: &'a str, text: &'a str) -> Self {
+        Self { key: Pattern::new(key), text: Pattern::new(text) }
+    }
+
+    pub(super) fn has_key(&self, key: &Part<'_>) -> bool {
+        let Pattern { typed, compact, bytes } = &self.key;
+        if typed.is_empty() || key.stored == Some(typed.as_bytes()) {
+            return true;
+        }
+        match key.content() {
+            Content::Null | Content::Text(_) => false,
+            Content::Binary(stored) => bytes.as_deref() == Some(stored),
+            json @ Content::Json(_) => {
+                // The shown text is at most twice as long as the compact one, and may have quotes.
+                let shown = json.line(2 * typed.len() + 2);
+                !shown.is_cut && (shown.text.trim_matches('"') == *typed || Compact::of(&shown.text) == *compact)
+            }
+        }
+    }
+
+    pub(super) fn has_text(&self, key: &Part<'_>, value: &Part<'_>, record: &RecordView<'_>) -> bool {
+        let pattern = &self.text;
+        let is_in_header = |(name, value): (&[u8], Option<&[u8]>)| {
+            let parts = [Part::plain(Some(name)), Part::plain(value)];
+            let line = || parts[0].content().pieces().chain([": ".into()]).chain(parts[1].content().pieces());
+            parts.iter().any(|part| pattern.is_in(part)) || pattern.typed.contains(':') && pattern.is_in_text(line())
+        };
+        pattern.typed.is_empty() || pattern.is_in(value) || pattern.is_in(key) || record.each_header().any(is_in_header)
+    }
+}
+
+impl<'a> Pattern<'a> {
+    fn new(typed: &'a str) -> Self {
+        let byte = |pair: &str| {
+            let is_pair = pair.len() == 2 && pair.bytes().all(|digit| digit.is_ascii_hexdigit());
+            u8::from_str_radix(pair, 16).ok().filter(|_| is_pair)
+        };
+        let bytes = typed.split_whitespace().map(byte).collect::<Option<Vec<_>>>();
+        Self { typed, compact: Compact::of(typed), bytes: bytes.filter(|bytes| !bytes.is_empty()) }
+    }
+
+    fn is_in(&self, part: &Part<'_>) -> bool {
+        let is_stored = |wanted: &[u8]| part.stored.is_some_and(|stored| memmem::find(stored, wanted).is_some());
+        // The encoding of a schema has bytes that only look like text.
+        if part.decoded.as_ref().map_or_else(|| is_stored(self.typed.as_bytes()), |(json, _)| json.contains(self.typed))
+        {
+            return true;
+        }
+        match part.content() {
+            Content::Binary(_) => self.bytes.as_deref().is_some_and(is_stored),
+            content => {
+                self.bytes.as_deref().is_some_and(|bytes| bytes.len() >= MIN_HEX_BYTES_IN_TEXT && is_stored(bytes))
+                    || self.is_in_text(content.pieces())
+            }
+        }
+    }
+
+    fn is_in_text(&self, pieces: impl Iterator<Item = impl AsRef<str>>) -> bool {
+        if self.compact.is_empty() {
+            return false;
+        }
+        let mut window = Compact::default();
+        for piece in pieces {
+            for letter in piece.as_ref().chars() {
+                window.push(letter);
+                if window.text.len() >= WINDOW_BYTES + 2 * self.compact.len() {
+                    if window.text.contains(&self.compact) {
+                        return true;
+                    }
+                    window.text.drain(..window.text.floor_char_boundary(window.text.len() - self.compact.len()));
+                }
+            }
+        }
+        window.text.contains(&self.compact)
+    }
+}
+
+/// Text without the whitespace that depends on its layout: none at the ends or beside JSON's punctuation, and one space elsewhere.
+#[derive(Default)]
+struct Compact {
+    text: String,
+    is_after_space: bool,
+}
+
+impl Compact {
+    fn of(text: &str) -> String {
+        let mut compact = Self::default();
+        text.chars().for_each(|letter| compact.push(letter));
+        compact.text
+    }
+
+    fn push(&mut self, letter: char) {
+        if letter.is_whitespace() {
+            self.is_after_space = true;
+            return;
+        }
+        if std::mem::take(&mut self.is_after_space)
+            && !u8::try_from(letter).is_ok_and(is_punctuation)
+            && self.text.bytes().next_back().is_some_and(|last| !is_punctuation(last))
+        {
+            self.text.push(' ');
+        }
+        self.text.push(letter);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_storage::log::owned_record::OwnedRecord;
+    use rand::prelude::*;
+
+    use super::super::json::tests::random_json;
+    use super::*;
+
+    fn finds(text: &str, value: &[u8]) -> bool {
+        let record = OwnedRecord::new(Some(b"order-1"), Some(value), &[(b"source", Some(b"checkout"))]);
+        let view = record.view();
+        Filter::new("", text).has_text(&Part::plain(view.key), &Part::plain(view.value), &view)
+    }
+
+    #[test]
+    fn every_part_of_what_is_shown_is_found() {
+        let mut random = StdRng::seed_from_u64(1);
+        for _ in 0..1_000 {
+            let stored = format!("[{}]", random_json(&mut random, 4)).replace('ä', "\\u00E4");
+            let content = Content::of(Some(stored.as_bytes()));
+            for shown in [content.line(usize::MAX).text, content.indented(usize::MAX).text, stored.clone()] {
+                let mut ends = [(); 2].map(|()| shown.floor_char_boundary(random.random_range(0..=shown.len())));
+                ends.sort_unstable();
+                // A field of a form has no line breaks.
+                let copied = shown[ends[0]..ends[1]].replace('\n', " ");
+                assert!(copied.trim().is_empty() || finds(&copied, stored.as_bytes()), "{copied:?} in {stored}");
+            }
+        }
+    }
+
+    #[test]
+    fn text_is_found_however_it_is_stored() {
+        let value = br#"{"state":"FAILED","city":"Z\u00fcrich","note":"Be late"}"#;
+        for text in [r#""state": "FAILED""#, "Zürich", r"Z\u00fcrich", "order-1", "source: checkout", "7b 22 73 74"] {
+            assert!(finds(text, value), "{text}");
+        }
+        for text in [r#""state": "OK""#, "zürich", "Belate", "source: shop", "42", "  "] {
+            assert!(!finds(text, value), "{text}");
+        }
+        assert!(finds("00 AB", &[255, 0, 171]) && !finds("ab 00", &[255, 0, 171]));
+    }
+
+    #[test]
+    fn text_is_found_across_the_windows_of_a_long_value() {
+        for length in WINDOW_BYTES - 10..WINDOW_BYTES + 20 {
+            assert!(finds("Zürich", format!(r#"["{}Z\u00fcrich{}"]"#, "x".repeat(length), "x".repeat(40)).as_bytes()));
+        }
+    }
+
+    #[test]
+    fn keys_match_as_a_whole() {
+        let decoded = |json: &str| Part { decoded: Some((json.to_owned(), String::new())), ..Part::plain(Some(&[0])) };
+        for (key, same, other) in [
+            (Part::plain(Some(b"k1")), "k1", "k"),
+            (Part::plain(Some(&[255, 0])), "ff 00", "ff"),
+            (Part::plain(Some(br#"{"id":1,"at":"\u00fc"}"#)), r#"{"id": 1, "at": "ü"}"#, r#"{"id": 1"#),
+            (decoded(r#""k1""#), "k1", "k"),
+            (decoded(r#""k1""#), r#""k1""#, "1"),
+        ] {
+            assert!(Filter::new(same, "").has_key(&key) && !Filter::new(other, "").has_key(&key), "{same}");
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Valid JSON as a page shows it. It is split into tokens, because a parser would sort keys and round large numbers.
+
+use std::borrow::Cow;
+
+use super::text::shortened;
+use crate::limits::{TREE_DEPTH, TREE_LINES};
+
+/// Brackets, commas, colons and scalars. Strings have only the escapes that they need to be read.
+pub(super) fn tokens(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
+    let mut rest = json;
+    std::iter::from_fn(move || {
+        rest = rest.trim_ascii_start();
+        let length = match *rest.as_bytes().first()? {
+            b'"' => string_length(rest),
+            byte if is_punctuation(byte) => 1,
+            _ => rest.bytes().position(|byte| is_punctuation(byte) || byte.is_ascii_whitespace()).unwrap_or(rest.len()),
+        };
+        let token;
+        (token, rest) = rest.split_at(length);
+        Some(if token.starts_with('"') { readable(token) } else { token.into() })
+    })
+}
+
+pub(super) fn is_punctuation(byte: u8) -> bool {
+    matches!(byte, b'{' | b'}' | b'[' | b']' | b',' | b':')
+}
+
+/// With the quotes.
+fn string_length(text: &str) -> usize {
+    let mut is_escaped = false;
+    let end = text.bytes().skip(1).position(|byte| {
+        let is_end = byte == b'"' && !is_escaped;
+        is_escaped = byte == b'\\' && !is_escaped;
+        is_end
+    });
+    end.map_or(text.len(), |end| end + 2)
+}
+
+/// Control characters, and those that change the direction of the text after them.
+fn is_invisible(letter: char) -> bool {
+    letter.is_control() || matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+fn readable(token: &str) -> Cow<'_, str> {
+    if !token.contains(|letter| letter == '\\' || is_invisible(letter)) {
+        return token.into();
+    }
+    // Half of a surrogate pair is no character.
+    let Ok(text) = serde_json::from_str::<String>(token) else { return token.into() };
+    let mut out = String::from('"');
+    for letter in text.chars() {
+        match letter {
+            '"' | '\\' | '\n' | '\r' | '\t' => out.extend(letter.escape_default()),
+            _ if is_invisible(letter) => out.push_str(&format!("\\u{:04x}", u32::from(letter))),
+            _ => out.push(letter),
+        }
+    }
+    (out + "\"").into()
+}
+
+/// The tokens with a line break and an indentation for each member.
+pub(super) fn indented(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
+    let (mut depth, mut previous) = (0usize, b' ');
+    tokens(json).flat_map(move |token| {
+        let first = token.as_bytes()[0];
+        let (is_opened, closes) = (matches!(previous, b'{' | b'['), matches!(first, b'}' | b']'));
+        depth = (depth + usize::from(is_opened)).saturating_sub(usize::from(closes));
+        let space = match is_opened != closes || previous == b',' {
+            true => Cow::Owned(format!("\n{}", "  ".repeat(depth))),
+            false => Cow::Borrowed(if previous == b':' { " " } else { "" }),
+        };
+        previous = first;
+        [space, token]
+    })
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum LineKind {
+    /// The start of an object or array that has members. The lines up to its `Close` are inside it.
+    Open,
+    Close,
+    String,
+    Number,
+    /// `true`, `false`, `null`, `{}` or `[]`.
+    Constant,
+}
+
+#[derive(Debug)]
+pub(crate) struct TreeLine {
+    pub(crate) kind: LineKind,
+    /// With its quotes; empty outside of objects.
+    pub(crate) key: String,
+    pub(crate) text: String,
+    pub(crate) has_comma: bool,
+}
+
+/// The lines with up to `limit` bytes of text, and whether the rest is cut off. Every `Open` has its `Close`.
+pub(crate) fn tree(json: &str, mut limit: usize) -> (Vec<TreeLine>, bool) {
+    let (mut lines, mut tokens) = (Vec::<TreeLine>::new(), tokens(json).peekable());
+    let (mut key, mut depth, mut is_cut) = (String::new(), 0, false);
+    while !is_cut && let Some(token) = tokens.next() {
+        let (mut text, is_shortened) = shortened([&token], limit);
+        limit -= text.len();
+        is_cut = is_shortened || lines.len() >= TREE_LINES;
+        let kind = match token.as_bytes()[0] {
+            b',' => {
+                lines.last_mut().into_iter().for_each(|line| line.has_comma = true);
+                continue;
+            }
+            b'"' if tokens.next_if(|next| next == ":").is_some() => {
+                key = text;
+                continue;
+            }
+            b'{' | b'[' => match tokens.next_if(|next| next == "}" || next == "]") {
+                Some(close) => {
+                    text.push_str(&close);
+                    LineKind::Constant
+                }
+                None => LineKind::Open,
+            },
+            b'}' | b']' => LineKind::Close,
+            b'"' => LineKind::String,
+            b'-' | b'0'..=b'9' => LineKind::Number,
+            _ => LineKind::Constant,
+        };
+        depth = depth + usize::from(kind == LineKind::Open) - usize::from(kind == LineKind::Close);
+        is_cut |= depth > TREE_DEPTH;
+        lines.push(TreeLine { kind, key: std::mem::take(&mut key), text, has_comma: false });
+    }
+    let close = || TreeLine { kind: LineKind::Close, key: String::new(), text: "…".to_owned(), has_comma: false };
+    lines.extend(std::iter::repeat_with(close).take(depth));
+    (lines, is_cut)
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use rand::prelude::*;
+    use serde_json::Value;
+
+    use super::*;
+
+    pub(crate) fn random_json(random: &mut StdRng, depth: usize) -> Value {
+        let text =
+            |random: &mut StdRng| (0..3).filter_map(|_| "{[,:\"\\ \nä]".chars().choose(random)).collect::<String>();
+        match random.random_range(0..if depth == 0 { 2 } else { 4 }) {
+            0 => random.random::<i64>().into(),
+            1 => text(random).into(),
+            2 => (0..random.random_range(0..3)).map(|_| random_json(random, depth - 1)).collect(),
+            _ => (0..random.random_range(0..3)).map(|_| (text(random), random_json(random, depth - 1))).collect(),
+        }
+    }
+
+    fn count(lines: &[TreeLine], kind: LineKind) -> usize {
+        lines.iter().filter(|line| line.kind == kind).count()
+    }
+
+    #[test]
+    fn json_is_indented_as_by_a_parser() {
+        let mut random = StdRng::seed_from_u64(1);
+        for json in (0..500).map(|_| random_json(&mut random, 4)) {
+            assert_eq!(indented(&json.to_string()).collect::<String>(), format!("{json:#}"));
+        }
+    }
+
+    #[test]
+    fn a_tree_has_the_lines_of_indented_json_and_is_closed_when_it_is_cut() {
+        let mut random = StdRng::seed_from_u64(2);
+        for json in (0..500).map(|_| format!("{:#}", random_json(&mut random, 4))) {
+            let (lines, is_cut) = tree(&json, usize::MAX);
+            let printed = lines.iter().map(|TreeLine { key, text, has_comma, .. }| {
+                format!("{key}{}{text}{}", if key.is_empty() { "" } else { ": " }, if *has_comma { "," } else { "" })
+            });
+            assert!(!is_cut && printed.eq(json.lines().map(str::trim_start)), "{json}");
+            let (lines, _) = tree(&json, random.random_range(0..json.len()));
+            assert_eq!(count(&lines, LineKind::Open), count(&lines, LineKind::Close), "{json}");
+        }
+    }
+
+    #[test]
+    fn deep_and_long_trees_are_cut() {
+        let (lines, is_cut) = tree(&("[".repeat(100_000) + &"]".repeat(100_000)), usize::MAX);
+        assert_eq!((count(&lines, LineKind::Close), is_cut), (TREE_DEPTH + 1, true));
+        let (lines, is_cut) = tree(&format!("[{}1]", "1,".repeat(100_000)), usize::MAX);
+        assert!(is_cut && lines.len() <= TREE_LINES + 2);
+    }
+
+    #[test]
+    fn strings_have_only_the_escapes_that_they_need() {
+        let stored = "[\"Z\\u00fcrich \\/ \\ud83d\\ude00\", \"\\u0022\\n\\u0000\u{85}\u{202e}\", \"\\ud83d\"]";
+        let shown = r#"["Zürich / 😀","\"\n\u0000\u0085\u202e","\ud83d"]"#;
+        assert_eq!(tokens(stored).collect::<String>(), shown);
+    }
+}

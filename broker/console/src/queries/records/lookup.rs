@@ -1,0 +1,50 @@
+//! One whole record, for its page, downloads and sending it again.
+
+use lockgate_auth::Access;
+use lockgate_catalog::acl::Operation;
+use lockgate_service::Services;
+use lockgate_storage::log::LogError;
+use serde::{Deserialize, Serialize};
+
+use super::reader::{RecordReader, StoredRecord};
+use super::schemas::with_schemas;
+use crate::limits::WHOLE_RECORD_BYTES;
+use crate::{Console, PageError, queries};
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Lookup {
+    pub(crate) topic: String,
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum LookupResult {
+    Found(StoredRecord),
+    Missing,
+    TooLarge,
+}
+
+impl Lookup {
+    pub(crate) async fn run(
+        self,
+        console: &Console,
+        services: &Services,
+        access: &Access,
+    ) -> Result<LookupResult, PageError> {
+        let (topic, offset) = (queries::topic(access, Operation::Read, &self.topic)?, self.offset);
+        let partition = services.cluster.partition(&topic, self.partition).map_err(PageError::unavailable)?;
+        let read = async move |_| -> Result<LookupResult, LogError> {
+            if !partition.bounds().readable().contains(&offset) {
+                return Ok(LookupResult::Missing);
+            }
+            Ok(match RecordReader::new(partition, offset..offset + 1, false, false).step().await?.pop_front() {
+                Some(stored) if stored.record.as_bytes().len() > WHOLE_RECORD_BYTES => LookupResult::TooLarge,
+                Some(stored) => LookupResult::Found(stored),
+                None => LookupResult::Missing,
+            })
+        };
+        let found = with_schemas(console, access, read).await?;
+        services.cluster.check_lease(&topic, self.partition).and(found).map_err(PageError::unavailable)
+    }
+}

@@ -1,0 +1,68 @@
+//! Produces one record at its partition's leader, through the handler of Kafka's Produce: ACLs and validation are those of a client.
+
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ProduceRequest;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::Session;
+use lockgate_service::{ProduceProgress, RequestContext, Services, produce};
+use lockgate_storage::log::owned_record::OwnedRecord;
+use serde::{Deserialize, Serialize};
+
+/// It has the names of topics, and the reason of a refusal.
+const VERSION: i16 = 9;
+/// Below the time for which another broker waits for the answer.
+const TIMEOUT_MS: i32 = 4_000;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Produce {
+    pub(crate) topic: String,
+    pub(crate) partition: i32,
+    #[serde(with = "super::base64_record")]
+    pub(crate) record: OwnedRecord,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum ProduceResult {
+    Stored {
+        offset: i64,
+    },
+    Refused(String),
+    /// The record may be stored or not.
+    Unknown(String),
+}
+
+impl Produce {
+    pub(crate) async fn run(self, services: &Arc<Services>, session: &Session) -> ProduceResult {
+        let batch = self.record.to_batch(services.clock.now_ms());
+        let partition = PartitionProduceData::default().with_index(self.partition).with_records(Some(batch.into()));
+        let topic = TopicProduceData::default()
+            .with_name(StrBytes::from_string(self.topic).into())
+            .with_partition_data(vec![partition]);
+        let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS).with_topic_data(vec![topic]);
+        let context = RequestContext {
+            version: VERSION,
+            client_id: None,
+            session: Arc::new(session.clone()),
+            listener: session.listener.clone(),
+            advertised: Default::default(),
+        };
+        let pending = match produce(services, &context, request) {
+            ProduceProgress::Appended(pending) => pending,
+            ProduceProgress::Waiting(task) => match task.await {
+                Ok(pending) => pending,
+                Err(error) => return ProduceResult::Unknown(error.to_string()),
+            },
+        };
+        let is_appended = !pending.is_ready();
+        let topics = pending.response().await.into_iter().flat_map(|response| response.responses);
+        let response = topics.flat_map(|topic| topic.partition_responses).next().expect("acks=all has a response");
+        let Some(error) = ResponseError::try_from_code(response.error_code) else {
+            return ProduceResult::Stored { offset: response.base_offset };
+        };
+        let reason = response.error_message.map_or_else(|| error.to_string(), |message| message.to_string());
+        if is_appended { ProduceResult::Unknown(reason) } else { ProduceResult::Refused(reason) }
+    }
+}

@@ -1,0 +1,193 @@
+//! Reads a range of a partition, forwards or backwards, in steps that take little memory however well it is compressed.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_storage::log::codec::Codec;
+use lockgate_storage::log::header::{BatchHeader, RecordBatches};
+use lockgate_storage::log::owned_record::{OwnedRecord, read_batch};
+use lockgate_storage::log::records::RecordError;
+use lockgate_storage::log::{IsolationLevel, LogError, Partition, read_slice};
+use serde::{Deserialize, Serialize};
+
+const FETCH_BYTES: usize = 128 << 10;
+/// Memory for the records of one step, unless it has only one (bytes). A larger batch is decompressed again for each step.
+const STEP_BYTES: usize = 2 << 20;
+
+/// The state of a record's transaction, unless it is committed.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Uncommitted {
+    Aborted,
+    Open,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoredRecord {
+    pub(crate) offset: i64,
+    pub(crate) timestamp: i64,
+    pub(crate) transaction: Option<Uncommitted>,
+    #[serde(with = "super::base64_record")]
+    pub(crate) record: OwnedRecord,
+}
+
+impl StoredRecord {
+    /// Of key, value and headers.
+    pub(crate) fn size(&self) -> usize {
+        let view = self.record.view();
+        let headers = view.each_header().flat_map(|(name, value)| [Some(name), value]);
+        [view.key, view.value].into_iter().chain(headers).flatten().map(<[u8]>::len).sum()
+    }
+
+    fn memory(&self) -> usize {
+        size_of::<Self>() + self.record.as_bytes().len()
+    }
+}
+
+struct Batch {
+    header: BatchHeader,
+    bytes: Bytes,
+    transaction: Option<Uncommitted>,
+}
+
+pub(super) struct RecordReader {
+    partition: Arc<Partition>,
+    /// The offsets that no step has covered yet.
+    pub(super) left: Range<i64>,
+    /// Fetched and decompressed.
+    pub(super) bytes_read: usize,
+    is_backwards: bool,
+    skips_aborted: bool,
+    /// The rest of the last fetch in the order of reading, and the offset up to which it reaches in that direction.
+    batches: VecDeque<Batch>,
+    fetched_to: i64,
+    /// How many offsets the next fetch goes back.
+    window: i64,
+}
+
+impl RecordReader {
+    pub(super) fn new(partition: Arc<Partition>, left: Range<i64>, is_backwards: bool, skips_aborted: bool) -> Self {
+        let batches = VecDeque::new();
+        Self { partition, left, bytes_read: 0, is_backwards, skips_aborted, batches, fetched_to: 0, window: 1 }
+    }
+
+    /// The next records in the order of reading, perhaps none. `left` must not be empty, and gets smaller.
+    pub(super) async fn step(&mut self) -> Result<VecDeque<StoredRecord>, LogError> {
+        if self.batches.is_empty() {
+            match self.fetch().await {
+                // Retention has deleted records during the scan.
+                Err(LogError::OffsetOutOfRange { start, .. }) if start > self.left.start => {
+                    self.left.start = start.min(self.left.end);
+                    return Ok(VecDeque::new());
+                }
+                fetched => fetched?,
+            }
+        }
+        let mut records = VecDeque::new();
+        if let Some(batch) = self.batches.pop_front() {
+            let is_whole;
+            (records, is_whole) = self.records_of(&batch)?;
+            let (first, last) = match records.back().filter(|_| !is_whole) {
+                Some(record) => (record.offset, record.offset),
+                None => (batch.header.base_offset, batch.header.last_offset()),
+            };
+            self.advance(if self.is_backwards { first } else { last + 1 });
+            if !is_whole {
+                self.batches.push_front(batch);
+            }
+        }
+        if self.batches.is_empty() {
+            self.advance(self.fetched_to);
+        }
+        Ok(records)
+    }
+
+    fn advance(&mut self, to: i64) {
+        let to = to.clamp(self.left.start, self.left.end);
+        *(if self.is_backwards { &mut self.left.end } else { &mut self.left.start }) = to;
+    }
+
+    async fn fetch(&mut self) -> Result<(), LogError> {
+        let Range { start, end } = self.left;
+        loop {
+            let from = if self.is_backwards { end.saturating_sub(self.window).max(start) } else { start };
+            let fetched = self.partition.fetch(from, FETCH_BYTES, true, IsolationLevel::ReadUncommitted).await?;
+            let reached = if fetched.slice.is_empty() { end } else { fetched.slice.next_offset };
+            // Logs are read forwards. So going back, the window adapts to the offsets that one fetch covers.
+            if self.is_backwards && reached < end {
+                self.window = (self.window / 2).max(1);
+                continue;
+            }
+            self.window = self.window.saturating_mul(2).min(end - start);
+            let bytes = read_slice(fetched.slice).await?;
+            self.bytes_read += bytes.len();
+            self.fetched_to = if self.is_backwards { from } else { reached };
+            return self.queue_batches(&bytes, from..reached, fetched.bounds.last_stable);
+        }
+    }
+
+    fn queue_batches(&mut self, bytes: &Bytes, offsets: Range<i64>, last_stable: i64) -> Result<(), LogError> {
+        // Before the aborted ones, so that a transaction that is aborted meanwhile does not look committed.
+        let producers = if offsets.end > last_stable { self.partition.active_producers()? } else { Vec::new() };
+        let open = producers.iter().map(|producer| (producer.producer_id, producer.transaction_start));
+        let open: Vec<_> = open.filter(|(_, first)| *first >= 0).collect();
+        let mut aborted = self.partition.aborted_transactions(offsets.start, offsets.end)?;
+        for batch in RecordBatches::new(bytes) {
+            let (header, batch) = batch.map_err(RecordError::from)?;
+            let covers = |(producer, first): &(i64, i64)| {
+                header.attributes.transactional() && *producer == header.producer_id && *first <= header.last_offset()
+            };
+            if header.attributes.control() {
+                aborted.retain(|transaction| !covers(transaction));
+                continue;
+            }
+            let transaction = match aborted.iter().any(covers) {
+                true if self.skips_aborted => continue,
+                true => Some(Uncommitted::Aborted),
+                false => open.iter().any(covers).then_some(Uncommitted::Open),
+            };
+            if header.base_offset < self.left.end {
+                self.batches.push_back(Batch { header, bytes: bytes.slice_ref(batch), transaction });
+            }
+        }
+        if self.is_backwards {
+            self.batches.make_contiguous().reverse();
+        }
+        Ok(())
+    }
+
+    /// The next records of a batch that are left, and whether these are all.
+    fn records_of(&mut self, batch: &Batch) -> Result<(VecDeque<StoredRecord>, bool), RecordError> {
+        let Batch { header, bytes, transaction } = batch;
+        let (mut records, mut memory, mut is_whole) = (VecDeque::new(), 0, true);
+        for record in read_batch(header, bytes)? {
+            let record = record?;
+            if header.attributes.codec() != Some(Codec::None) {
+                self.bytes_read += record.as_bytes().len();
+            }
+            let view = record.view();
+            let (offset, timestamp) = (header.offset(view.offset_delta), header.timestamp(view.timestamp_delta));
+            if offset >= self.left.end {
+                break;
+            } else if offset < self.left.start {
+                continue;
+            }
+            let stored = StoredRecord { offset, timestamp, transaction: *transaction, record };
+            memory += stored.memory();
+            if self.is_backwards {
+                while memory > STEP_BYTES
+                    && let Some(oldest) = records.pop_back()
+                {
+                    (memory, is_whole) = (memory - StoredRecord::memory(&oldest), false);
+                }
+                records.push_front(stored);
+            } else if memory > STEP_BYTES && !records.is_empty() {
+                return Ok((records, false));
+            } else {
+                records.push_back(stored);
+            }
+        }
+        Ok((records, is_whole))
+    }
+}

@@ -1,0 +1,195 @@
+//! Searches a partition for records, forwards or backwards, within limits of bytes and time.
+//!
+//! Brokers of earlier releases send and answer scans too. They ignore the fields that have a default, and leave them out.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Instant;
+
+use lockgate_auth::Access;
+use lockgate_catalog::acl::Operation;
+use lockgate_service::Services;
+use lockgate_storage::log::{LogError, Partition};
+use serde::{Deserialize, Serialize};
+
+use super::filter::Filter;
+use super::reader::{RecordReader, StoredRecord, Uncommitted};
+use super::schemas::{Schemas, Side, with_schemas};
+use super::text::{Content, Shown};
+use crate::limits::{LINE_BYTES, PAGE_BYTES, PAGE_TIME, RECORDS_PER_PAGE};
+use crate::{Console, PageError, queries};
+
+/// What a scan without `as_lines` returns of a record.
+const VALUE_BYTES: usize = 16 << 10;
+const KEY_BYTES: usize = 1 << 10;
+const HEADERS: usize = 32;
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum ScanStart {
+    /// Backwards from this offset, without it.
+    Before(i64),
+    From(i64),
+    Time(i64),
+    /// Backwards from the first record at or after this time, without it. Earlier releases refuse it.
+    BeforeTime(i64),
+}
+
+impl ScanStart {
+    pub(crate) fn is_backwards(self) -> bool {
+        matches!(self, Self::Before(_) | Self::BeforeTime(_))
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Scan {
+    pub(crate) topic: String,
+    pub(crate) partition: i32,
+    pub(crate) start: ScanStart,
+    /// The whole key, and a part of key, value or headers. Empty ones match all.
+    pub(crate) key: String,
+    pub(crate) text: String,
+    pub(crate) read_committed: bool,
+    /// The number of scans that share the page's limits.
+    pub(crate) shares: u16,
+    /// Fewer records than a page has.
+    #[serde(default)]
+    pub(crate) limit: Option<usize>,
+    /// Only the start of key and value, and no headers.
+    #[serde(default)]
+    pub(crate) as_lines: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ShownRecord {
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+    pub(crate) timestamp: i64,
+    pub(crate) key: Shown,
+    pub(crate) value: Shown,
+    pub(crate) headers: Vec<[Shown; 2]>,
+    pub(crate) header_count: usize,
+    #[serde(default)]
+    pub(crate) size: Option<usize>,
+    #[serde(default)]
+    pub(crate) transaction: Option<Uncommitted>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct ScanResult {
+    /// In the order of the scan.
+    pub(crate) records: VecDeque<ShownRecord>,
+    /// Where the next scan starts. `None` at the end.
+    pub(crate) next: Option<i64>,
+    /// From the start of this scan to the partition's end in its direction.
+    #[serde(default)]
+    pub(crate) offsets: Option<Range<i64>>,
+    /// Of the last record that was examined.
+    #[serde(default)]
+    pub(crate) last_timestamp: Option<i64>,
+    #[serde(default)]
+    pub(crate) bytes_read: usize,
+}
+
+impl Scan {
+    pub(crate) async fn run(
+        self,
+        console: &Console,
+        services: &Services,
+        access: &Access,
+    ) -> Result<ScanResult, PageError> {
+        let (topic, index) = (queries::topic(access, Operation::Read, &self.topic)?, self.partition);
+        let partition = services.cluster.partition(&topic, index).map_err(PageError::unavailable)?;
+        let (end, deadline) = (self.readable(&partition).end, Instant::now() + PAGE_TIME);
+        let scanned = match self.start {
+            // Most scans of a live tail find nothing, and need not wait for a thread.
+            ScanStart::From(offset) if offset >= end => {
+                Ok(ScanResult { offsets: Some(end..end), ..Default::default() })
+            }
+            _ => {
+                with_schemas(console, access, async move |schemas| self.search(partition, schemas, deadline).await)
+                    .await?
+            }
+        };
+        services.cluster.check_lease(&topic, index).and(scanned).map_err(PageError::unavailable)
+    }
+
+    fn readable(&self, partition: &Partition) -> Range<i64> {
+        let bounds = partition.bounds();
+        let end = if self.read_committed { bounds.last_stable } else { bounds.high_watermark };
+        bounds.log_start..end.max(bounds.log_start)
+    }
+
+    async fn offsets(&self, partition: &Partition) -> Result<Range<i64>, LogError> {
+        let Range { start, end } = self.readable(partition);
+        let offset = match self.start {
+            ScanStart::Before(offset) | ScanStart::From(offset) => offset,
+            ScanStart::Time(time) | ScanStart::BeforeTime(time) => {
+                partition.offset_for_time(time).await?.map_or(end, |found| found.offset)
+            }
+        };
+        let offset = offset.clamp(start, end);
+        Ok(if self.start.is_backwards() { start..offset } else { offset..end })
+    }
+
+    /// Takes at least one step, so that paging ends however slow the broker is.
+    async fn search(
+        &self,
+        partition: Arc<Partition>,
+        mut schemas: Schemas,
+        deadline: Instant,
+    ) -> Result<ScanResult, LogError> {
+        let (offsets, is_backwards) = (self.offsets(&partition).await?, self.start.is_backwards());
+        let mut reader = RecordReader::new(partition, offsets.clone(), is_backwards, self.read_committed);
+        let (filter, limit) =
+            (Filter::new(&self.key, &self.text), self.limit.unwrap_or(usize::MAX).min(RECORDS_PER_PAGE));
+        let (mut result, mut left) = (ScanResult { offsets: Some(offsets.clone()), ..Default::default() }, offsets);
+        'steps: while !left.is_empty() {
+            for stored in reader.step().await? {
+                result.records.extend(self.show_if_wanted(&stored, &filter, &mut schemas).await);
+                result.last_timestamp = Some(stored.timestamp);
+                if result.records.len() >= limit || Instant::now() > deadline {
+                    left = if is_backwards { left.start..stored.offset } else { stored.offset + 1..left.end };
+                    break 'steps;
+                }
+            }
+            left = reader.left.clone();
+            if reader.bytes_read >= PAGE_BYTES / usize::from(self.shares.max(1)) || Instant::now() > deadline {
+                break;
+            }
+        }
+        let next = (!left.is_empty()).then_some(if is_backwards { left.end } else { left.start });
+        Ok(ScanResult { next, bytes_read: reader.bytes_read, ..result })
+    }
+
+    async fn show_if_wanted(
+        &self,
+        stored: &StoredRecord,
+        filter: &Filter<'_>,
+        schemas: &mut Schemas,
+    ) -> Option<ShownRecord> {
+        let record = stored.record.view();
+        let key = Some(schemas.decode(&self.topic, Side::Key, &record).await).filter(|key| filter.has_key(key))?;
+        let value = schemas.decode(&self.topic, Side::Value, &record).await;
+        if !filter.has_text(&key, &value, &record) {
+            return None;
+        }
+        let layout = |content: Content<'_>, limit| {
+            if self.as_lines { content.line(LINE_BYTES) } else { content.indented(limit) }
+        };
+        let headers = record.each_header().take(if self.as_lines { 0 } else { HEADERS });
+        let headers =
+            headers.map(|(name, value)| [Some(name), value].map(|part| layout(Content::of(part), KEY_BYTES / 4)));
+        Some(ShownRecord {
+            partition: self.partition,
+            offset: stored.offset,
+            timestamp: stored.timestamp,
+            key: key.show(|content| layout(content, KEY_BYTES)),
+            value: value.show(|content| layout(content, VALUE_BYTES)),
+            headers: headers.collect(),
+            header_count: record.each_header().count(),
+            size: Some(stored.size()),
+            transaction: stored.transaction,
+        })
+    }
+}

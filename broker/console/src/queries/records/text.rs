@@ -1,0 +1,115 @@
+//! Keys, values and headers as they are shown.
+
+use std::borrow::Cow;
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+
+use super::json;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Content<'a> {
+    Null,
+    Json(&'a str),
+    Text(&'a str),
+    Binary(&'a [u8]),
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Shown {
+    /// `null`, `text`, `JSON`, `hex`, or the schema.
+    pub(crate) format: String,
+    pub(crate) text: String,
+    pub(crate) is_cut: bool,
+}
+
+impl<'a> Content<'a> {
+    pub(crate) fn of(data: Option<&'a [u8]>) -> Self {
+        let Some(bytes) = data else { return Self::Null };
+        let is_json =
+            |text: &str| text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok();
+        let is_control = |letter: char| letter.is_control() && !matches!(letter, '\n' | '\r' | '\t');
+        match str::from_utf8(bytes) {
+            Ok(text) if is_json(text) => Self::Json(text),
+            Ok(text) if !text.contains(is_control) => Self::Text(text),
+            _ => Self::Binary(bytes),
+        }
+    }
+
+    pub(crate) fn format(self) -> &'static str {
+        match self {
+            Self::Null => "null",
+            Self::Json(_) => "JSON",
+            Self::Text(_) => "text",
+            Self::Binary(_) => "hex",
+        }
+    }
+
+    /// The whole text, with JSON in one line.
+    pub(super) fn pieces(self) -> Box<dyn Iterator<Item = Cow<'a, str>> + 'a> {
+        match self {
+            Self::Null => Box::new(std::iter::empty()),
+            Self::Json(text) => Box::new(json::tokens(text).map(|token| match &*token {
+                "," => ", ".into(),
+                ":" => ": ".into(),
+                _ => token,
+            })),
+            Self::Text(text) => Box::new(std::iter::once(text.into())),
+            Self::Binary(bytes) => {
+                let pair = |(index, byte): (usize, &u8)| format!("{}{byte:02x}", if index == 0 { "" } else { " " });
+                Box::new(bytes.iter().enumerate().map(pair).map(Cow::Owned))
+            }
+        }
+    }
+
+    /// `limit` is for the shown text (bytes).
+    pub(crate) fn line(self, limit: usize) -> Shown {
+        self.shown(shortened(self.pieces(), limit))
+    }
+
+    pub(super) fn indented(self, limit: usize) -> Shown {
+        match self {
+            Self::Json(text) => self.shown(shortened(json::indented(text), limit)),
+            _ => self.line(limit),
+        }
+    }
+
+    fn shown(self, (text, is_cut): (String, bool)) -> Shown {
+        Shown { format: self.format().to_owned(), text, is_cut }
+    }
+}
+
+/// Joins pieces up to `limit` bytes, and says whether there was more.
+pub(crate) fn shortened(pieces: impl IntoIterator<Item = impl AsRef<str>>, limit: usize) -> (String, bool) {
+    let mut text = String::new();
+    for piece in pieces {
+        let piece = piece.as_ref();
+        let length = piece.floor_char_boundary(limit - text.len());
+        text.push_str(&piece[..length]);
+        if length < piece.len() {
+            return (text, true);
+        }
+    }
+    (text, false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_data_is_cut() {
+        let deep = "[".repeat(100_000) + &"]".repeat(100_000);
+        for (data, format) in [(deep.into_bytes(), "JSON"), ("ä".repeat(99).into(), "text"), (vec![0; 99], "hex")] {
+            for shown in [Content::of(Some(&data)).line(21), Content::of(Some(&data)).indented(21)] {
+                assert!(shown.is_cut && shown.text.len() <= 21 && shown.format == format, "{shown:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn json_with_a_control_character_is_not_hex() {
+        let shown = Content::of(Some("{\"bytes\":\"\u{7f}\u{90}\",\n\"n\":[1,2]}".as_bytes())).line(100);
+        assert_eq!((&*shown.format, &*shown.text), ("JSON", r#"{"bytes": "\u007f\u0090", "n": [1, 2]}"#));
+    }
+}
