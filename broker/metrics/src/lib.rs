@@ -15,6 +15,7 @@ mod observed;
 mod process;
 mod records;
 mod requests;
+mod shares;
 mod totals;
 mod zones;
 
@@ -45,6 +46,7 @@ pub use observed::{ObservedGroup, ObservedState};
 pub use process::ProcessUsage;
 pub use records::ObservedRecords;
 pub use requests::ObservedRequests;
+pub use shares::{ObservedShare, OpenRecords, ShareCounts};
 pub use totals::TrafficTotals;
 pub use zones::{ClientZone, ZoneTraffic};
 
@@ -157,6 +159,7 @@ pub struct Metrics {
     observed: ObservedGauges,
     logs: logs::LogsCollector,
     mirrors: mirrors::MirrorsCollector,
+    shares: shares::SharesCollector,
     counters: totals::RequestCounters,
     scrape: Mutex<()>,
 }
@@ -190,11 +193,13 @@ impl Metrics {
             observed: ObservedGauges::default(),
             logs: Default::default(),
             mirrors: Default::default(),
+            shares: Default::default(),
             counters: Default::default(),
             scrape: Mutex::default(),
         };
         metrics.registry.register_collector(Box::new(metrics.logs.clone()));
         metrics.registry.register_collector(Box::new(metrics.mirrors.clone()));
+        metrics.registry.register_collector(Box::new(metrics.shares.clone()));
         metrics.register_traffic();
         metrics.observed.register(&mut metrics.registry);
         metrics.register_process(started_ms);

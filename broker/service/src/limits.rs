@@ -26,3 +26,15 @@ pub(crate) const MEASURED_CONNECTIONS: usize = 4;
 pub(crate) const MOVE_WAIT: Duration = Duration::from_secs(2);
 /// How long a reassignment waits for its brokers to get a data shard. Clients wait for 30 s.
 pub(crate) const SHARD_WAIT: Duration = Duration::from_secs(20);
+
+/// Largest batch of dead letters, so that it fits into a request between brokers.
+pub(crate) const DEAD_LETTER_BATCH_BYTES: usize = lockgate_common::limits::PEER_REQUEST_BYTES / 2;
+/// Bytes of the log that are read for the copies in one batch of dead letters.
+pub(crate) const DEAD_LETTER_READ_BYTES: usize = 1 << 20;
+/// Batches of dead letters that are built and written at a time.
+pub(crate) const DEAD_LETTER_WRITES: usize = 32;
+/// Time for storing one of them, as a producer's default.
+pub(crate) const DEAD_LETTER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Pause after a failure. It doubles up to the longest, which delays the effect of a corrected config.
+pub(crate) const DEAD_LETTER_FIRST_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const DEAD_LETTER_LONGEST_PAUSE: Duration = Duration::from_secs(5);

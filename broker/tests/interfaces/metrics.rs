@@ -21,6 +21,7 @@ pub(crate) fn entries() -> Vec<String> {
         let topics = vec![lockgate_metrics::ObservedMirrorTopic { lag_records: Some(1), ..Default::default() }];
         vec![lockgate_metrics::ObservedMirror { topics, partitions: vec![("mirroring", 1)], ..Default::default() }]
     });
+    metrics.observe_shares(|report| report("workers", "orders", Default::default()));
     let text = metrics.text(&observed());
     let mut types = BTreeMap::new();
     let mut found = Vec::new();
