@@ -68,6 +68,11 @@ macro_rules! for_each_api {
         [ListTransactions              0..=2   Service         SinceV0     Sequential  Cancel  Allowed  ListTransactionsRequest]
         [ConsumerGroupHeartbeat        0..=1   Service         SinceV0     Consumer    Cancel  Refused  ConsumerGroupHeartbeatRequest]
         [ConsumerGroupDescribe         0..=1   Service         SinceV0     Sequential  Cancel  Allowed  ConsumerGroupDescribeRequest]
+        [ShareGroupHeartbeat           1..=1   Service         SinceV0     Consumer    Cancel  Refused  ShareGroupHeartbeatRequest]
+        [ShareGroupDescribe            1..=1   Service         SinceV0     Sequential  Cancel  Allowed  ShareGroupDescribeRequest]
+        [DescribeShareGroupOffsets     0..=1   Service         SinceV0     Sequential  Cancel  Allowed  DescribeShareGroupOffsetsRequest]
+        [AlterShareGroupOffsets        0..=0   Service         SinceV0     Sequential  Cancel  Allowed  AlterShareGroupOffsetsRequest]
+        [DeleteShareGroupOffsets       0..=0   Service         SinceV0     Sequential  Cancel  Allowed  DeleteShareGroupOffsetsRequest]
         }
     };
 }

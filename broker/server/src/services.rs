@@ -135,6 +135,7 @@ fn group_settings(config: &Config) -> group::GroupCoordinatorSettings {
         max_session_timeout: Duration::from_millis(groups.max_session_timeout_ms),
         max_size: groups.max_size,
         consumer: consumer_settings(groups),
+        share: config.share_groups.clone(),
         offsets_retention_ms: groups.offsets_retention_minutes.saturating_mul(60_000).min(i64::MAX as u64) as i64,
         retention_check: Duration::from_millis(groups.offsets_retention_check_interval_ms),
     }

@@ -65,13 +65,8 @@ fn group_description(
     let assigned = members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
     let assigned = assigned.flat_map(|assignment| &assignment.topic_partitions).map(|topic| &topic.topic_name);
     let topics = members.iter().flat_map(|member| &member.subscribed_topic_names).chain(assigned);
-    let hidden = |topic: &TopicName| !access.allows_unaudited(Operation::Describe, ResourceType::Topic, topic);
-    if { topics }.any(hidden) {
-        let message = "The group has described topic(s) that the client is not authorized to describe.";
-        return group_error(
-            group,
-            GroupError { code: ResponseError::TopicAuthorizationFailed, message: message.to_owned() },
-        );
+    if let Err(error) = check_described_topics(access, topics) {
+        return group_error(group, error);
     }
     DescribedGroup::default()
         .with_group_id(group)
@@ -80,6 +75,15 @@ fn group_description(
         .with_assignment_epoch(description.assignment_epoch)
         .with_assignor_name(StrBytes::from_static_str(description.assignor))
         .with_members(members)
+}
+
+/// A description must not show topics that the client may not describe.
+pub(super) fn check_described_topics<'a>(access: &Access, mut topics: impl Iterator<Item = &'a TopicName>) -> Result<(), GroupError> {
+    if topics.all(|topic| access.allows_unaudited(Operation::Describe, ResourceType::Topic, topic)) {
+        return Ok(());
+    }
+    let message = "The group has described topic(s) that the client is not authorized to describe.";
+    Err(GroupError { code: ResponseError::TopicAuthorizationFailed, message: message.to_owned() })
 }
 
 fn member(found: ConsumerGroupMemberDescription, image: &CatalogImage, version: i16) -> Member {

@@ -34,6 +34,15 @@ pub(super) fn error_code<T>(result: &Result<T, ResponseError>) -> i16 {
     result.as_ref().err().map_or(0, ResponseError::code)
 }
 
+/// Kafka's text for the errors that its tools print.
+pub(super) fn error_message(error: ResponseError) -> StrBytes {
+    match error {
+        ResponseError::UnknownTopicOrPartition => StrBytes::from_static_str("This server does not host this topic-partition."),
+        ResponseError::TopicAuthorizationFailed => StrBytes::from_static_str("Topic authorization failed."),
+        other => StrBytes::from_string(other.to_string()),
+    }
+}
+
 pub(super) fn identity(
     group: &GroupId,
     generation: i32,

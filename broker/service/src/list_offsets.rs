@@ -14,7 +14,7 @@ use lockgate_storage::log::{LogError, Partition, TimestampOffset};
 use super::{RequestContext, RequestHandler, Services};
 
 /// The high watermark, or with read_committed the last stable offset.
-const LATEST: i64 = -1;
+pub(super) const LATEST: i64 = -1;
 /// The log start offset.
 const EARLIEST: i64 = -2;
 /// The record with the largest timestamp.

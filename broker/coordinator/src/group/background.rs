@@ -78,6 +78,7 @@ impl GroupCoordinator {
                         group.timer_at = None;
                     }
                     group.expire_deadlines(now);
+                    self.remove_expired_share_members(&entry, group, now);
                 });
                 self.fence_expired_members(&entry);
             }
@@ -123,6 +124,7 @@ impl GroupCoordinator {
     fn remove_expired_offsets(self: &Arc<Self>, entry: &Arc<GroupEntry>) -> bool {
         self.with_group(entry, |group, now| {
             group.clamp_future_timestamps(now);
+            self.remove_share_states_of_deleted_topics(entry, group, now);
             // Also finds an offset whose commit was overtaken by the restore of its topic.
             group.offsets_placed_at = None;
             let removed = self.place_offsets(entry, group, now).and_then(|()| {
@@ -157,6 +159,7 @@ impl GroupCoordinator {
         group: &mut Group,
         now: CurrentTime,
     ) {
+        self.remove_share_states_of_deleted_topics(entry, group, now);
         if let Err(code) = self.place_offsets(entry, group, now) {
             tracing::warn!(group = %group.id, %code, "offsets of deleted or restored topics cannot be moved yet");
         }

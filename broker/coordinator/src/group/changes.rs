@@ -39,6 +39,7 @@ impl GroupCoordinator {
             GroupKind::Consumer(consumer) => {
                 records.extend(consumer.tombstones().iter().map(|record| record.encode(&group.id)))
             }
+            GroupKind::Share(share) => records = share.tombstones().iter().map(|record| record.encode(&group.id)).collect(),
         }
         let receiver = self.write_encoded(entry, group, records, GroupChange::GroupDeleted, now)?;
         group.mark_dead(now);
@@ -129,7 +130,7 @@ impl GroupCoordinator {
         self.write_encoded(entry, group, encoded(records), change, now)
     }
 
-    fn write_encoded(
+    pub(super) fn write_encoded(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
         group: &mut Group,
@@ -173,7 +174,7 @@ impl GroupCoordinator {
                 return Err(code);
             }
         };
-        let is_applied = matches!(change, GroupChange::ConsumerGroupRecords);
+        let is_applied = matches!(change, GroupChange::AppliedRecords);
         let number = group.add_in_flight(change);
         let (sender, receiver) = oneshot::channel();
         let (coordinator, entry) = (Arc::clone(self), Arc::clone(entry));

@@ -98,6 +98,7 @@ impl GroupCoordinator {
         let image = self.catalog.image();
         let receiver = self.with_group(&entry, |group, now| match &mut group.kind {
             GroupKind::Consumer(consumer) => Err(consumer.classic_sync(&sync, &image, now)),
+            GroupKind::Share(_) => Err(Err(ResponseError::UnknownMemberId)),
             GroupKind::Classic(classic) => Ok(classic.sync(sync, group.memory_share.as_ref(), now)),
         });
         let receiver = match receiver {
@@ -124,6 +125,7 @@ impl GroupCoordinator {
                 self.schedule_timer(&entry, &mut group);
                 result
             }
+            GroupKind::Share(_) => Err(ResponseError::UnknownMemberId),
         }
     }
 
@@ -146,8 +148,8 @@ impl GroupCoordinator {
             }
             let classic = match &mut group.kind {
                 GroupKind::Classic(classic) => classic,
-                // The group has just moved to the consumer protocol.
-                GroupKind::Consumer(_) => return Ok(vec![Err(ResponseError::UnknownMemberId); members.len()]),
+                // A consumer group has just moved to that protocol.
+                GroupKind::Consumer(_) | GroupKind::Share(_) => return Ok(vec![Err(ResponseError::UnknownMemberId); members.len()]),
             };
             let results: Vec<_> =
                 members.iter().map(|(member, instance)| classic.leave(member, instance.as_ref())).collect();

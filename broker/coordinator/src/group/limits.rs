@@ -15,12 +15,16 @@ pub const MAX_GROUP_BYTES: usize = 8 << 20;
 pub const MAX_BATCH_BYTES: usize = 10 << 20;
 /// Size at which a batch is appended if a change has many records (bytes, before framing).
 pub const BATCH_BYTES: usize = 512 << 10;
-/// Partitions with a committed offset in one group.
+/// Partitions with a committed offset or a delivery state in one group.
 pub const MAX_OFFSETS_PER_GROUP: usize = 500_000;
 /// Committed offsets of one group with their metadata (bytes): [`MAX_OFFSETS_PER_GROUP`], each with short metadata.
 pub const MAX_OFFSET_BYTES_PER_GROUP: usize = 128 << 20;
 /// Approximate memory of an offset without its metadata (bytes).
 pub const OFFSET_BYTES: usize = 128;
+/// Approximate memory of a share group's partition without its ranges of records (bytes).
+pub const SHARE_STATE_BYTES: usize = 192;
+/// Characters of the id of a share group's member, as in Kafka: a UUID.
+pub const MAX_SHARE_MEMBER_ID_CHARS: usize = 36;
 /// Approximate memory of a member without its names, subscriptions and assignment (bytes).
 pub const MEMBER_BYTES: usize = 512;
 /// Members and offsets of all groups (bytes): a hundred thousand members with 4 KiB each and some million offsets.

@@ -13,7 +13,9 @@ use super::consumer::ConsumerGroup;
 use super::consumer::records::ConsumerRecord;
 use super::offsets::TopicPartition;
 use super::records::{GroupMetadataValue, OffsetCommitValue, OffsetsTopicKey};
-use super::state::{CurrentTime, Group};
+use super::share::ShareGroup;
+use super::share::records::ShareRecord;
+use super::state::{CurrentTime, Group, GroupKind};
 use crate::runtime::records::RecordError;
 use crate::runtime::{StateLog, log_skipped_record};
 
@@ -24,6 +26,7 @@ type OffsetsByPartition = HashMap<TopicPartition, OffsetCommitValue>;
 pub(super) struct LoadedPartition {
     classic_groups: HashMap<Arc<str>, GroupMetadataValue>,
     consumer_groups: HashMap<Arc<str>, ConsumerGroup>,
+    share_groups: HashMap<Arc<str>, ShareGroup>,
     offsets: HashMap<Arc<str>, OffsetsByPartition>,
     /// Offsets of open transactions, by group and producer id.
     pending: HashMap<Arc<str>, HashMap<i64, OffsetsByPartition>>,
@@ -59,6 +62,13 @@ impl LoadedPartition {
         }
         if let Some((group, change)) = ConsumerRecord::decode(&key, record.value.as_ref())? {
             self.apply_consumer_record(group, change);
+            return Ok(());
+        }
+        if let Some((group, change)) = ShareRecord::decode(&key, record.value.as_ref())? {
+            match change {
+                ShareRecord::GroupEpoch(None) => _ = self.share_groups.remove(&group),
+                change => self.share_groups.entry(group).or_default().apply(change),
+            }
             return Ok(());
         }
         match (OffsetsTopicKey::decode(key)?, record.value) {
@@ -145,6 +155,11 @@ impl LoadedPartition {
             consumer.start_sessions(image, now);
             let group = groups.entry(Arc::clone(&id)).or_insert_with(|| Group::new(id, Arc::clone(settings), now));
             group.become_consumer_group(Box::new(consumer));
+        }
+        for (id, mut share) in self.share_groups.into_iter().filter(|(_, share)| share.exists()) {
+            share.start_sessions(settings.share.of(&id, image).session_timeout, now.at);
+            let group = groups.entry(Arc::clone(&id)).or_insert_with(|| Group::new(id, Arc::clone(settings), now));
+            group.kind = GroupKind::Share(Box::new(share));
         }
         for (id, producers) in self.pending {
             for (producer_id, offsets) in producers.into_iter().filter(|(_, offsets)| !offsets.is_empty()) {

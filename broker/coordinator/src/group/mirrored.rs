@@ -14,7 +14,7 @@ use super::coordinator::{GroupCoordinator, check_group_id};
 use super::limits::{MAX_BYTES_FOR_MIRRORS, MAX_GROUPS_FOR_MIRRORS};
 use super::offsets::TopicPartition;
 use super::records::OffsetCommitValue;
-use super::state::{CurrentTime, Group, GroupChange};
+use super::state::{CurrentTime, Group, GroupChange, GroupKind};
 
 /// The commit time of a copied offset: before the creation of any mirror.
 const COPIED_TIMESTAMP: i64 = 0;
@@ -30,8 +30,8 @@ pub struct MirroredOffset {
 }
 
 impl GroupCoordinator {
-    /// Stores the offsets that differ. Returns false, and stores nothing, if the group has committed here since
-    /// `mirror_created_ms`. Earlier commits are from before a failover, and are replaced on the way back.
+    /// Stores the offsets that differ. Returns false, and stores nothing, if the group is a share group or has committed
+    /// here since `mirror_created_ms`. Earlier commits are from before a failover, and are replaced on the way back.
     pub async fn store_mirrored_offsets(
         self: &Arc<Self>,
         id: &Arc<str>,
@@ -50,7 +50,7 @@ impl GroupCoordinator {
                 return Err(ResponseError::CoordinatorNotAvailable);
             }
             self.place_offsets(&entry, group, now)?;
-            if group.has_committed_since(mirror_created_ms) {
+            if matches!(group.kind, GroupKind::Share(_)) || group.has_committed_since(mirror_created_ms) {
                 return Ok((false, None));
             }
             if !group.has_offsets_in_flight() {

@@ -1,9 +1,9 @@
 //! The group coordinator. It owns members, assignments and committed offsets of groups.
 //!
 //! Each group ([`state`]) is a state machine with a lock, and is of one kind at a time. In a [`classic`] group the
-//! leader assigns the partitions, in a [`consumer`] group the coordinator does. Both have [`offsets`]. Changes are
-//! appended to a partition of `__consumer_offsets` under the group's lock, and take effect when they are durable
-//! ([`changes`]).
+//! leader assigns the partitions, in a [`consumer`] group the coordinator does. Both have [`offsets`]. A [`share`] group
+//! has delivery states instead. Changes are appended to a partition of `__consumer_offsets` under the group's lock, and
+//! take effect when they are durable ([`changes`]).
 
 mod background;
 mod changes;
@@ -22,6 +22,7 @@ mod records;
 mod restore;
 mod series;
 mod session;
+mod share;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,8 @@ mod timers;
 mod transactional;
 
 use std::time::Duration;
+
+use lockgate_catalog::share_config::ShareGroupSettings;
 
 pub use consumer::{
     Assignor, ConsumerGroupDescription, ConsumerGroupMemberDescription, ConsumerHeartbeatRequest,
@@ -46,6 +49,7 @@ pub use records::OffsetCommitValue;
 #[cfg(fuzzing)]
 pub use records::fuzz as fuzz_records;
 pub use series::{CommittedOffset, GroupSeries};
+pub use share::{LoadedShareState, ShareGroupDescription, ShareGroupMemberDescription, ShareHeartbeatRequest, ShareOffset, ShareStateLoad, ShareStateWrite};
 pub use state::GroupState;
 pub use transactional::TransactionalOffsetCommit;
 
@@ -68,6 +72,7 @@ pub struct GroupCoordinatorSettings {
     /// `offsets.retention.check.interval.ms`
     pub retention_check: Duration,
     pub consumer: ConsumerGroupSettings,
+    pub share: ShareGroupSettings,
 }
 
 /// Settings of groups with the consumer protocol (KIP-848).
@@ -130,6 +135,7 @@ impl Default for GroupCoordinatorSettings {
             offsets_retention_ms: 7 * 24 * 3_600 * 1_000,
             retention_check: Duration::from_secs(600),
             consumer: ConsumerGroupSettings::default(),
+            share: ShareGroupSettings::default(),
         }
     }
 }

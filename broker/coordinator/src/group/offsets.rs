@@ -158,7 +158,7 @@ impl Group {
     pub(super) fn clamp_future_timestamps(&mut self, now: CurrentTime) {
         match &mut self.kind {
             GroupKind::Classic(classic) => classic.state_since_ms = classic.state_since_ms.min(now.wall_ms),
-            GroupKind::Consumer(_) => {}
+            GroupKind::Consumer(_) | GroupKind::Share(_) => {}
         }
         for value in self.offsets.topics.values_mut().flat_map(BTreeMap::values_mut) {
             value.commit_timestamp = value.commit_timestamp.min(now.wall_ms);
@@ -191,6 +191,7 @@ impl Group {
         match &mut self.kind {
             GroupKind::Classic(classic) => classic.check_commit(identity, now),
             GroupKind::Consumer(consumer) => consumer.check_commit(identity),
+GroupKind::Share(_) => Err(ResponseError::GroupIdNotFound),
         }
     }
 
@@ -202,6 +203,7 @@ impl Group {
         let subscriptions_are_known = match &self.kind {
             GroupKind::Classic(classic) => classic.state == GroupState::Empty || classic.has_consumer_protocol_type(),
             GroupKind::Consumer(_) => true,
+GroupKind::Share(_) => return Err(ResponseError::GroupIdNotFound),
         };
         if subscriptions_are_known { Ok(()) } else { Err(ResponseError::NonEmptyGroup) }
     }
@@ -213,6 +215,7 @@ impl Group {
             GroupKind::Consumer(consumer) => {
                 SubscribedTopics::Topics(consumer.subscribed_topics().into_iter().cloned().collect())
             }
+            GroupKind::Share(share) => SubscribedTopics::Topics(share.subscribed_topics().into_iter().cloned().collect()),
         }
     }
 
@@ -256,6 +259,7 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(classic) => classic.retention_since(value),
             GroupKind::Consumer(_) => Some(value.commit_timestamp),
+GroupKind::Share(_) => None,
         }
     }
 

@@ -5,6 +5,7 @@
 //! | 0, 1 | `OffsetCommitKey` | [`OffsetCommitValue`] |
 //! | 2 | `GroupMetadataKey` | [`GroupMetadataValue`] of a classic group |
 //! | 3 to 8, 16 | of consumer groups | see [`super::consumer::records`] |
+//! | 10 to 14, 10000 | of share groups | see [`super::share::records`] |
 //!
 //! Other keys belong to features that Lockgate does not have, and are ignored.
 
@@ -15,7 +16,7 @@ use uuid::Uuid;
 
 use crate::runtime::records::{RecordError, RecordReader, RecordWriter};
 
-/// The key of a record that is not a consumer group's.
+/// The key of a record that is not a consumer or share group's.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum OffsetsTopicKey {
     Offset {
@@ -378,4 +379,5 @@ pub fn fuzz(bytes: &Bytes) {
     let _ = GroupMetadataValue::decode(bytes.clone());
     let _ = subscribed_topics(bytes);
     super::consumer::records::fuzz(bytes);
+    super::share::records::fuzz(bytes);
 }

@@ -4,10 +4,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use lockgate_catalog::CatalogImage;
+use lockgate_share::Snapshot;
 use uuid::Uuid;
 
 use super::coordinator::{GroupCoordinator, GroupEntry};
-use super::state::{Group, GroupState};
+use super::state::{Group, GroupKind, GroupState};
 
 /// Series of a group without those of its offsets: state and members.
 const SERIES_PER_GROUP: usize = 2;
@@ -21,19 +22,25 @@ pub struct GroupSeries {
     pub offsets: Vec<CommittedOffset>,
 }
 
+/// A committed offset, or the start offset of a share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     pub topic: Arc<str>,
     pub topic_id: Uuid,
     pub partition: i32,
     pub offset: i64,
+    /// Only of a share group, which may have finished records behind `offset`.
+    pub snapshot: Option<Snapshot>,
 }
 
 impl CommittedOffset {
     /// Number of records that the group has not read. `readable` is the range from log start to high watermark: deleted
     /// records do not count.
     pub fn lag(&self, readable: &Range<i64>) -> i64 {
-        readable.end.saturating_sub(self.offset.max(readable.start)).max(0)
+        match &self.snapshot {
+            Some(snapshot) => snapshot.lag(readable.clone()),
+            None => readable.end.saturating_sub(self.offset.max(readable.start)).max(0),
+        }
     }
 }
 
@@ -46,7 +53,11 @@ impl GroupCoordinator {
         let (mut groups, mut left, mut omitted) = (Vec::new(), max_series, 0);
         for (_, entry) in entries {
             let group = entry.lock();
-            let series = SERIES_PER_GROUP + group.offsets.len();
+            let offsets = match &group.kind {
+                GroupKind::Classic(_) | GroupKind::Consumer(_) => group.offsets.len(),
+                GroupKind::Share(share) => share.partition_count(),
+            };
+            let series = SERIES_PER_GROUP + offsets;
             if series > left {
                 omitted += series;
                 continue;
@@ -72,13 +83,16 @@ fn group_series(group: &Group, image: &CatalogImage) -> GroupSeries {
     let current = group.offsets.iter().filter(|(topic, _, value)| value.is_current(image, topic));
     let offsets = current.filter_map(|(topic, partition, value)| {
         let topic_id = image.topic(topic)?.id;
-        Some(CommittedOffset { topic: Arc::clone(topic), topic_id, partition, offset: value.offset })
+        Some(CommittedOffset { topic: Arc::clone(topic), topic_id, partition, offset: value.offset, snapshot: None })
     });
     GroupSeries {
         group: Arc::clone(&group.id),
         state: group.state(),
         members: group.member_count(),
-        offsets: offsets.collect(),
+        offsets: match &group.kind {
+            GroupKind::Classic(_) | GroupKind::Consumer(_) => offsets.collect(),
+            GroupKind::Share(share) => share.committed_offsets(image),
+        },
     }
 }
 
@@ -89,7 +103,7 @@ mod tests {
     #[test]
     fn lag_excludes_deleted_records() {
         let lag = |offset, readable| {
-            CommittedOffset { topic: "t".into(), topic_id: Uuid::nil(), partition: 0, offset }.lag(&readable)
+            CommittedOffset { topic: "t".into(), topic_id: Uuid::nil(), partition: 0, offset, snapshot: None }.lag(&readable)
         };
         assert_eq!(lag(30, 0..100), 70);
         assert_eq!(lag(30, 90..100), 10);

@@ -16,6 +16,7 @@ use super::member::{JoinError, JoinRequest, JoinResult};
 use super::memory::{GroupMemory, GroupMemoryShare, may_grow_by};
 use super::offsets::{GroupOffsets, TopicPartition};
 use super::records::{GroupMetadataValue, OffsetCommitValue};
+use super::share::ShareGroup;
 
 /// The current time on the monotonic and the wall clock.
 #[derive(Clone, Copy, Debug)]
@@ -71,8 +72,8 @@ pub(super) enum GroupChange {
     /// Offsets of a transaction, which are pending until it ends.
     TransactionalOffsets,
     OffsetsRemoved(Vec<TopicPartition>),
-    /// Records of a consumer group. They take effect at once, and only responses wait.
-    ConsumerGroupRecords,
+    /// Records of a consumer or share group. They take effect at once, and only responses wait.
+    AppliedRecords,
     /// The group and all its offsets are deleted.
     GroupDeleted,
 }
@@ -93,6 +94,8 @@ pub(super) enum GroupKind {
     /// Also a group that has only offsets.
     Classic(Box<ClassicGroup>),
     Consumer(Box<ConsumerGroup>),
+    /// Never changes its kind, and has no committed offsets.
+    Share(Box<ShareGroup>),
 }
 
 /// A group of any kind. Its offsets and changes in flight stay when the kind changes.
@@ -151,7 +154,7 @@ impl Group {
     /// For code that has already matched on [`Self::kind`] and has to borrow the consumer group again.
     pub(super) fn as_consumer(&mut self) -> Option<&mut ConsumerGroup> {
         match &mut self.kind {
-            GroupKind::Classic(_) => None,
+            GroupKind::Classic(_) | GroupKind::Share(_) => None,
             GroupKind::Consumer(consumer) => Some(consumer),
         }
     }
@@ -165,7 +168,7 @@ impl Group {
         self.is_dead = true;
         match &mut self.kind {
             GroupKind::Classic(classic) => classic.transition(GroupState::Dead, now),
-            GroupKind::Consumer(_) => {}
+            GroupKind::Consumer(_) | GroupKind::Share(_) => {}
         }
     }
 
@@ -173,7 +176,7 @@ impl Group {
     pub(super) fn close(&mut self, code: ResponseError, now: CurrentTime) {
         match &mut self.kind {
             GroupKind::Classic(classic) => classic.cancel_pending(code),
-            GroupKind::Consumer(_) => self.become_empty_classic_group(now),
+            GroupKind::Consumer(_) | GroupKind::Share(_) => self.become_empty_classic_group(now),
         }
         self.in_flight.clear();
         self.durable = watch::Sender::new(0);
@@ -195,7 +198,7 @@ impl Group {
                 GroupChange::MetadataWritten(write) => self.finish_metadata_write(write, Ok(()), now),
                 GroupChange::OffsetsCommitted(offsets) => self.offsets.apply(offsets),
                 GroupChange::OffsetsRemoved(partitions) => self.offsets.remove(&partitions),
-                GroupChange::ConsumerGroupRecords | GroupChange::TransactionalOffsets => {}
+                GroupChange::AppliedRecords | GroupChange::TransactionalOffsets => {}
                 GroupChange::GroupDeleted => self.close(ResponseError::CoordinatorNotAvailable, now),
             }
         }
@@ -213,7 +216,7 @@ impl Group {
             }
             MetadataWrite::Assignment { generation, leader, assignments } => match &mut self.kind {
                 GroupKind::Classic(classic) => classic.finish_assignment(generation, &leader, assignments, result, now),
-                GroupKind::Consumer(_) => {}
+                GroupKind::Consumer(_) | GroupKind::Share(_) => {}
             },
         }
     }
@@ -222,7 +225,7 @@ impl Group {
     pub(super) fn take_metadata_write(&mut self) -> Option<(MetadataWrite, GroupMetadataValue)> {
         let classic = match &mut self.kind {
             GroupKind::Classic(classic) => classic,
-            GroupKind::Consumer(_) => return None,
+            GroupKind::Consumer(_) | GroupKind::Share(_) => return None,
         };
         let write = classic.metadata_writes.pop()?;
         let value = match &write {
@@ -232,11 +235,12 @@ impl Group {
         Some((write, value))
     }
 
-    /// JoinGroup, after the coordinator has found the group to be classic.
+    /// JoinGroup, after the coordinator has found that this is no consumer group.
     pub(super) fn join(&mut self, join: JoinRequest, now: CurrentTime) -> oneshot::Receiver<JoinResult> {
         let code = match &mut self.kind {
             GroupKind::Classic(classic) => return classic.join(join, self.memory_share.as_ref(), now),
-            GroupKind::Consumer(_) if self.is_dead => ResponseError::CoordinatorNotAvailable,
+            GroupKind::Consumer(_) | GroupKind::Share(_) if self.is_dead => ResponseError::CoordinatorNotAvailable,
+GroupKind::Share(_) => ResponseError::InconsistentGroupProtocol,
             // The group has just moved to the consumer protocol.
             GroupKind::Consumer(_) => ResponseError::RebalanceInProgress,
         };
@@ -249,8 +253,8 @@ impl Group {
     pub(super) fn expire_deadlines(&mut self, now: CurrentTime) {
         match &mut self.kind {
             GroupKind::Classic(classic) => classic.expire_deadlines(now),
-            // See `GroupCoordinator::fence_expired_members`.
-            GroupKind::Consumer(_) => {}
+            // See `GroupCoordinator::fence_expired_members` and `remove_expired_share_members`.
+            GroupKind::Consumer(_) | GroupKind::Share(_) => {}
         }
     }
 
@@ -258,7 +262,7 @@ impl Group {
     pub(super) fn become_consumer_group(&mut self, consumer: Box<ConsumerGroup>) {
         match std::mem::replace(&mut self.kind, GroupKind::Consumer(consumer)) {
             GroupKind::Classic(mut classic) => classic.cancel_pending(ResponseError::RebalanceInProgress),
-            GroupKind::Consumer(_) => {}
+            GroupKind::Consumer(_) | GroupKind::Share(_) => {}
         }
     }
 
@@ -282,6 +286,7 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(classic) => classic.state,
             GroupKind::Consumer(consumer) => consumer.state().group_state(),
+GroupKind::Share(share) => share.state(),
         }
     }
 
@@ -309,6 +314,7 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(classic) => classic.state == GroupState::Empty,
             GroupKind::Consumer(consumer) => !self.is_dead && consumer.is_empty(),
+GroupKind::Share(share) => !self.is_dead && share.is_empty(),
         }
     }
 
@@ -317,6 +323,8 @@ impl Group {
         let has_pending_members = match &self.kind {
             GroupKind::Classic(classic) => !classic.pending_join.is_empty(),
             GroupKind::Consumer(_) => false,
+// As in Kafka, only an administrator deletes it.
+GroupKind::Share(_) => return false,
         };
         self.is_empty() && !has_pending_members && self.in_flight.is_empty() && self.offsets.is_empty()
     }
@@ -325,7 +333,7 @@ impl Group {
     pub(super) fn was_stored(&self) -> bool {
         match &self.kind {
             GroupKind::Classic(classic) => classic.generation != 0,
-            GroupKind::Consumer(_) => true,
+            GroupKind::Consumer(_) | GroupKind::Share(_) => true,
         }
     }
 
@@ -338,6 +346,7 @@ impl Group {
         let members = match &self.kind {
             GroupKind::Classic(classic) => classic.bytes(),
             GroupKind::Consumer(consumer) => consumer.bytes(),
+GroupKind::Share(share) => share.bytes(),
         };
         let bytes = MEMBER_BYTES * self.member_count() + members + self.offsets.bytes();
         self.memory_share.get_or_insert_with(|| GroupMemoryShare::new(total)).set(bytes);
@@ -347,6 +356,7 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(classic) => classic.members.len(),
             GroupKind::Consumer(consumer) => consumer.len(),
+GroupKind::Share(share) => share.len(),
         }
     }
 
@@ -356,6 +366,7 @@ impl Group {
         match &mut self.kind {
             GroupKind::Classic(classic) => classic.next_deadline(),
             GroupKind::Consumer(consumer) => consumer.next_deadline(self.timer_at.is_some()),
+GroupKind::Share(share) => share.next_deadline(self.timer_at.is_some()),
         }
     }
 }

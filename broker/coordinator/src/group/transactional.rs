@@ -98,10 +98,9 @@ impl Group {
             return Err(ResponseError::CoordinatorNotAvailable);
         }
         let is_anonymous = identity.generation < 0 && identity.member.is_empty() && identity.instance.is_none();
-        if is_anonymous {
-            return Ok(());
-        }
         let classic = match &self.kind {
+            GroupKind::Share(_) => return Err(ResponseError::GroupIdNotFound),
+            GroupKind::Classic(_) | GroupKind::Consumer(_) if is_anonymous => return Ok(()),
             GroupKind::Classic(classic) => classic,
             GroupKind::Consumer(consumer) => return consumer.check_commit(identity),
         };

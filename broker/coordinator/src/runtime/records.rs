@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use lockgate_share::SnapshotError;
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -26,6 +27,8 @@ pub enum RecordError {
     UnknownVersion(i16),
     #[error("unknown transaction status {0}")]
     UnknownTransactionStatus(i8),
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
 }
 
 /// Reads the fields of a key or value.

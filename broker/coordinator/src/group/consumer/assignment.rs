@@ -22,7 +22,7 @@ impl Assignment {
         }
     }
 
-    pub(super) fn contains(&self, topic: Uuid, partition: i32) -> bool {
+    pub(in crate::group) fn contains(&self, topic: Uuid, partition: i32) -> bool {
         self.0.get(&topic).is_some_and(|partitions| partitions.contains(&partition))
     }
 
@@ -31,7 +31,7 @@ impl Assignment {
     }
 
     /// Number of partitions.
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::group) fn len(&self) -> usize {
         self.0.values().map(BTreeSet::len).sum()
     }
 
@@ -47,7 +47,7 @@ impl Assignment {
         self.topics().flat_map(|(topic, partitions)| partitions.iter().map(move |partition| (topic, *partition)))
     }
 
-    pub(super) fn is_subset(&self, of: &Assignment) -> bool {
+    pub(in crate::group) fn is_subset(&self, of: &Assignment) -> bool {
         self.partitions().all(|(topic, partition)| of.contains(topic, partition))
     }
 

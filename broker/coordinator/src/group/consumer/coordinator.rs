@@ -53,10 +53,8 @@ impl GroupCoordinator {
         }
         let leaving = std::slice::from_ref(&request.member);
         let result = match &mut group.kind {
-            GroupKind::Classic(_) if request.epoch != 0 => {
-                let message = format!("Group {} is not a consumer group.", entry.id);
-                return Err(GroupError::new(ResponseError::GroupIdNotFound, message));
-            }
+            GroupKind::Share(_) => return Err(not_a_consumer_group(&entry.id)),
+            GroupKind::Classic(_) if request.epoch != 0 => return Err(not_a_consumer_group(&entry.id)),
             GroupKind::Classic(classic) => {
                 let mut consumer = Box::new(ConsumerGroup::from_classic(classic, context)?);
                 let mut records = classic_tombstone(classic);
@@ -123,7 +121,7 @@ impl GroupCoordinator {
         if records.is_empty() {
             return Ok(());
         }
-        self.write_batch(entry, group, records, GroupChange::ConsumerGroupRecords, now).map(drop)
+        self.write_batch(entry, group, records, GroupChange::AppliedRecords, now).map(drop)
     }
 
     /// Appends the group's pending records, or reverts them after an error.
@@ -173,7 +171,7 @@ impl GroupCoordinator {
         let mut group = entry.lock();
         let consumer = match &mut group.kind {
             // See `Group::expire_deadlines`.
-            GroupKind::Classic(_) => return,
+            GroupKind::Classic(_) | GroupKind::Share(_) => return,
             GroupKind::Consumer(consumer) => consumer,
         };
         consumer.remove_void_deadlines(now);
@@ -205,8 +203,8 @@ impl GroupCoordinator {
         self.append_pending(entry, group, now)
     }
 
-    /// JoinGroup by a classic member of a consumer group. Returns `None` if the group is classic, or becomes so because
-    /// it is empty.
+    /// JoinGroup by a classic member of a consumer group. Returns `None` if the group is of another kind, or becomes
+    /// classic because it is empty.
     pub(in crate::group) async fn join_consumer(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -231,7 +229,7 @@ impl GroupCoordinator {
         let mut group = entry.lock();
         let refused = |code| JoinError { code, member: Arc::clone(&join.member) };
         let consumer = match &mut group.kind {
-            GroupKind::Classic(_) => return None,
+            GroupKind::Classic(_) | GroupKind::Share(_) => return None,
             GroupKind::Consumer(consumer) => consumer,
         };
         if consumer.is_empty() {
@@ -269,7 +267,7 @@ impl GroupCoordinator {
         Some(Ok((joined, DurabilityWait::new(&group))))
     }
 
-    /// LeaveGroup by classic members of a consumer group. Returns `None` if the group is classic.
+    /// LeaveGroup by classic members of a consumer group. Returns `None` if the group is of another kind.
     pub(in crate::group) fn leave_consumer(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -279,7 +277,7 @@ impl GroupCoordinator {
         let image = self.catalog.image();
         let mut group = entry.lock();
         let leavers = match &group.kind {
-            GroupKind::Classic(_) => return None,
+            GroupKind::Classic(_) | GroupKind::Share(_) => return None,
             GroupKind::Consumer(consumer) => consumer.classic_leavers(members),
         };
         let mut ids: Vec<_> = leavers.iter().flatten().cloned().collect();
@@ -300,6 +298,7 @@ impl GroupCoordinator {
         let group = entry.lock();
         let needs_member_epoch = match &group.kind {
             GroupKind::Classic(_) => false,
+GroupKind::Share(_) => return Err(ResponseError::GroupIdNotFound),
             GroupKind::Consumer(consumer) => consumer.uses_member_epochs(&identity.member),
         };
         if needs_member_epoch && !has_member_epoch { Err(ResponseError::UnsupportedVersion) } else { Ok(()) }
@@ -310,7 +309,7 @@ impl GroupCoordinator {
         let Some(entry) = self.runtime.partitions.find(group)? else { return Ok(()) };
         let group = entry.lock();
         match &group.kind {
-            GroupKind::Classic(_) => Ok(()),
+            GroupKind::Classic(_) | GroupKind::Share(_) => Ok(()),
             GroupKind::Consumer(consumer) => consumer.check_fetch(member, epoch),
         }
     }
@@ -318,6 +317,10 @@ impl GroupCoordinator {
 
 fn not_found(group: &str) -> GroupError {
     GroupError::new(ResponseError::GroupIdNotFound, format!("Consumer group {group} not found."))
+}
+
+pub(super) fn not_a_consumer_group(group: &str) -> GroupError {
+    GroupError::new(ResponseError::GroupIdNotFound, format!("Group {group} is not a consumer group."))
 }
 
 fn encoded(consumer: &ConsumerGroup) -> impl Iterator<Item = (Bytes, Option<Bytes>)> {

@@ -324,7 +324,7 @@ fn check_member_epoch(member: &ConsumerMember, epoch: i32, owned: Option<&Assign
     Err(GroupError::new(ResponseError::FencedMemberEpoch, message))
 }
 
-pub(super) fn unknown_member(member: &str, group: &str) -> GroupError {
+pub(in crate::group) fn unknown_member(member: &str, group: &str) -> GroupError {
     let message = format!("Member {member} is not a member of group {group}.");
     GroupError::new(ResponseError::UnknownMemberId, message)
 }

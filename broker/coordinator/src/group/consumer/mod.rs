@@ -5,7 +5,7 @@
 //! same state. A request applies its records at once. They are rolled back if the request is refused or the append
 //! fails, and the response waits until they are durable.
 
-mod assignment;
+pub(super) mod assignment;
 pub(super) mod assignor;
 mod classic;
 mod convert;
@@ -37,6 +37,9 @@ pub use assignor::Assignor;
 pub use heartbeat::{ConsumerHeartbeatRequest, ConsumerHeartbeatResponse, GroupError};
 use member::{ConsumerMember, CurrentAssignment, MemberDeadlines, MemberMetadata};
 pub use queries::{ConsumerGroupDescription, ConsumerGroupMemberDescription, TopicIdPartitions};
+pub(super) use heartbeat::unknown_member;
+pub(super) use queries::named;
+pub(super) use target::metadata_hash;
 use records::{ConsumerRecord, GroupEpoch, ResolvedRegex};
 use subscriptions::SubscriptionCounts;
 use zones::ZoneChanges;

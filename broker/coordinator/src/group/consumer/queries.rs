@@ -6,6 +6,7 @@ use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
 use super::assignment::Assignment;
+use super::coordinator::not_a_consumer_group;
 use super::heartbeat::GroupError;
 use super::member::ConsumerMember;
 use super::{ConsumerGroup, ConsumerGroupState};
@@ -75,7 +76,7 @@ impl ConsumerGroup {
     }
 }
 
-fn named(assignment: &Assignment) -> TopicIdPartitions {
+pub(in crate::group) fn named(assignment: &Assignment) -> TopicIdPartitions {
     assignment.topics().map(|(topic, partitions)| (topic, partitions.iter().copied().collect())).collect()
 }
 
@@ -91,7 +92,7 @@ impl GroupCoordinator {
         }
         match &found.kind {
             GroupKind::Consumer(consumer) => Ok(consumer.describe()),
-            GroupKind::Classic(_) => Err(not_found(format!("Group {group} is not a consumer group."))),
+            GroupKind::Classic(_) | GroupKind::Share(_) => Err(not_a_consumer_group(group)),
         }
     }
 }

@@ -114,7 +114,7 @@ impl ConsumerRecord {
 }
 
 /// `id` is a member id or a regular expression.
-fn encode_key(number: i16, group: &str, id: Option<&str>) -> Bytes {
+pub(in crate::group) fn encode_key(number: i16, group: &str, id: Option<&str>) -> Bytes {
     let mut key = RecordWriter::with_version(number, false);
     key.put_string(group);
     if let Some(id) = id {
@@ -124,7 +124,7 @@ fn encode_key(number: i16, group: &str, id: Option<&str>) -> Bytes {
 }
 
 /// Encodes a value without tagged fields.
-fn encode_value(put_fields: impl FnOnce(&mut RecordWriter)) -> Bytes {
+pub(in crate::group) fn encode_value(put_fields: impl FnOnce(&mut RecordWriter)) -> Bytes {
     let mut value = RecordWriter::with_version(VALUE_VERSION, true);
     put_fields(&mut value);
     value.put_tagged_fields(&[]);
@@ -192,12 +192,12 @@ fn encode_classic_metadata(classic: &ClassicMemberMetadata) -> Bytes {
     field.finish()
 }
 
-fn put_strings(value: &mut RecordWriter, strings: &BTreeSet<Arc<str>>) {
+pub(in crate::group) fn put_strings(value: &mut RecordWriter, strings: &BTreeSet<Arc<str>>) {
     value.put_array_len(strings.len());
     strings.iter().for_each(|text| value.put_string(text));
 }
 
-fn put_assignment(value: &mut RecordWriter, assignment: &Assignment) {
+pub(in crate::group) fn put_assignment(value: &mut RecordWriter, assignment: &Assignment) {
     value.put_array_len(assignment.topic_count());
     for (topic, partitions) in assignment.topics() {
         value.put_uuid(topic);
@@ -208,7 +208,7 @@ fn put_assignment(value: &mut RecordWriter, assignment: &Assignment) {
 }
 
 /// Decodes a value with `read`, which reads all fields including the tagged ones. A tombstone is `None`.
-fn decode_value<T>(
+pub(in crate::group) fn decode_value<T>(
     value: Option<&Bytes>,
     read: impl FnOnce(&mut RecordReader) -> Result<T, RecordError>,
 ) -> Result<Option<T>, RecordError> {
@@ -279,11 +279,11 @@ fn decode_classic_metadata(field: Bytes) -> Result<Option<ClassicMemberMetadata>
     Ok(Some(ClassicMemberMetadata { session_timeout_ms, protocols }))
 }
 
-fn read_strings(reader: &mut RecordReader) -> Result<BTreeSet<Arc<str>>, RecordError> {
+pub(in crate::group) fn read_strings(reader: &mut RecordReader) -> Result<BTreeSet<Arc<str>>, RecordError> {
     Ok(reader.read_array(RecordReader::read_string)?.into_iter().collect())
 }
 
-fn read_assignment(reader: &mut RecordReader) -> Result<Assignment, RecordError> {
+pub(in crate::group) fn read_assignment(reader: &mut RecordReader) -> Result<Assignment, RecordError> {
     let topics = reader.read_array(|reader| {
         let topic = reader.read_uuid()?;
         let partitions = reader.read_array(RecordReader::read_i32)?;

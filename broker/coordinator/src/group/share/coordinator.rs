@@ -1,0 +1,211 @@
+//! Heartbeats and timeouts of share groups, and how all their changes are stored.
+
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use lockgate_catalog::CatalogImage;
+use uuid::Uuid;
+
+use super::ShareGroup;
+use super::heartbeat::{LEAVE_EPOCH, ShareHeartbeatRequest};
+use super::records::ShareRecord;
+use crate::group::consumer::{named, unknown_member};
+use crate::group::coordinator::{GroupCoordinator, GroupEntry, check_group_id};
+use crate::group::limits::{FENCE_RETRY, MAX_OFFSETS_PER_GROUP};
+use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupChange, GroupKind};
+use crate::group::{ConsumerHeartbeatResponse, GroupError};
+
+impl Group {
+    /// Whether no request has had any effect on the group, so that it can still become a share group.
+    fn is_unused(&self) -> bool {
+        self.is_disposable() && !self.was_stored()
+    }
+
+    /// The share group, or Kafka's error for a group of another kind.
+    pub(super) fn as_share(&mut self) -> Result<&mut ShareGroup, GroupError> {
+        if self.is_dead() {
+            // Deleted a moment ago, or unloaded. The client retries.
+            return Err(ResponseError::CoordinatorNotAvailable.into());
+        }
+        match &mut self.kind {
+            GroupKind::Share(share) => Ok(share),
+            GroupKind::Classic(_) | GroupKind::Consumer(_) => {
+                Err(GroupError::new(ResponseError::GroupIdNotFound, format!("Group {} is not a share group.", self.id)))
+            }
+        }
+    }
+}
+
+impl GroupCoordinator {
+    /// ShareGroupHeartbeat, after [`ShareHeartbeatRequest::check`].
+    pub async fn share_heartbeat(
+        self: &Arc<Self>,
+        request: &ShareHeartbeatRequest,
+    ) -> Result<ConsumerHeartbeatResponse, GroupError> {
+        let entry = match request.epoch {
+            _ if request.is_joining() => self.find_or_create(&request.group)?,
+            LEAVE_EPOCH => self.find_share_group(&request.group)?,
+            _ => self.runtime.partitions.find(&request.group)?.ok_or_else(|| {
+                GroupError::new(ResponseError::GroupIdNotFound, format!("Share group {} not found.", request.group))
+            })?,
+        };
+        let (response, durability) = self.with_group(&entry, |group, now| {
+            // Under the lock, so that no heartbeat assigns by an older image than the one before it.
+            let image = self.catalog.image();
+            let response = match request.epoch {
+                LEAVE_EPOCH => self.leave_share_group(&entry, group, request, &image, now),
+                _ => self.stay_in_share_group(&entry, group, request, &image, now),
+            };
+            response.map(|response| (response, DurabilityWait::new(group)))
+        })?;
+        durability.wait().await?;
+        Ok(response)
+    }
+
+    fn stay_in_share_group(
+        self: &Arc<Self>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        request: &ShareHeartbeatRequest,
+        image: &CatalogImage,
+        now: CurrentTime,
+    ) -> Result<ConsumerHeartbeatResponse, GroupError> {
+        let mut has_new_partitions = false;
+        self.change_share_group(entry, group, request.is_joining(), now, |share| {
+            let records = share.plan_heartbeat(request, image, self.settings.share.max_size)?;
+            let before = share.members.get(&request.member).map(|member| &member.current.partitions);
+            has_new_partitions = records.iter().any(
+                |record| matches!(record, ShareRecord::Current(_, Some(current)) if Some(&current.partitions) != before),
+            );
+            Ok(records)
+        })?;
+        let (config, share) = (self.settings.share.of(&entry.id, image), group.as_share()?);
+        share.checked_image_version = Some(image.version);
+        share.set_deadline(&request.member, now.at + config.session_timeout);
+        let current = &share.members.get(&request.member).ok_or(ResponseError::UnknownMemberId)?.current;
+        Ok(ConsumerHeartbeatResponse {
+            member: Arc::clone(&request.member),
+            epoch: current.epoch,
+            heartbeat_interval: Some(config.heartbeat_interval),
+            assignment: (has_new_partitions || request.names.is_some()).then(|| named(&current.partitions)),
+        })
+    }
+
+    fn leave_share_group(
+        self: &Arc<Self>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        request: &ShareHeartbeatRequest,
+        image: &CatalogImage,
+        now: CurrentTime,
+    ) -> Result<ConsumerHeartbeatResponse, GroupError> {
+        let member = Arc::clone(&request.member);
+        self.change_share_group(entry, group, false, now, |share| match share.members.contains_key(&member) {
+            true => Ok(share.plan_removal(std::slice::from_ref(&member), image)),
+            false => Err(unknown_member(&member, &entry.id)),
+        })?;
+        Ok(ConsumerHeartbeatResponse { member, epoch: LEAVE_EPOCH, heartbeat_interval: None, assignment: None })
+    }
+
+    /// Removes the members of a share group whose sessions have ended.
+    pub(in crate::group) fn remove_expired_share_members(
+        self: &Arc<Self>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        now: CurrentTime,
+    ) {
+        let GroupKind::Share(share) = &mut group.kind else { return };
+        let expired = share.members.iter().filter(|(_, member)| member.deadline.is_some_and(|at| at <= now.at));
+        let expired: Vec<_> = expired.map(|(id, _)| Arc::clone(id)).collect();
+        if expired.is_empty() {
+            return;
+        }
+        // For the case that the append fails.
+        expired.iter().for_each(|id| share.set_deadline(id, now.at + FENCE_RETRY));
+        let image = self.catalog.image();
+        match self.change_share_group(entry, group, false, now, |share| Ok(share.plan_removal(&expired, &image))) {
+            Ok(()) => expired.iter().for_each(|member| {
+                tracing::info!(group = %entry.id, ?member, why = "session timeout", "group member removed");
+            }),
+            Err(GroupError { code, .. }) => {
+                tracing::warn!(group = %entry.id, %code, "expired group members cannot be removed yet");
+            }
+        }
+    }
+
+    /// Whether the id is that of a share group, or is free for one.
+    pub fn check_share_group_id(&self, id: &str) -> Result<(), GroupError> {
+        check_group_id(id)?;
+        let Some(entry) = self.runtime.partitions.find(id)? else { return Ok(()) };
+        let mut group = entry.lock();
+        if group.is_unused() { Ok(()) } else { group.as_share().map(drop) }
+    }
+
+    pub(super) fn find_share_group(&self, group: &str) -> Result<Arc<GroupEntry>, GroupError> {
+        let not_found = || GroupError::new(ResponseError::GroupIdNotFound, format!("Group {group} not found."));
+        self.runtime.partitions.find(group)?.ok_or_else(not_found)
+    }
+
+    /// Appends and applies the records that `plan` returns. After an error the group is unchanged. With `may_create`,
+    /// a group that has never been used becomes a share group.
+    pub(super) fn change_share_group(
+        self: &Arc<Self>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        may_create: bool,
+        now: CurrentTime,
+        plan: impl FnOnce(&ShareGroup) -> Result<Vec<ShareRecord>, GroupError>,
+    ) -> Result<(), GroupError> {
+        let is_new = may_create && group.is_unused();
+        let (created, first_records) = is_new.then(ShareGroup::create).unzip();
+        let share: &ShareGroup = match &created {
+            Some(created) => created,
+            None => group.as_share()?,
+        };
+        let planned = plan(share)?;
+        let records = match first_records {
+            Some(first) => [first, planned].concat(),
+            None if planned.is_empty() => return Ok(()),
+            None => planned,
+        };
+        let (states, bytes) = share.growth(&records);
+        if states > 0 && share.states.len() + states > MAX_OFFSETS_PER_GROUP {
+            let message = format!("A share group can have at most {MAX_OFFSETS_PER_GROUP} partitions.");
+            return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
+        }
+        if !self.memory.has_room_for(bytes) {
+            let message = "The groups of this broker have reached their memory limit; delete unused groups.";
+            return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
+        }
+        let encoded = records.iter().map(|record| record.encode(&entry.id)).collect();
+        // Responses wait with `DurabilityWait`.
+        drop(self.write_encoded(entry, group, encoded, GroupChange::AppliedRecords, now)?);
+        if let Some(created) = created {
+            group.kind = GroupKind::Share(Box::new(created));
+        }
+        let share = group.as_share()?;
+        records.into_iter().for_each(|record| share.apply(record));
+        Ok(())
+    }
+
+    /// Like [`Self::change_share_group`], for states. Returns when they are as durable as the records of their topics.
+    pub(super) async fn change_share_states(
+        self: &Arc<Self>,
+        entry: &Arc<GroupEntry>,
+        may_create: bool,
+        topics: &[Uuid],
+        plan: impl FnOnce(&ShareGroup, CurrentTime) -> Result<Vec<ShareRecord>, GroupError>,
+    ) -> Result<(), GroupError> {
+        let durability = self.with_group(entry, |group, now| {
+            let changed = self.change_share_group(entry, group, may_create, now, |share| plan(share, now));
+            changed.map(|()| DurabilityWait::new(group))
+        })?;
+        durability.wait().await?;
+        let image = self.catalog.image();
+        let name = |topic| image.topic_names.get(topic).map_or("", |name| name.as_str());
+        if topics.iter().any(|topic| self.runtime.log.is_outlived_by(name(topic))) {
+            self.runtime.log.persist(entry.partition).await.map_err(|error| self.append_failed(entry, &error))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,112 @@
+//! The stored delivery state of a share group's partitions, which their leaders load and write.
+//!
+//! Each load stores a new state epoch, and only writes with that epoch are accepted. So a write that is late, from a
+//! former leader or from before a reset, cannot replace a newer state. A write has the whole state, so the one with the
+//! highest sequence number wins, in whichever order they arrive.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use lockgate_share::Snapshot;
+use uuid::Uuid;
+
+use super::records::{ShareRecord, StoredState};
+use crate::group::GroupError;
+use crate::group::coordinator::GroupCoordinator;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareStateLoad {
+    pub topic: Uuid,
+    pub partition: i32,
+    pub leader_epoch: i32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoadedShareState {
+    /// For the writes of this load. Epochs have no order.
+    pub state_epoch: u64,
+    /// `None` if the leader has to choose the start offset by `share.auto.offset.reset`.
+    pub snapshot: Option<Snapshot>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareStateWrite {
+    pub topic: Uuid,
+    pub partition: i32,
+    pub state_epoch: u64,
+    /// From 1 after each load.
+    pub sequence: u64,
+    /// `None` only checks the state epoch.
+    pub snapshot: Option<Snapshot>,
+}
+
+impl GroupCoordinator {
+    /// Hands the states to a leader, and fences the writes of earlier loads. Returns a result for each.
+    pub async fn load_share_states(
+        self: &Arc<Self>,
+        group: &str,
+        loads: &[ShareStateLoad],
+    ) -> Result<Vec<Result<LoadedShareState, ResponseError>>, ResponseError> {
+        let entry = self.find_share_group(group).map_err(leader_error)?;
+        // Random, so that no epoch returns after a group is recreated or a journal is lost. The variant's bit is set.
+        let state_epoch = Uuid::new_v4().as_u64_pair().1;
+        let mut results = Vec::with_capacity(loads.len());
+        let changed = self.change_share_states(&entry, false, &[], |share, _| {
+            let mut records = Vec::new();
+            for &ShareStateLoad { topic, partition, leader_epoch } in loads {
+                results.push(match share.states.get(&(topic, partition)) {
+                    None => Err(ResponseError::InvalidRequest),
+                    Some(stored) if stored.leader_epoch > leader_epoch => Err(ResponseError::FencedLeaderEpoch),
+                    Some(stored) => {
+                        let state = StoredState { state_epoch, sequence: 0, leader_epoch, ..stored.clone() };
+                        records.push(ShareRecord::State((topic, partition), Some(state)));
+                        Ok(LoadedShareState { state_epoch, snapshot: stored.snapshot.clone() })
+                    }
+                });
+            }
+            Ok(records)
+        });
+        changed.await.map_err(leader_error)?;
+        Ok(results)
+    }
+
+    /// Returns a result for each write when it, or a later one, is durable. Writes may be repeated.
+    pub async fn write_share_states(
+        self: &Arc<Self>,
+        group: &str,
+        writes: Vec<ShareStateWrite>,
+    ) -> Result<Vec<Result<(), ResponseError>>, ResponseError> {
+        let entry = self.find_share_group(group).map_err(leader_error)?;
+        let mut topics: Vec<_> = writes.iter().filter(|write| write.snapshot.is_some()).map(|write| write.topic).collect();
+        topics.dedup();
+        let mut results = Vec::with_capacity(writes.len());
+        let changed = self.change_share_states(&entry, false, &topics, |share, now| {
+            let mut latest: HashMap<_, StoredState> = HashMap::new();
+            for ShareStateWrite { topic, partition, state_epoch, sequence, snapshot } in writes {
+                let key = (topic, partition);
+                let stored = latest.get(&key).or_else(|| share.states.get(&key));
+                let Some(stored) = stored.filter(|stored| stored.state_epoch == state_epoch) else {
+                    results.push(Err(ResponseError::FencedStateEpoch));
+                    continue;
+                };
+                if snapshot.is_some() && sequence > stored.sequence {
+                    let (leader_epoch, changed_ms) = (stored.leader_epoch, now.wall_ms);
+                    latest.insert(key, StoredState { state_epoch, sequence, leader_epoch, changed_ms, snapshot });
+                }
+                results.push(Ok(()));
+            }
+            Ok(latest.into_iter().map(|(key, state)| ShareRecord::State(key, Some(state))).collect())
+        });
+        changed.await.map_err(leader_error)?;
+        Ok(results)
+    }
+}
+
+/// A leader tries again later if the groups have reached their memory limit.
+fn leader_error(error: GroupError) -> ResponseError {
+    match error.code {
+        ResponseError::GroupMaxSizeReached => ResponseError::CoordinatorNotAvailable,
+        code => code,
+    }
+}

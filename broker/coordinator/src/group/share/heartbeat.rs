@@ -1,0 +1,201 @@
+//! ShareGroupHeartbeat, with which members join, subscribe, receive partitions and leave. The checks and their messages
+//! are Kafka's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use lockgate_catalog::{CatalogImage, Topic};
+use lockgate_share::Snapshot;
+
+use super::assignor::{self, MemberSpec};
+use super::records::{MemberAssignment, MemberMetadata, ShareRecord, StoredState};
+use super::{ShareGroup, ShareMember};
+use crate::group::GroupError;
+use crate::group::consumer::assignment::Assignment;
+use crate::group::consumer::records::GroupEpoch;
+use crate::group::consumer::{metadata_hash, unknown_member};
+use crate::group::limits::{MAX_GROUP_BYTES, MAX_NAME_BYTES, MAX_SHARE_MEMBER_ID_CHARS};
+
+pub(super) const JOIN_EPOCH: i32 = 0;
+pub(super) const LEAVE_EPOCH: i32 = -1;
+
+/// A member's heartbeat. `None` means that a value has not changed.
+#[derive(Clone, Debug, Default)]
+pub struct ShareHeartbeatRequest {
+    pub group: Arc<str>,
+    pub member: Arc<str>,
+    pub epoch: i32,
+    pub rack: Option<Arc<str>>,
+    pub client_id: Arc<str>,
+    pub client_host: Arc<str>,
+    pub names: Option<Vec<Arc<str>>>,
+}
+
+impl ShareHeartbeatRequest {
+    pub fn is_joining(&self) -> bool {
+        self.epoch == JOIN_EPOCH
+    }
+
+    /// Checks the request without the group.
+    pub fn check(&self) -> Result<(), GroupError> {
+        let mut names = [&self.group, &self.client_id, &self.client_host].into_iter().chain(&self.rack);
+        let message = if !(1..=MAX_SHARE_MEMBER_ID_CHARS).contains(&self.member.chars().count()) {
+            "Invalid member id in the request."
+        } else if self.group.is_empty() {
+            "GroupId can't be empty."
+        } else if self.rack.as_deref() == Some("") {
+            "RackId can't be empty."
+        } else if self.is_joining() && self.names.as_ref().is_none_or(Vec::is_empty) {
+            "SubscribedTopicNames must be set in first request."
+        } else if self.epoch < LEAVE_EPOCH {
+            "MemberEpoch is invalid."
+        } else if names.any(|name| name.len() > MAX_NAME_BYTES) {
+            "A name is too long."
+        } else {
+            return Ok(());
+        };
+        Err(GroupError::new(ResponseError::InvalidRequest, message))
+    }
+
+    fn updated_metadata(&self, before: &MemberMetadata) -> MemberMetadata {
+        MemberMetadata {
+            rack: self.rack.clone().or_else(|| before.rack.clone()),
+            client_id: Arc::clone(&self.client_id),
+            client_host: Arc::clone(&self.client_host),
+            names: self.names.as_ref().map_or_else(|| before.names.clone(), |names| names.iter().cloned().collect()),
+        }
+    }
+}
+
+/// A member as the next assignment sees it.
+struct Subscriber<'a> {
+    id: &'a Arc<str>,
+    names: &'a BTreeSet<Arc<str>>,
+    target: &'a Assignment,
+}
+
+impl ShareGroup {
+    /// The records of a heartbeat of a member that stays or joins.
+    pub(super) fn plan_heartbeat(
+        &self,
+        request: &ShareHeartbeatRequest,
+        image: &CatalogImage,
+        max_size: usize,
+    ) -> Result<Vec<ShareRecord>, GroupError> {
+        let (id, new_member) = (&request.member, ShareMember::default());
+        let known = self.check_member(request, max_size)?;
+        let member = known.unwrap_or(&new_member);
+        let metadata = request.updated_metadata(&member.metadata);
+        if self.member_bytes - member.metadata.bytes() + metadata.bytes() > MAX_GROUP_BYTES {
+            let message = format!("The subscriptions of the share group exceed {MAX_GROUP_BYTES} bytes.");
+            return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
+        }
+        let has_new_names = metadata.names != member.metadata.names;
+        let mut records = Vec::new();
+        let (mut epoch, mut target) = (self.target_epoch, None);
+        if has_new_names || self.checked_image_version != Some(image.version) || self.epoch.epoch > self.target_epoch {
+            let mut subscribers = self.subscribers(|other| other != id);
+            let position = subscribers.partition_point(|other| other.id < id);
+            subscribers.insert(position, Subscriber { id, names: &metadata.names, target: &member.target });
+            let topics = existing_topics(&subscribers, image);
+            let metadata_hash = metadata_hash(&topics);
+            epoch = self.epoch.epoch;
+            if has_new_names || metadata_hash != self.epoch.metadata_hash {
+                epoch += 1;
+                records.push(ShareRecord::GroupEpoch(Some(GroupEpoch { epoch, metadata_hash })));
+            }
+            records.extend(topics.iter().flat_map(|topic| self.missing_states(topic)));
+            if epoch > self.target_epoch {
+                let mut targets = assign(&subscribers, &topics);
+                let changed = subscribers.iter().zip(&targets).filter(|(before, after)| before.target != *after);
+                let record = |(member, target): (&Subscriber, &Assignment)| {
+                    ShareRecord::Target(Arc::clone(member.id), Some(target.clone()))
+                };
+                records.extend(changed.map(record).chain([ShareRecord::TargetEpoch(Some(epoch))]));
+                target = Some(targets.swap_remove(position));
+            }
+        }
+        if epoch != member.current.epoch {
+            let partitions = target.unwrap_or_else(|| member.target.clone());
+            let current = MemberAssignment { epoch, previous_epoch: member.current.epoch, partitions };
+            records.push(ShareRecord::Current(Arc::clone(id), Some(current)));
+        }
+        if metadata != member.metadata {
+            // Last: if a crash cuts the records off, the member's next heartbeat changes its subscription again.
+            records.push(ShareRecord::Member(Arc::clone(id), Some(metadata)));
+        }
+        Ok(records)
+    }
+
+    /// Returns the member; `None` if it is new. The previous epoch is accepted: the last response may have been lost.
+    fn check_member(
+        &self,
+        request: &ShareHeartbeatRequest,
+        max_size: usize,
+    ) -> Result<Option<&ShareMember>, GroupError> {
+        let Some(member) = self.members.get(&request.member) else {
+            if self.members.len() >= max_size {
+                let message = format!("The share group has reached its maximum capacity of {max_size} members.");
+                return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
+            }
+            return if request.is_joining() { Ok(None) } else { Err(unknown_member(&request.member, &request.group)) };
+        };
+        let (sent, MemberAssignment { epoch, previous_epoch, .. }) = (request.epoch, &member.current);
+        if [JOIN_EPOCH, *epoch, *previous_epoch].contains(&sent) {
+            return Ok(Some(member));
+        }
+        let (size, previous) = match sent > *epoch {
+            true => ("greater", String::new()),
+            false => ("smaller", format!(", and it does not match the previous member epoch ({previous_epoch})")),
+        };
+        let message = format!(
+            "The share group member has a {size} member epoch ({sent}) than the one known by the group coordinator \
+             ({epoch}){previous}. The member must abandon all its partitions and rejoin."
+        );
+        Err(GroupError::new(ResponseError::FencedMemberEpoch, message))
+    }
+
+    /// The records that remove members. The next heartbeat assigns their partitions.
+    pub(super) fn plan_removal(&self, leaving: &[Arc<str>], image: &CatalogImage) -> Vec<ShareRecord> {
+        let staying = self.subscribers(|id| !leaving.contains(id));
+        let (epoch, metadata_hash) = (self.epoch.epoch + 1, metadata_hash(&existing_topics(&staying, image)));
+        let mut records = vec![ShareRecord::GroupEpoch(Some(GroupEpoch { epoch, metadata_hash }))];
+        for id in leaving {
+            let id = || Arc::clone(id);
+            records.extend([ShareRecord::Current(id(), None), ShareRecord::Target(id(), None)]);
+            records.push(ShareRecord::Member(id(), None));
+        }
+        records.extend(staying.is_empty().then_some(ShareRecord::TargetEpoch(Some(epoch))));
+        records
+    }
+
+    fn subscribers(&self, keep: impl Fn(&Arc<str>) -> bool) -> Vec<Subscriber<'_>> {
+        let kept = self.members.iter().filter(|(id, _)| keep(id));
+        kept.map(|(id, member)| Subscriber { id, names: &member.metadata.names, target: &member.target }).collect()
+    }
+
+    /// States for the partitions of a topic that have none. As in Kafka, those of a topic that the group knows start at
+    /// offset 0, so that it does not miss the first records of an added partition.
+    fn missing_states(&self, topic: &Topic) -> Vec<ShareRecord> {
+        let snapshot = self.states_of(topic.id).next().map(|_| Snapshot::at(0));
+        let state = StoredState { snapshot, ..StoredState::default() };
+        let missing = (0..topic.partitions).map(|index| (topic.id, index)).filter(|key| !self.states.contains_key(key));
+        missing.map(|key| ShareRecord::State(key, Some(state.clone()))).collect()
+    }
+}
+
+/// The subscribed topics, in the order of their names.
+fn existing_topics<'a>(subscribers: &[Subscriber], image: &'a CatalogImage) -> Vec<&'a Topic> {
+    let names: BTreeSet<_> = subscribers.iter().flat_map(|subscriber| subscriber.names).collect();
+    names.into_iter().filter_map(|name| image.topic(name).map(Arc::as_ref)).collect()
+}
+
+fn assign(subscribers: &[Subscriber], topics: &[&Topic]) -> Vec<Assignment> {
+    let ids: BTreeMap<_, _> = topics.iter().map(|topic| (topic.name.as_str(), topic.id)).collect();
+    let members = subscribers.iter().map(|subscriber| MemberSpec {
+        topics: subscriber.names.iter().filter_map(|name| ids.get(&**name).copied()).collect(),
+        previous: subscriber.target,
+    });
+    assignor::assign(&members.collect::<Vec<_>>(), &topics.iter().map(|topic| (topic.id, topic.partitions)).collect())
+}

@@ -1,0 +1,191 @@
+//! Share groups (KIP-932). Members share partitions, so an assignment takes effect without a revocation. The group also
+//! stores the [`delivery`] state of its partitions, which their leaders load and write.
+//!
+//! A request first plans its records, which changes nothing. They are applied when they are appended, and the response
+//! waits until they are durable. A load applies the same records, so it leads to the same state.
+
+mod assignor;
+mod coordinator;
+mod delivery;
+mod heartbeat;
+mod offsets;
+mod queries;
+pub(super) mod records;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockgate_share::Snapshot;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::consumer::assignment::Assignment;
+use super::consumer::records::GroupEpoch;
+use super::limits::SHARE_STATE_BYTES;
+use super::state::GroupState;
+pub use delivery::{LoadedShareState, ShareStateLoad, ShareStateWrite};
+pub use heartbeat::ShareHeartbeatRequest;
+pub use offsets::ShareOffset;
+pub use queries::{ShareGroupDescription, ShareGroupMemberDescription};
+use records::{MemberAssignment, MemberMetadata, ShareRecord, StoredState};
+
+/// The epochs of a new group, as in Kafka.
+const INITIAL_EPOCH: i32 = 1;
+
+/// Topic id and partition index.
+type PartitionKey = (Uuid, i32);
+
+#[derive(Debug, Default)]
+struct ShareMember {
+    metadata: MemberMetadata,
+    /// What the member was told last.
+    current: MemberAssignment,
+    target: Assignment,
+    /// The end of its session.
+    deadline: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ShareGroup {
+    epoch: GroupEpoch,
+    /// The group epoch of the target assignment.
+    target_epoch: i32,
+    members: BTreeMap<Arc<str>, ShareMember>,
+    states: BTreeMap<PartitionKey, StoredState>,
+    /// Approximate memory of the members' metadata.
+    member_bytes: usize,
+    /// Approximate memory of the states.
+    state_bytes: usize,
+    /// Version of the catalog's image at the last check of the subscribed topics.
+    checked_image_version: Option<u64>,
+    /// The earliest deadline since the last [`Self::next_deadline`].
+    new_deadline: Option<Instant>,
+}
+
+impl ShareGroup {
+    /// A new group, and the records that store it.
+    fn create() -> (Self, Vec<ShareRecord>) {
+        let epoch = GroupEpoch { epoch: INITIAL_EPOCH, metadata_hash: 0 };
+        let records = vec![ShareRecord::GroupEpoch(Some(epoch)), ShareRecord::TargetEpoch(Some(INITIAL_EPOCH))];
+        (Self { epoch, target_epoch: INITIAL_EPOCH, ..Self::default() }, records)
+    }
+
+    /// False if a load has found only tombstones, or what remains of a deleted group.
+    pub(super) fn exists(&self) -> bool {
+        self.epoch.epoch > 0
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.members.len()
+    }
+
+    /// Approximate memory. Assignments are limited by the number of partitions.
+    pub(super) fn bytes(&self) -> usize {
+        self.member_bytes + self.state_bytes
+    }
+
+    pub(super) fn state(&self) -> GroupState {
+        if self.is_empty() { GroupState::Empty } else { GroupState::Stable }
+    }
+
+    /// After compaction, a member's assignment can come before its metadata.
+    pub(super) fn apply(&mut self, record: ShareRecord) {
+        match record {
+            ShareRecord::GroupEpoch(epoch) => self.epoch = epoch.unwrap_or_default(),
+            ShareRecord::TargetEpoch(epoch) => self.target_epoch = epoch.unwrap_or_default(),
+            ShareRecord::Member(id, Some(metadata)) => {
+                self.member_bytes += metadata.bytes();
+                let before = std::mem::replace(&mut self.members.entry(id).or_default().metadata, metadata);
+                self.member_bytes -= before.bytes();
+            }
+            ShareRecord::Member(id, None) => {
+                self.member_bytes -= self.members.remove(&id).map_or(0, |member| member.metadata.bytes());
+            }
+            ShareRecord::Target(id, Some(target)) => self.members.entry(id).or_default().target = target,
+            ShareRecord::Current(id, Some(current)) => self.members.entry(id).or_default().current = current,
+            // The tombstone of the member follows.
+            ShareRecord::Target(_, None) | ShareRecord::Current(_, None) => {}
+            ShareRecord::State(partition, state) => {
+                self.state_bytes += state.as_ref().map_or(0, StoredState::bytes);
+                let before = match state {
+                    Some(state) => self.states.insert(partition, state),
+                    None => self.states.remove(&partition),
+                };
+                self.state_bytes -= before.as_ref().map_or(0, StoredState::bytes);
+            }
+        }
+    }
+
+    /// By how many states and bytes these records would increase the group at most.
+    fn growth(&self, records: &[ShareRecord]) -> (usize, usize) {
+        let (mut states, mut bytes) = (0, 0);
+        for record in records {
+            match record {
+                ShareRecord::Member(id, Some(metadata)) => {
+                    let before = self.members.get(id).map_or(0, |member| member.metadata.bytes());
+                    bytes += metadata.bytes().saturating_sub(before);
+                }
+                ShareRecord::State(partition, Some(state)) => {
+                    let before = self.states.get(partition).map(StoredState::bytes);
+                    states += usize::from(before.is_none());
+                    bytes += state.bytes().saturating_sub(before.unwrap_or(0));
+                }
+                _ => {}
+            }
+        }
+        (states, bytes)
+    }
+
+    /// The records that delete a group without members.
+    pub(super) fn tombstones(&self) -> Vec<ShareRecord> {
+        let states = self.states.keys().map(|partition| ShareRecord::State(*partition, None));
+        states.chain([ShareRecord::TargetEpoch(None), ShareRecord::GroupEpoch(None)]).collect()
+    }
+
+    fn states_of(&self, topic: Uuid) -> impl Iterator<Item = (&PartitionKey, &StoredState)> {
+        self.states.range((topic, i32::MIN)..=(topic, i32::MAX))
+    }
+
+    pub(super) fn subscribed_topics(&self) -> BTreeSet<&Arc<str>> {
+        self.members.values().flat_map(|member| &member.metadata.names).collect()
+    }
+
+    fn set_deadline(&mut self, id: &str, at: Instant) {
+        if let Some(member) = self.members.get_mut(id) {
+            member.deadline = Some(at);
+            self.new_deadline = Some(self.new_deadline.map_or(at, |earlier| earlier.min(at)));
+        }
+    }
+
+    /// Starts the sessions of all members, after a load.
+    pub(super) fn start_sessions(&mut self, timeout: Duration, now: Instant) {
+        self.members.values_mut().for_each(|member| member.deadline = Some(now + timeout));
+    }
+
+    /// The earliest deadline. If the group has a timer, only deadlines since the last call count: the others are not
+    /// earlier.
+    pub(super) fn next_deadline(&mut self, has_timer: bool) -> Option<Instant> {
+        let new_deadline = self.new_deadline.take();
+        if has_timer { new_deadline } else { self.members.values().filter_map(|member| member.deadline).min() }
+    }
+}
+
+impl MemberMetadata {
+    fn bytes(&self) -> usize {
+        let names = self.names.iter().map(|name| name.len() + size_of::<Arc<str>>());
+        self.rack.as_deref().map_or(0, str::len) + self.client_id.len() + self.client_host.len() + names.sum::<usize>()
+    }
+}
+
+impl StoredState {
+    fn bytes(&self) -> usize {
+        SHARE_STATE_BYTES + self.snapshot.as_ref().map_or(0, Snapshot::heap_bytes)
+    }
+}

@@ -1,0 +1,175 @@
+//! Start offsets of share groups, as administrators, mirrors and metrics see and change them. They do not expire: a
+//! queue that has lost its position would skip records or deliver all of them again.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use lockgate_catalog::CatalogImage;
+use lockgate_share::Snapshot;
+use uuid::Uuid;
+
+use super::ShareGroup;
+use super::records::{ShareRecord, StoredState};
+use crate::group::coordinator::{GroupCoordinator, GroupEntry, check_group_id};
+use crate::group::limits::{MAX_BYTES_FOR_MIRRORS, MAX_GROUPS_FOR_MIRRORS};
+use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
+use crate::group::{CommittedOffset, GroupError, MirroredOffset};
+
+/// The position of a share group in a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareOffset {
+    pub topic: Uuid,
+    pub partition: i32,
+    pub leader_epoch: i32,
+    /// `None` before the first fetch.
+    pub snapshot: Option<Snapshot>,
+}
+
+impl ShareGroup {
+    fn offsets(&self) -> impl Iterator<Item = ShareOffset> {
+        self.states.iter().map(|(&(topic, partition), state)| ShareOffset {
+            topic,
+            partition,
+            leader_epoch: state.leader_epoch,
+            snapshot: state.snapshot.clone(),
+        })
+    }
+
+    pub(in crate::group) fn partition_count(&self) -> usize {
+        self.states.len()
+    }
+
+    /// The start offsets of existing topics, for the series of lag.
+    pub(in crate::group) fn committed_offsets(&self, image: &CatalogImage) -> Vec<CommittedOffset> {
+        let committed = |ShareOffset { topic: topic_id, partition, snapshot, .. }| {
+            let topic = image.topic_names.get(&topic_id)?.as_str().into();
+            Some(CommittedOffset { topic, topic_id, partition, offset: snapshot.as_ref()?.start_offset(), snapshot })
+        };
+        self.offsets().filter_map(committed).collect()
+    }
+
+    fn check_empty(&self) -> Result<(), GroupError> {
+        if self.is_empty() { Ok(()) } else { Err(GroupError::new(ResponseError::NonEmptyGroup, "The group is not empty.")) }
+    }
+}
+
+/// A state that no leader has loaded. A negative offset leaves the choice to `share.auto.offset.reset`.
+fn reset_state(offset: i64, changed_ms: i64) -> StoredState {
+    StoredState { snapshot: (offset >= 0).then(|| Snapshot::at(offset)), changed_ms, ..StoredState::default() }
+}
+
+impl GroupCoordinator {
+    /// The durable positions, in the order of topic ids and partitions. Empty if this is no share group.
+    pub async fn share_offsets(&self, id: &str) -> Result<Vec<ShareOffset>, ResponseError> {
+        let Some(entry) = self.runtime.partitions.find(id)? else { return Ok(Vec::new()) };
+        let (offsets, durability) = {
+            let group = entry.lock();
+            match &group.kind {
+                // A deletion may still fail.
+                _ if group.is_dead() => return Err(ResponseError::CoordinatorLoadInProgress),
+                GroupKind::Share(share) => (share.offsets().collect(), DurabilityWait::new(&group)),
+                GroupKind::Classic(_) | GroupKind::Consumer(_) => return Ok(Vec::new()),
+            }
+        };
+        durability.wait().await.map(|()| offsets)
+    }
+
+    /// Sets start offsets, by topic id and partition, and forgets all deliveries there. Creates the group if necessary.
+    pub async fn alter_share_offsets(
+        self: &Arc<Self>,
+        id: &Arc<str>,
+        offsets: &[(Uuid, i32, i64)],
+    ) -> Result<(), GroupError> {
+        check_group_id(id)?;
+        let entry = self.find_or_create(id)?;
+        let topics: Vec<_> = offsets.iter().map(|(topic, ..)| *topic).collect();
+        let plan = |share: &ShareGroup, now: CurrentTime| {
+            share.check_empty()?;
+            let record = |&(topic, partition, offset): &(Uuid, i32, i64)| {
+                ShareRecord::State((topic, partition), Some(reset_state(offset, now.wall_ms)))
+            };
+            Ok(offsets.iter().map(record).collect())
+        };
+        self.change_share_states(&entry, true, &topics, plan).await
+    }
+
+    /// Deletes the states of topics. Returns those topics that had any.
+    pub async fn delete_share_offsets(self: &Arc<Self>, id: &str, topics: &[Uuid]) -> Result<BTreeSet<Uuid>, GroupError> {
+        check_group_id(id)?;
+        let entry = self.find_share_group(id)?;
+        let mut deleted = BTreeSet::new();
+        let changed = self.change_share_states(&entry, false, topics, |share, _| {
+            share.check_empty()?;
+            deleted.extend(topics.iter().filter(|topic| share.states_of(**topic).next().is_some()));
+            let states = deleted.iter().flat_map(|topic| share.states_of(*topic));
+            Ok(states.map(|(key, _)| ShareRecord::State(*key, None)).collect())
+        });
+        changed.await?;
+        Ok(deleted)
+    }
+
+    /// Stores the start offsets that differ. Returns false, and stores nothing, if the group is of another kind, has
+    /// members, or has been used here since `mirror_created_ms`.
+    pub async fn store_mirrored_share_offsets(
+        self: &Arc<Self>,
+        id: &Arc<str>,
+        mirror_created_ms: i64,
+        offsets: Vec<MirroredOffset>,
+    ) -> Result<bool, ResponseError> {
+        check_group_id(id)?;
+        if self.runtime.partitions.find(id)?.is_none() && self.runtime.partitions.entry_count() >= MAX_GROUPS_FOR_MIRRORS {
+            return Err(ResponseError::InvalidCommitOffsetSize);
+        }
+        let entry = self.find_or_create(id)?;
+        let changed = self.change_share_states(&entry, true, &[], |share, _| {
+            share.check_empty()?;
+            if share.states.values().any(|state| state.changed_ms >= mirror_created_ms.max(1)) {
+                return Err(ResponseError::NonEmptyGroup.into());
+            }
+            let (image, mut records) = (self.catalog.image(), Vec::new());
+            for MirroredOffset { topic, partition, offset, .. } in offsets {
+                // The topic may have become writable while the offsets were on their way.
+                let origin = image.topic_by_id(topic).ok_or(ResponseError::UnknownTopicOrPartition)?.active_mirror();
+                let state = reset_state(offset, 0);
+                if origin.is_some() && share.states.get(&(topic, partition)) != Some(&state) {
+                    records.push(ShareRecord::State((topic, partition), Some(state)));
+                }
+            }
+            let (_, growth) = share.growth(&records);
+            let fits = growth == 0 || self.memory.bytes() + growth <= MAX_BYTES_FOR_MIRRORS;
+            if fits { Ok(records) } else { Err(ResponseError::GroupMaxSizeReached.into()) }
+        });
+        match changed.await.map_err(|error| error.code) {
+            Ok(()) => Ok(true),
+            Err(ResponseError::NonEmptyGroup | ResponseError::GroupIdNotFound) => Ok(false),
+            Err(ResponseError::GroupMaxSizeReached) => Err(ResponseError::InvalidCommitOffsetSize),
+            Err(code) => Err(code),
+        }
+    }
+
+    /// Removes the states of deleted topics. Those of a topic that can be restored stay.
+    pub(in crate::group) fn remove_share_states_of_deleted_topics(
+        self: &Arc<Self>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        now: CurrentTime,
+    ) {
+        if group.is_dead() || !matches!(group.kind, GroupKind::Share(_)) {
+            return;
+        }
+        let image = self.catalog.image();
+        // In a cluster, this broker may receive a topic later than its states.
+        let is_deleted = |topic: &Uuid| match image.data_shards {
+            0 => image.stored_topic(*topic).is_none(),
+            _ => image.deleted_topics.contains(topic),
+        };
+        let removed = self.change_share_group(entry, group, false, now, |share| {
+            let deleted = share.states.keys().filter(|(topic, _)| is_deleted(topic));
+            Ok(deleted.map(|key| ShareRecord::State(*key, None)).collect())
+        });
+        if let Err(GroupError { code, .. }) = removed {
+            tracing::warn!(group = %entry.id, %code, "offsets of deleted topics cannot be removed yet");
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! Records of share groups. Keys 10 to 14 are in Kafka's format. The only version of each value is 0, which is flexible.
+//!
+//! | key | record | value |
+//! | --- | --- | --- |
+//! | 10 | `ShareGroupMemberMetadata` | rack, client and subscription of a member |
+//! | 11 | `ShareGroupMetadata` | group epoch, hash of the subscribed topics' metadata |
+//! | 12 | `ShareGroupTargetAssignmentMetadata` | epoch of the target assignment |
+//! | 13 | `ShareGroupTargetAssignmentMember` | partitions that a member should have |
+//! | 14 | `ShareGroupCurrentMemberAssignment` | epochs and partitions of a member |
+//! | 10000 | Lockgate's own, by group, topic id and partition | [`StoredState`] |
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_share::Snapshot;
+
+use super::PartitionKey;
+use crate::group::changes::EncodedRecord;
+use crate::group::consumer::assignment::Assignment;
+use crate::group::consumer::records::{
+    GroupEpoch, decode_value, encode_key, encode_value, put_assignment, put_strings, read_assignment, read_strings,
+};
+use crate::runtime::records::{RecordError, RecordReader, RecordWriter};
+
+const MEMBER: i16 = 10;
+const GROUP: i16 = 11;
+const TARGET_EPOCH: i16 = 12;
+const TARGET: i16 = 13;
+const CURRENT: i16 = 14;
+/// Far from Kafka's keys. Its tools skip keys that they do not know.
+const STATE: i16 = 10_000;
+/// The only state of a member, in Kafka's numbers.
+const STABLE: i8 = 0;
+
+/// A record of a share group. `None` is a tombstone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::group) enum ShareRecord {
+    Member(Arc<str>, Option<MemberMetadata>),
+    GroupEpoch(Option<GroupEpoch>),
+    TargetEpoch(Option<i32>),
+    Target(Arc<str>, Option<Assignment>),
+    Current(Arc<str>, Option<MemberAssignment>),
+    State(PartitionKey, Option<StoredState>),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::group) struct MemberMetadata {
+    pub(super) rack: Option<Arc<str>>,
+    pub(super) client_id: Arc<str>,
+    pub(super) client_host: Arc<str>,
+    pub(super) names: BTreeSet<Arc<str>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::group) struct MemberAssignment {
+    pub(super) epoch: i32,
+    pub(super) previous_epoch: i32,
+    pub(super) partitions: Assignment,
+}
+
+/// The delivery state of a partition, and what fences its writers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::group) struct StoredState {
+    /// Identifies the last load. 0 if there was none since the state was created or reset.
+    pub(super) state_epoch: u64,
+    /// Number of the last write since that load.
+    pub(super) sequence: u64,
+    /// The leader epoch of that load.
+    pub(super) leader_epoch: i32,
+    /// When a leader or an administrator has last changed the snapshot (milliseconds since 1970). 0 if none has.
+    pub(super) changed_ms: i64,
+    /// `None` until the leader has applied `share.auto.offset.reset`.
+    pub(super) snapshot: Option<Snapshot>,
+}
+
+impl ShareRecord {
+    pub(in crate::group) fn encode(&self, group: &str) -> EncodedRecord {
+        fn value<T>(value: &Option<T>, put: impl FnOnce(&mut RecordWriter, &T)) -> Option<Bytes> {
+            value.as_ref().map(|value| encode_value(|writer| put(writer, value)))
+        }
+        match self {
+            Self::Member(id, metadata) => (encode_key(MEMBER, group, Some(id)), value(metadata, put_metadata)),
+            Self::GroupEpoch(epoch) => (encode_key(GROUP, group, None), value(epoch, put_group_epoch)),
+            Self::TargetEpoch(epoch) => {
+                (encode_key(TARGET_EPOCH, group, None), value(epoch, |writer, epoch| writer.put_i32(*epoch)))
+            }
+            Self::Target(id, target) => (encode_key(TARGET, group, Some(id)), value(target, put_assignment)),
+            Self::Current(id, current) => (encode_key(CURRENT, group, Some(id)), value(current, put_current)),
+            Self::State((topic, partition), state) => {
+                let mut key = RecordWriter::with_version(STATE, false);
+                key.put_string(group);
+                key.put_uuid(*topic);
+                key.put_i32(*partition);
+                (key.finish(), value(state, put_state))
+            }
+        }
+    }
+
+    /// Returns the group and its record; `None` if this is not a share group's.
+    pub(in crate::group) fn decode(
+        key: &Bytes,
+        value: Option<&Bytes>,
+    ) -> Result<Option<(Arc<str>, Self)>, RecordError> {
+        let mut key = RecordReader::new(key.clone(), false);
+        let number = key.read_i16()?;
+        if !matches!(number, MEMBER..=CURRENT | STATE) {
+            return Ok(None);
+        }
+        let group = key.read_string()?;
+        let record = match number {
+            MEMBER => Self::Member(key.read_string()?, read_value(value, read_metadata)?),
+            GROUP => Self::GroupEpoch(read_value(value, read_group_epoch)?),
+            TARGET_EPOCH => Self::TargetEpoch(read_value(value, RecordReader::read_i32)?),
+            TARGET => Self::Target(key.read_string()?, read_value(value, read_assignment)?),
+            CURRENT => Self::Current(key.read_string()?, read_value(value, read_current)?),
+            _ => Self::State((key.read_uuid()?, key.read_i32()?), read_value(value, read_state)?),
+        };
+        key.finish()?;
+        Ok(Some((group, record)))
+    }
+}
+
+fn put_metadata(writer: &mut RecordWriter, metadata: &MemberMetadata) {
+    writer.put_nullable_string(metadata.rack.as_deref());
+    writer.put_string(&metadata.client_id);
+    writer.put_string(&metadata.client_host);
+    put_strings(writer, &metadata.names);
+}
+
+fn put_group_epoch(writer: &mut RecordWriter, group: &GroupEpoch) {
+    writer.put_i32(group.epoch);
+    writer.put_i64(group.metadata_hash);
+}
+
+fn put_current(writer: &mut RecordWriter, current: &MemberAssignment) {
+    writer.put_i32(current.epoch);
+    writer.put_i32(current.previous_epoch);
+    writer.put_i8(STABLE);
+    put_assignment(writer, &current.partitions);
+}
+
+fn put_state(writer: &mut RecordWriter, state: &StoredState) {
+    writer.put_i64(state.state_epoch.cast_signed());
+    writer.put_i64(state.sequence.cast_signed());
+    writer.put_i32(state.leader_epoch);
+    writer.put_i64(state.changed_ms);
+    let mut encoded = Vec::with_capacity(state.snapshot.as_ref().map_or(0, Snapshot::encoded_len));
+    state.snapshot.iter().for_each(|snapshot| snapshot.encode(&mut encoded));
+    writer.put_bytes(&encoded);
+}
+
+/// Decodes a value whose tagged fields are not needed.
+fn read_value<T>(
+    value: Option<&Bytes>,
+    read: impl FnOnce(&mut RecordReader) -> Result<T, RecordError>,
+) -> Result<Option<T>, RecordError> {
+    decode_value(value, |reader| {
+        let fields = read(reader)?;
+        reader.skip_tagged_fields()?;
+        Ok(fields)
+    })
+}
+
+fn read_metadata(reader: &mut RecordReader) -> Result<MemberMetadata, RecordError> {
+    Ok(MemberMetadata {
+        rack: reader.read_nullable_string()?,
+        client_id: reader.read_string()?,
+        client_host: reader.read_string()?,
+        names: read_strings(reader)?,
+    })
+}
+
+fn read_group_epoch(reader: &mut RecordReader) -> Result<GroupEpoch, RecordError> {
+    Ok(GroupEpoch { epoch: reader.read_i32()?, metadata_hash: reader.read_i64()? })
+}
+
+fn read_current(reader: &mut RecordReader) -> Result<MemberAssignment, RecordError> {
+    let (epoch, previous_epoch, _state) = (reader.read_i32()?, reader.read_i32()?, reader.read_i8()?);
+    Ok(MemberAssignment { epoch, previous_epoch, partitions: read_assignment(reader)? })
+}
+
+fn read_state(reader: &mut RecordReader) -> Result<StoredState, RecordError> {
+    Ok(StoredState {
+        state_epoch: reader.read_i64()?.cast_unsigned(),
+        sequence: reader.read_i64()?.cast_unsigned(),
+        leader_epoch: reader.read_i32()?,
+        changed_ms: reader.read_i64()?,
+        snapshot: match reader.read_bytes()? {
+            none if none.is_empty() => None,
+            mut encoded => Some(Snapshot::decode(&mut encoded)?),
+        },
+    })
+}
+
+/// For `fuzz/`: the input is a key, and the value of each kind of key.
+#[cfg(fuzzing)]
+pub(in crate::group) fn fuzz(bytes: &Bytes) {
+    let _ = ShareRecord::decode(bytes, None);
+    let id = || Arc::from("m");
+    for tombstone in [
+        ShareRecord::Member(id(), None),
+        ShareRecord::GroupEpoch(None),
+        ShareRecord::TargetEpoch(None),
+        ShareRecord::Target(id(), None),
+        ShareRecord::Current(id(), None),
+        ShareRecord::State(PartitionKey::default(), None),
+    ] {
+        if let Ok(Some((group, record))) = ShareRecord::decode(&tombstone.encode("g").0, Some(bytes)) {
+            let (key, value) = record.encode(&group);
+            assert_eq!(ShareRecord::decode(&key, value.as_ref()), Ok(Some((group, record))));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn random_records(random: &mut StdRng) -> [ShareRecord; 6] {
+        let (id, topic): (Arc<str>, _) = ("m".repeat(random.random_range(1..36)).into(), Uuid::from_u128(random.random()));
+        let partitions: Assignment = (0..random.random_range(0..5)).map(|index| (topic, index)).collect();
+        let metadata = MemberMetadata {
+            rack: random.random_bool(0.5).then(|| "rack".into()),
+            client_id: "client".into(),
+            client_host: "/::1".into(),
+            names: (0..random.random_range(0..3)).map(|index| format!("t{index}").into()).collect(),
+        };
+        let state = StoredState {
+            state_epoch: random.random(),
+            sequence: random.random(),
+            leader_epoch: random.random(),
+            changed_ms: random.random(),
+            snapshot: random.random_bool(0.5).then(|| Snapshot::at(random.random_range(0..1 << 40))),
+        };
+        let current =
+            MemberAssignment { epoch: random.random(), previous_epoch: random.random(), partitions: partitions.clone() };
+        [
+            ShareRecord::Member(Arc::clone(&id), Some(metadata)),
+            ShareRecord::GroupEpoch(Some(GroupEpoch { epoch: random.random(), metadata_hash: random.random() })),
+            ShareRecord::TargetEpoch(Some(random.random())),
+            ShareRecord::Target(Arc::clone(&id), Some(partitions)),
+            ShareRecord::Current(id, Some(current)),
+            ShareRecord::State((topic, random.random()), Some(state)),
+        ]
+    }
+
+    #[test]
+    fn random_records_round_trip_and_truncated_ones_are_errors() {
+        let mut random = StdRng::seed_from_u64(10);
+        for record in (0..200).flat_map(|_| random_records(&mut random)) {
+            let (key, Some(value)) = record.encode("g") else { panic!("a value") };
+            assert_eq!(ShareRecord::decode(&key, Some(&value)), Ok(Some(("g".into(), record))));
+            assert!((0..value.len()).all(|len| ShareRecord::decode(&key, Some(&value.slice(..len))).is_err()));
+            assert!((0..key.len()).all(|len| ShareRecord::decode(&key.slice(..len), None).is_err()));
+        }
+    }
+
+    #[test]
+    fn records_have_their_stored_format() {
+        let encoded = |record: ShareRecord| {
+            let (key, value) = record.encode("g");
+            [key, value.unwrap_or_default()].concat()
+        };
+        let epoch = ShareRecord::GroupEpoch(Some(GroupEpoch { epoch: 2, metadata_hash: 3 }));
+        assert_eq!(encoded(epoch), b"\0\x0b\0\x01g\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0");
+        let current = MemberAssignment { epoch: 2, previous_epoch: 1, partitions: Assignment::default() };
+        let current = ShareRecord::Current("m".into(), Some(current));
+        assert_eq!(encoded(current), b"\0\x0e\0\x01g\0\x01m\0\0\0\0\0\x02\0\0\0\x01\0\x01\0");
+        let state = ShareRecord::State((Uuid::from_bytes([7; 16]), 5), None);
+        assert_eq!(encoded(state), [&b"\x27\x10\0\x01g"[..], &[7; 16], b"\0\0\0\x05"].concat());
+    }
+}

@@ -1,0 +1,67 @@
+//! AlterShareGroupOffsets: sets start offsets of a share group without members. The response waits until they are
+//! durable.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_share_group_offsets_response::{
+    AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
+};
+use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_coordinator::group::GroupError;
+
+use super::cluster::CoordinatorKey;
+use super::conversions::{error_code, error_message, owned_str, wire_str};
+use super::{RequestContext, RequestHandler, Services};
+
+impl RequestHandler for AlterShareGroupOffsetsRequest {
+    async fn handle(
+        services: &Services,
+        _: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> AlterShareGroupOffsetsResponse {
+        let (request, denied, access) = request.into_parts();
+        let (mut responses, mut offsets) = (Vec::new(), Vec::new());
+        let denied = denied.into_iter().map(|topic| (topic, Err(ResponseError::TopicAuthorizationFailed)));
+        let allowed = request.topics.into_iter().map(|topic| {
+            let known = access.image().topic(&topic.topic_name).ok_or(ResponseError::UnknownTopicOrPartition);
+            (topic, known)
+        });
+        for (topic, known) in denied.chain(allowed) {
+            let partitions = topic.partitions.iter().map(|partition| {
+                let index = partition.partition_index;
+                let checked = known.and_then(|known| match (0..known.partitions).contains(&index) {
+                    true => Ok((known.id, index, partition.start_offset)),
+                    false => Err(ResponseError::UnknownTopicOrPartition),
+                });
+                offsets.extend(checked);
+                AlterShareGroupOffsetsResponsePartition::default()
+                    .with_partition_index(index)
+                    .with_error_code(error_code(&checked))
+                    .with_error_message(checked.err().map(error_message))
+            });
+            let response = AlterShareGroupOffsetsResponseTopic::default().with_partitions(partitions.collect());
+            let id = known.map(|known| known.id).unwrap_or_default();
+            responses.push(response.with_topic_name(topic.topic_name).with_topic_id(id));
+        }
+        let group = owned_str(&request.group_id);
+        let altered = async {
+            services.prepare_share_group(&group).await?;
+            let altered = services.groups.alter_share_offsets(&group, &offsets);
+            services.cluster.as_coordinator(CoordinatorKey::Group(&group), altered).await
+        };
+        match altered.await {
+            Ok(()) => AlterShareGroupOffsetsResponse::default().with_responses(responses),
+            Err(error) => error_response(error),
+        }
+    }
+
+    fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> AlterShareGroupOffsetsResponse {
+        error_response(refusal.0.into())
+    }
+}
+
+fn error_response(error: GroupError) -> AlterShareGroupOffsetsResponse {
+    AlterShareGroupOffsetsResponse::default()
+        .with_error_code(error.code.code())
+        .with_error_message(Some(wire_str(&error.message)))
+}
