@@ -78,7 +78,10 @@ fn group_description(
 }
 
 /// A description must not show topics that the client may not describe.
-pub(super) fn check_described_topics<'a>(access: &Access, mut topics: impl Iterator<Item = &'a TopicName>) -> Result<(), GroupError> {
+pub(super) fn check_described_topics<'a>(
+    access: &Access,
+    mut topics: impl Iterator<Item = &'a TopicName>,
+) -> Result<(), GroupError> {
     if topics.all(|topic| access.allows_unaudited(Operation::Describe, ResourceType::Topic, topic)) {
         return Ok(());
     }

@@ -37,7 +37,9 @@ pub(super) fn error_code<T>(result: &Result<T, ResponseError>) -> i16 {
 /// Kafka's text for the errors that its tools print.
 pub(super) fn error_message(error: ResponseError) -> StrBytes {
     match error {
-        ResponseError::UnknownTopicOrPartition => StrBytes::from_static_str("This server does not host this topic-partition."),
+        ResponseError::UnknownTopicOrPartition => {
+            StrBytes::from_static_str("This server does not host this topic-partition.")
+        }
         ResponseError::TopicAuthorizationFailed => StrBytes::from_static_str("Topic authorization failed."),
         other => StrBytes::from_string(other.to_string()),
     }

@@ -25,7 +25,8 @@ impl RequestHandler for DeleteShareGroupOffsetsRequest {
             Ok(deleted) => deleted,
             Err(error) => return error_response(error),
         };
-        let refused = denied.into_iter().map(|topic| topic_error(topic.topic_name, ResponseError::TopicAuthorizationFailed));
+        let refused =
+            denied.into_iter().map(|topic| topic_error(topic.topic_name, ResponseError::TopicAuthorizationFailed));
         let results = request.topics.into_iter().map(|topic| match id_of(&topic.topic_name) {
             Some(id) if deleted.contains(&id) => {
                 DeleteShareGroupOffsetsResponseTopic::default().with_topic_name(topic.topic_name).with_topic_id(id)

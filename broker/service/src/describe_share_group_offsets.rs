@@ -33,7 +33,8 @@ impl RequestHandler for DescribeShareGroupOffsetsRequest {
         request: AuthorizedRequest<Self>,
     ) -> DescribeShareGroupOffsetsResponse {
         let (request, denied, access) = request.into_parts();
-        let refused = denied.groups.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed));
+        let refused =
+            denied.groups.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed));
         let mut groups: Vec<_> = refused.collect();
         let mut denied_topics: HashMap<_, _> = denied.topics.into_iter().collect();
         let mut seen = HashSet::new();
@@ -77,7 +78,10 @@ async fn describe(
             let partition = PartitionId { topic: id, index };
             partition_response(partition, offsets.get(&partition).copied(), &ends)
         });
-        ResponseTopic::default().with_partitions(partitions.collect()).with_topic_name(topic.topic_name).with_topic_id(id)
+        ResponseTopic::default()
+            .with_partitions(partitions.collect())
+            .with_topic_name(topic.topic_name)
+            .with_topic_id(id)
     });
     Ok(described.collect())
 }
@@ -122,5 +126,8 @@ fn denied_topic(topic: DescribeShareGroupOffsetsRequestTopic) -> ResponseTopic {
 }
 
 fn group_error(group: GroupId, error: ResponseError) -> ResponseGroup {
-    ResponseGroup::default().with_group_id(group).with_error_code(error.code()).with_error_message(Some(error_message(error)))
+    ResponseGroup::default()
+        .with_group_id(group)
+        .with_error_code(error.code())
+        .with_error_message(Some(error_message(error)))
 }

@@ -1,5 +1,7 @@
 //! FindCoordinator: the coordinator of a group or transactional id, which is the leader of the partition with its state.
 
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
@@ -13,6 +15,9 @@ use super::{RequestContext, RequestHandler, Services};
 
 /// First version with several keys.
 const BATCHED: i16 = 4;
+/// The key type of a share group's partition, and the first version that has it.
+const SHARE_KEY: i8 = 2;
+const SHARE_KEYS: i16 = 6;
 
 impl RequestHandler for FindCoordinatorRequest {
     async fn handle(
@@ -22,10 +27,14 @@ impl RequestHandler for FindCoordinatorRequest {
     ) -> FindCoordinatorResponse {
         let (request, denied, _) = request.into_parts();
         let found = |key: StrBytes| {
-            let Some(kind) = CoordinatorKind::from_key_type(request.key_type) else {
+            let wanted = match request.key_type {
+                SHARE_KEY if context.version >= SHARE_KEYS => group_of_share_key(&key).map(CoordinatorKey::Group),
+                other => CoordinatorKind::from_key_type(other).map(|kind| CoordinatorKey::new(kind, &key)),
+            };
+            let Some(wanted) = wanted else {
                 return coordinator_error(key, ResponseError::InvalidRequest);
             };
-            match coordinator_node(services, context, CoordinatorKey::new(kind, &key)) {
+            match coordinator_node(services, context, wanted) {
                 Some(node) => Coordinator::default()
                     .with_node_id(BrokerId(node.id))
                     .with_host(node.host)
@@ -49,6 +58,14 @@ impl RequestHandler for FindCoordinatorRequest {
         let coordinators = request.coordinator_keys.iter().map(|key| coordinator_error(key.clone(), refusal.0));
         FindCoordinatorResponse::default().with_coordinators(coordinators.collect())
     }
+}
+
+/// The key is `group:topic id:partition`. The group's coordinator stores the state of all its partitions.
+fn group_of_share_key(key: &str) -> Option<&str> {
+    let (rest, partition) = key.rsplit_once(':')?;
+    let (group, topic) = rest.rsplit_once(':')?;
+    let is_id = BASE64_URL_SAFE_NO_PAD.decode(topic).is_ok_and(|id| uuid::Uuid::from_slice(&id).is_ok());
+    (is_id && partition.parse::<i32>().is_ok() && !group.trim().is_empty()).then_some(group)
 }
 
 fn coordinator_node(
@@ -85,6 +102,14 @@ mod tests {
     use kafka_protocol::protocol::{Encodable, Message};
 
     use super::*;
+
+    #[test]
+    fn share_key_names_its_group() {
+        assert_eq!(group_of_share_key("a:b:AAAAAAAAAAAAAAAAAAAAAQ:3"), Some("a:b"));
+        for invalid in ["g", "g:topic:3", "g:AAAAAAAAAAAAAAAAAAAAAQ:x", ":AAAAAAAAAAAAAAAAAAAAAQ:3"] {
+            assert_eq!(group_of_share_key(invalid), None, "{invalid}");
+        }
+    }
 
     #[test]
     fn coordinator_errors_fit_every_version() {

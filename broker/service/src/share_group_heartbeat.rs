@@ -43,7 +43,10 @@ impl RequestHandler for ShareGroupHeartbeatRequest {
     }
 }
 
-async fn heartbeat(services: &Services, request: &ShareHeartbeatRequest) -> Result<ConsumerHeartbeatResponse, GroupError> {
+async fn heartbeat(
+    services: &Services,
+    request: &ShareHeartbeatRequest,
+) -> Result<ConsumerHeartbeatResponse, GroupError> {
     request.check()?;
     if request.is_joining() {
         services.prepare_share_group(&request.group).await?;

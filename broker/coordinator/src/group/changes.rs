@@ -39,7 +39,9 @@ impl GroupCoordinator {
             GroupKind::Consumer(consumer) => {
                 records.extend(consumer.tombstones().iter().map(|record| record.encode(&group.id)))
             }
-            GroupKind::Share(share) => records = share.tombstones().iter().map(|record| record.encode(&group.id)).collect(),
+            GroupKind::Share(share) => {
+                records = share.tombstones().iter().map(|record| record.encode(&group.id)).collect()
+            }
         }
         let receiver = self.write_encoded(entry, group, records, GroupChange::GroupDeleted, now)?;
         group.mark_dead(now);

@@ -149,7 +149,9 @@ impl GroupCoordinator {
             let classic = match &mut group.kind {
                 GroupKind::Classic(classic) => classic,
                 // A consumer group has just moved to that protocol.
-                GroupKind::Consumer(_) | GroupKind::Share(_) => return Ok(vec![Err(ResponseError::UnknownMemberId); members.len()]),
+                GroupKind::Consumer(_) | GroupKind::Share(_) => {
+                    return Ok(vec![Err(ResponseError::UnknownMemberId); members.len()]);
+                }
             };
             let results: Vec<_> =
                 members.iter().map(|(member, instance)| classic.leave(member, instance.as_ref())).collect();

@@ -49,7 +49,10 @@ pub use records::OffsetCommitValue;
 #[cfg(fuzzing)]
 pub use records::fuzz as fuzz_records;
 pub use series::{CommittedOffset, GroupSeries};
-pub use share::{LoadedShareState, ShareGroupDescription, ShareGroupMemberDescription, ShareHeartbeatRequest, ShareOffset, ShareStateLoad, ShareStateWrite};
+pub use share::{
+    LoadedShareState, ShareGroupDescription, ShareGroupMemberDescription, ShareHeartbeatRequest, ShareOffset,
+    ShareStateLoad, ShareStateWrite,
+};
 pub use state::GroupState;
 pub use transactional::TransactionalOffsetCommit;
 

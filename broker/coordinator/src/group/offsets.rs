@@ -191,7 +191,7 @@ impl Group {
         match &mut self.kind {
             GroupKind::Classic(classic) => classic.check_commit(identity, now),
             GroupKind::Consumer(consumer) => consumer.check_commit(identity),
-GroupKind::Share(_) => Err(ResponseError::GroupIdNotFound),
+            GroupKind::Share(_) => Err(ResponseError::GroupIdNotFound),
         }
     }
 
@@ -203,7 +203,7 @@ GroupKind::Share(_) => Err(ResponseError::GroupIdNotFound),
         let subscriptions_are_known = match &self.kind {
             GroupKind::Classic(classic) => classic.state == GroupState::Empty || classic.has_consumer_protocol_type(),
             GroupKind::Consumer(_) => true,
-GroupKind::Share(_) => return Err(ResponseError::GroupIdNotFound),
+            GroupKind::Share(_) => return Err(ResponseError::GroupIdNotFound),
         };
         if subscriptions_are_known { Ok(()) } else { Err(ResponseError::NonEmptyGroup) }
     }
@@ -215,7 +215,9 @@ GroupKind::Share(_) => return Err(ResponseError::GroupIdNotFound),
             GroupKind::Consumer(consumer) => {
                 SubscribedTopics::Topics(consumer.subscribed_topics().into_iter().cloned().collect())
             }
-            GroupKind::Share(share) => SubscribedTopics::Topics(share.subscribed_topics().into_iter().cloned().collect()),
+            GroupKind::Share(share) => {
+                SubscribedTopics::Topics(share.subscribed_topics().into_iter().cloned().collect())
+            }
         }
     }
 
@@ -259,7 +261,7 @@ GroupKind::Share(_) => return Err(ResponseError::GroupIdNotFound),
         match &self.kind {
             GroupKind::Classic(classic) => classic.retention_since(value),
             GroupKind::Consumer(_) => Some(value.commit_timestamp),
-GroupKind::Share(_) => None,
+            GroupKind::Share(_) => None,
         }
     }
 

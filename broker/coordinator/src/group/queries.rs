@@ -43,7 +43,7 @@ impl GroupType {
         match self {
             GroupType::Classic => "classic",
             GroupType::Consumer => "consumer",
-GroupType::Share => "share",
+            GroupType::Share => "share",
         }
     }
 }
@@ -99,7 +99,9 @@ impl GroupCoordinator {
         let found = entry.lock();
         let group = match &found.kind {
             GroupKind::Classic(classic) if !found.is_dead() => classic,
-            GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Share(_) => return Err(ResponseError::GroupIdNotFound),
+            GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Share(_) => {
+                return Err(ResponseError::GroupIdNotFound);
+            }
         };
         let protocol = group.protocol.clone().filter(|_| group.state == GroupState::Stable).unwrap_or_default();
         let members = group.members.values().map(|member| MemberDescription {
@@ -125,7 +127,7 @@ impl GroupCoordinator {
             let group = entry.lock();
             let (kind, protocol_type) = match &group.kind {
                 GroupKind::Consumer(_) => (GroupType::Consumer, super::CONSUMER_PROTOCOL_TYPE.into()),
-GroupKind::Share(_) => (GroupType::Share, GroupType::Share.name().into()),
+                GroupKind::Share(_) => (GroupType::Share, GroupType::Share.name().into()),
                 GroupKind::Classic(classic) => (GroupType::Classic, classic.protocol_type.clone().unwrap_or_default()),
             };
             GroupListing { group: Arc::clone(&group.id), protocol_type, state: group.state(), kind }

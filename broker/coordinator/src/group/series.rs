@@ -103,7 +103,8 @@ mod tests {
     #[test]
     fn lag_excludes_deleted_records() {
         let lag = |offset, readable| {
-            CommittedOffset { topic: "t".into(), topic_id: Uuid::nil(), partition: 0, offset, snapshot: None }.lag(&readable)
+            CommittedOffset { topic: "t".into(), topic_id: Uuid::nil(), partition: 0, offset, snapshot: None }
+                .lag(&readable)
         };
         assert_eq!(lag(30, 0..100), 70);
         assert_eq!(lag(30, 90..100), 10);

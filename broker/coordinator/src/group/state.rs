@@ -240,7 +240,7 @@ impl Group {
         let code = match &mut self.kind {
             GroupKind::Classic(classic) => return classic.join(join, self.memory_share.as_ref(), now),
             GroupKind::Consumer(_) | GroupKind::Share(_) if self.is_dead => ResponseError::CoordinatorNotAvailable,
-GroupKind::Share(_) => ResponseError::InconsistentGroupProtocol,
+            GroupKind::Share(_) => ResponseError::InconsistentGroupProtocol,
             // The group has just moved to the consumer protocol.
             GroupKind::Consumer(_) => ResponseError::RebalanceInProgress,
         };
@@ -286,7 +286,7 @@ GroupKind::Share(_) => ResponseError::InconsistentGroupProtocol,
         match &self.kind {
             GroupKind::Classic(classic) => classic.state,
             GroupKind::Consumer(consumer) => consumer.state().group_state(),
-GroupKind::Share(share) => share.state(),
+            GroupKind::Share(share) => share.state(),
         }
     }
 
@@ -314,7 +314,7 @@ GroupKind::Share(share) => share.state(),
         match &self.kind {
             GroupKind::Classic(classic) => classic.state == GroupState::Empty,
             GroupKind::Consumer(consumer) => !self.is_dead && consumer.is_empty(),
-GroupKind::Share(share) => !self.is_dead && share.is_empty(),
+            GroupKind::Share(share) => !self.is_dead && share.is_empty(),
         }
     }
 
@@ -323,8 +323,8 @@ GroupKind::Share(share) => !self.is_dead && share.is_empty(),
         let has_pending_members = match &self.kind {
             GroupKind::Classic(classic) => !classic.pending_join.is_empty(),
             GroupKind::Consumer(_) => false,
-// As in Kafka, only an administrator deletes it.
-GroupKind::Share(_) => return false,
+            // As in Kafka, only an administrator deletes it.
+            GroupKind::Share(_) => return false,
         };
         self.is_empty() && !has_pending_members && self.in_flight.is_empty() && self.offsets.is_empty()
     }
@@ -346,7 +346,7 @@ GroupKind::Share(_) => return false,
         let members = match &self.kind {
             GroupKind::Classic(classic) => classic.bytes(),
             GroupKind::Consumer(consumer) => consumer.bytes(),
-GroupKind::Share(share) => share.bytes(),
+            GroupKind::Share(share) => share.bytes(),
         };
         let bytes = MEMBER_BYTES * self.member_count() + members + self.offsets.bytes();
         self.memory_share.get_or_insert_with(|| GroupMemoryShare::new(total)).set(bytes);
@@ -356,7 +356,7 @@ GroupKind::Share(share) => share.bytes(),
         match &self.kind {
             GroupKind::Classic(classic) => classic.members.len(),
             GroupKind::Consumer(consumer) => consumer.len(),
-GroupKind::Share(share) => share.len(),
+            GroupKind::Share(share) => share.len(),
         }
     }
 
@@ -366,7 +366,7 @@ GroupKind::Share(share) => share.len(),
         match &mut self.kind {
             GroupKind::Classic(classic) => classic.next_deadline(),
             GroupKind::Consumer(consumer) => consumer.next_deadline(self.timer_at.is_some()),
-GroupKind::Share(share) => share.next_deadline(self.timer_at.is_some()),
+            GroupKind::Share(share) => share.next_deadline(self.timer_at.is_some()),
         }
     }
 }

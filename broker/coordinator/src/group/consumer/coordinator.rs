@@ -298,7 +298,7 @@ impl GroupCoordinator {
         let group = entry.lock();
         let needs_member_epoch = match &group.kind {
             GroupKind::Classic(_) => false,
-GroupKind::Share(_) => return Err(ResponseError::GroupIdNotFound),
+            GroupKind::Share(_) => return Err(ResponseError::GroupIdNotFound),
             GroupKind::Consumer(consumer) => consumer.uses_member_epochs(&identity.member),
         };
         if needs_member_epoch && !has_member_epoch { Err(ResponseError::UnsupportedVersion) } else { Ok(()) }

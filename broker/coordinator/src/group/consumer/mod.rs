@@ -34,14 +34,14 @@ use uuid::Uuid;
 use super::{ConsumerGroupSettings, GroupCoordinatorSettings};
 use assignment::Assignment;
 pub use assignor::Assignor;
+pub(super) use heartbeat::unknown_member;
 pub use heartbeat::{ConsumerHeartbeatRequest, ConsumerHeartbeatResponse, GroupError};
 use member::{ConsumerMember, CurrentAssignment, MemberDeadlines, MemberMetadata};
-pub use queries::{ConsumerGroupDescription, ConsumerGroupMemberDescription, TopicIdPartitions};
-pub(super) use heartbeat::unknown_member;
 pub(super) use queries::named;
-pub(super) use target::metadata_hash;
+pub use queries::{ConsumerGroupDescription, ConsumerGroupMemberDescription, TopicIdPartitions};
 use records::{ConsumerRecord, GroupEpoch, ResolvedRegex};
 use subscriptions::SubscriptionCounts;
+pub(super) use target::metadata_hash;
 use zones::ZoneChanges;
 pub use zones::{ShardZoneSource, ShardZones};
 

@@ -37,21 +37,21 @@ pub(super) fn compile_regex(regex: &str) -> Result<Regex, GroupError> {
     build(&format!(r"\A(?:{regex})\z")).map_err(|error| invalid(error.to_string()))
 }
 
-    /// Hash of the subscribed topics' names, ids and partition counts. Kafka's hash is another one, so groups that are
-    /// moved between Kafka and Lockgate rebalance once.
-    pub(in crate::group) fn metadata_hash(topics: &[&Topic]) -> i64 {
-        if topics.is_empty() {
-            return 0;
-        }
-        let mut hash = Sha256::new();
-        for topic in topics {
-            hash.update(topic.name.as_str());
-            hash.update(topic.id.as_bytes());
-            hash.update(topic.partitions.to_be_bytes());
-        }
-        let digest = hash.finalize();
-        digest.iter().take(8).fold(0, |hash, byte| hash << 8 | i64::from(*byte))
+/// Hash of the subscribed topics' names, ids and partition counts. Kafka's hash is another one, so groups that are
+/// moved between Kafka and Lockgate rebalance once.
+pub(in crate::group) fn metadata_hash(topics: &[&Topic]) -> i64 {
+    if topics.is_empty() {
+        return 0;
     }
+    let mut hash = Sha256::new();
+    for topic in topics {
+        hash.update(topic.name.as_str());
+        hash.update(topic.id.as_bytes());
+        hash.update(topic.partitions.to_be_bytes());
+    }
+    let digest = hash.finalize();
+    digest.iter().take(8).fold(0, |hash, byte| hash << 8 | i64::from(*byte))
+}
 
 impl ConsumerGroup {
     /// Matches new regular expressions with the topics, except the `deferred` one, and repeats that from time to time.
@@ -98,7 +98,8 @@ impl ConsumerGroup {
         if !bump && self.hashed_image_version == Some(image.version) {
             return;
         }
-        let topics: Vec<_> = self.subscribed_topics().into_iter().filter_map(|name| image.topic(name).map(Arc::as_ref)).collect();
+        let topics: Vec<_> =
+            self.subscribed_topics().into_iter().filter_map(|name| image.topic(name).map(Arc::as_ref)).collect();
         let metadata_hash = metadata_hash(&topics);
         bump |= metadata_hash != self.epoch.metadata_hash;
         self.hashed_image_version = Some(image.version);

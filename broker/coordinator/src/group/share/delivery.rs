@@ -78,7 +78,8 @@ impl GroupCoordinator {
         writes: Vec<ShareStateWrite>,
     ) -> Result<Vec<Result<(), ResponseError>>, ResponseError> {
         let entry = self.find_share_group(group).map_err(leader_error)?;
-        let mut topics: Vec<_> = writes.iter().filter(|write| write.snapshot.is_some()).map(|write| write.topic).collect();
+        let mut topics: Vec<_> =
+            writes.iter().filter(|write| write.snapshot.is_some()).map(|write| write.topic).collect();
         topics.dedup();
         let mut results = Vec::with_capacity(writes.len());
         let changed = self.change_share_states(&entry, false, &topics, |share, now| {

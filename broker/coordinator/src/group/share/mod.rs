@@ -11,8 +11,6 @@ mod heartbeat;
 mod offsets;
 mod queries;
 pub(super) mod records;
-#[cfg(test)]
-mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -50,7 +50,11 @@ impl ShareGroup {
     }
 
     fn check_empty(&self) -> Result<(), GroupError> {
-        if self.is_empty() { Ok(()) } else { Err(GroupError::new(ResponseError::NonEmptyGroup, "The group is not empty.")) }
+        if self.is_empty() {
+            Ok(())
+        } else {
+            Err(GroupError::new(ResponseError::NonEmptyGroup, "The group is not empty."))
+        }
     }
 }
 
@@ -82,6 +86,9 @@ impl GroupCoordinator {
         offsets: &[(Uuid, i32, i64)],
     ) -> Result<(), GroupError> {
         check_group_id(id)?;
+        if offsets.is_empty() && self.runtime.partitions.find(id)?.is_none() {
+            return Ok(());
+        }
         let entry = self.find_or_create(id)?;
         let topics: Vec<_> = offsets.iter().map(|(topic, ..)| *topic).collect();
         let plan = |share: &ShareGroup, now: CurrentTime| {
@@ -95,7 +102,11 @@ impl GroupCoordinator {
     }
 
     /// Deletes the states of topics. Returns those topics that had any.
-    pub async fn delete_share_offsets(self: &Arc<Self>, id: &str, topics: &[Uuid]) -> Result<BTreeSet<Uuid>, GroupError> {
+    pub async fn delete_share_offsets(
+        self: &Arc<Self>,
+        id: &str,
+        topics: &[Uuid],
+    ) -> Result<BTreeSet<Uuid>, GroupError> {
         check_group_id(id)?;
         let entry = self.find_share_group(id)?;
         let mut deleted = BTreeSet::new();
@@ -118,7 +129,9 @@ impl GroupCoordinator {
         offsets: Vec<MirroredOffset>,
     ) -> Result<bool, ResponseError> {
         check_group_id(id)?;
-        if self.runtime.partitions.find(id)?.is_none() && self.runtime.partitions.entry_count() >= MAX_GROUPS_FOR_MIRRORS {
+        if self.runtime.partitions.find(id)?.is_none()
+            && self.runtime.partitions.entry_count() >= MAX_GROUPS_FOR_MIRRORS
+        {
             return Err(ResponseError::InvalidCommitOffsetSize);
         }
         let entry = self.find_or_create(id)?;

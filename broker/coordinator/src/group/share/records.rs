@@ -222,7 +222,8 @@ mod tests {
     use super::*;
 
     fn random_records(random: &mut StdRng) -> [ShareRecord; 6] {
-        let (id, topic): (Arc<str>, _) = ("m".repeat(random.random_range(1..36)).into(), Uuid::from_u128(random.random()));
+        let (id, topic): (Arc<str>, _) =
+            ("m".repeat(random.random_range(1..36)).into(), Uuid::from_u128(random.random()));
         let partitions: Assignment = (0..random.random_range(0..5)).map(|index| (topic, index)).collect();
         let metadata = MemberMetadata {
             rack: random.random_bool(0.5).then(|| "rack".into()),
@@ -237,8 +238,11 @@ mod tests {
             changed_ms: random.random(),
             snapshot: random.random_bool(0.5).then(|| Snapshot::at(random.random_range(0..1 << 40))),
         };
-        let current =
-            MemberAssignment { epoch: random.random(), previous_epoch: random.random(), partitions: partitions.clone() };
+        let current = MemberAssignment {
+            epoch: random.random(),
+            previous_epoch: random.random(),
+            partitions: partitions.clone(),
+        };
         [
             ShareRecord::Member(Arc::clone(&id), Some(metadata)),
             ShareRecord::GroupEpoch(Some(GroupEpoch { epoch: random.random(), metadata_hash: random.random() })),
