@@ -1,6 +1,6 @@
 //! Reads the offsets of the source's groups, and fits them to the mirrored topics.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -20,8 +20,9 @@ use super::{FollowError, limit_warnings};
 use crate::control::local_ends;
 use crate::source::{GroupOffset, Source, SourceError, printable};
 
-/// Protocol types of groups that have no committed offsets.
-const WITHOUT_OFFSETS: [&str; 3] = ["connect", "share", "sr"];
+/// Protocol types of groups that have no offsets.
+const WITHOUT_OFFSETS: [&str; 2] = ["connect", "sr"];
+const SHARE: &str = "share";
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OffsetsRound {
@@ -50,8 +51,8 @@ pub(crate) async fn copy_offsets(
         copy.problems.push(format!("{count} groups are selected, the limit is {MAX_GROUPS}; select fewer in groups"));
         groups.truncate(MAX_GROUPS);
     }
-    let read = |group: String| async move {
-        let offsets = source.group_offsets(&group, last.is_some()).await;
+    let read = |(group, is_share): (String, Option<bool>)| async move {
+        let offsets = read_group(source, &group, is_share, last.is_some()).await;
         (group, offsets)
     };
     let mut groups = groups.into_iter().peekable();
@@ -83,15 +84,39 @@ fn topics_by_source_name(services: &Services, mirror: &Mirror, only: Option<&[Uu
     topics.map(|(topic, origin)| (origin.source_name.clone(), Arc::clone(topic))).collect()
 }
 
-/// Groups that are named are not looked up in the list, which hides those that the mirror may not describe.
-async fn selected_groups(patterns: &[String], source: &Source) -> Result<Vec<String>, SourceError> {
-    let mut groups: BTreeSet<_> = patterns.iter().filter(|pattern| !has_wildcard(pattern)).cloned().collect();
+/// The groups, and whether each is a share group. Named ones need no list, which hides those that the mirror may not describe, so their
+/// kind may be unknown.
+async fn selected_groups(patterns: &[String], source: &Source) -> Result<Vec<(String, Option<bool>)>, SourceError> {
+    let named = patterns.iter().filter(|pattern| !has_wildcard(pattern));
+    let mut groups: BTreeMap<_, _> = named.map(|name| (name.clone(), None)).collect();
     if patterns.iter().any(|pattern| has_wildcard(pattern)) {
         let listed = source.list_groups(&source.metadata(Some(&[])).await?).await?;
         let with_offsets = listed.into_iter().filter(|group| !WITHOUT_OFFSETS.contains(&group.protocol_type.as_str()));
-        groups.extend(with_offsets.map(|group| group.id).filter(|id| !id.is_empty() && matches_any(patterns, id)));
+        let selected = with_offsets.filter(|group| !group.id.is_empty() && matches_any(patterns, &group.id));
+        groups.extend(selected.map(|group| (group.id, Some(group.protocol_type == SHARE))));
     }
     Ok(groups.into_iter().collect())
+}
+
+struct ReadOffsets {
+    offsets: Vec<GroupOffset>,
+    is_share: bool,
+}
+
+/// A group of unknown kind may be a share group if it has no committed offsets.
+async fn read_group(
+    source: &Source,
+    group: &str,
+    is_share: Option<bool>,
+    require_stable: bool,
+) -> Result<ReadOffsets, SourceError> {
+    if is_share != Some(true) {
+        let offsets = source.group_offsets(group, require_stable).await?;
+        if is_share.is_some() || !offsets.is_empty() {
+            return Ok(ReadOffsets { offsets, is_share: false });
+        }
+    }
+    Ok(ReadOffsets { offsets: source.share_start_offsets(group).await?, is_share: true })
 }
 
 struct OffsetCopy<'a> {
@@ -108,8 +133,8 @@ struct OffsetCopy<'a> {
 }
 
 impl OffsetCopy<'_> {
-    fn add(&mut self, group: String, read: Result<Vec<GroupOffset>, SourceError>) -> Result<(), SourceError> {
-        let read = match read {
+    fn add(&mut self, group: String, read: Result<ReadOffsets, SourceError>) -> Result<(), SourceError> {
+        let ReadOffsets { offsets: read, is_share } = match read {
             Ok(read) => read,
             Err(error) => {
                 match error.code() {
@@ -128,7 +153,7 @@ impl OffsetCopy<'_> {
         let offsets: Vec<_> = read.into_iter().filter_map(local).collect();
         if !offsets.is_empty() {
             self.bytes += offsets.iter().map(encoded_bytes).sum::<usize>();
-            self.batch.push(GroupOffsets { group, offsets });
+            self.batch.push(GroupOffsets { group, offsets, is_share });
         }
         Ok(())
     }
@@ -146,7 +171,7 @@ impl OffsetCopy<'_> {
         let topics = self.unchanged_topics(&batch).await?;
         let ends = local_ends(self.services, &topics, false).await;
         let unchanged: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
-        for GroupOffsets { group, offsets } in &mut batch {
+        for GroupOffsets { group, offsets, .. } in &mut batch {
             offsets.retain(|offset| unchanged.contains(&offset.topic));
             let count = offsets.len();
             offsets.retain_mut(|offset| {

@@ -21,6 +21,9 @@ const OFFSET_BYTES: usize = 128;
 pub(super) struct GroupOffsets {
     pub(super) group: String,
     pub(super) offsets: Vec<MirroredOffset>,
+    /// Whether they are the start offsets of a share group.
+    #[serde(default)]
+    pub(super) is_share: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,9 +47,16 @@ pub(super) fn encoded_bytes(offset: &MirroredOffset) -> usize {
 pub(super) async fn store_offsets(
     services: &Services,
     mirror_created_ms: i64,
-    groups: Vec<GroupOffsets>,
+    mut groups: Vec<GroupOffsets>,
 ) -> BTreeMap<String, Stored> {
     let mut results = BTreeMap::new();
+    // Before any request, because a broker of an earlier release would store start offsets as committed ones.
+    if groups.iter().any(|group| group.is_share && !group.offsets.is_empty())
+        && let Err(error) = services.cluster.enter_format_8().await
+    {
+        let refused = groups.extract_if(.., |group| group.is_share);
+        results.extend(refused.map(|group| (group.group, Err(error.reason.clone()))));
+    }
     let mut by_broker: BTreeMap<Option<Address>, Vec<GroupOffsets>> = BTreeMap::new();
     for group in groups.into_iter().filter(|group| !group.offsets.is_empty()) {
         match services.group_coordinator_location(&group.group) {
@@ -91,7 +101,7 @@ async fn send(
 /// Divides offsets into requests of limited size.
 fn split(groups: Vec<GroupOffsets>) -> Vec<Vec<GroupOffsets>> {
     let (mut requests, mut request, mut bytes) = (Vec::new(), Vec::<GroupOffsets>::new(), 0);
-    for GroupOffsets { group, offsets } in groups {
+    for GroupOffsets { group, offsets, is_share } in groups {
         for offset in offsets {
             if bytes >= OFFSET_REQUEST_BYTES {
                 requests.push(std::mem::take(&mut request));
@@ -102,7 +112,7 @@ fn split(groups: Vec<GroupOffsets>) -> Vec<Vec<GroupOffsets>> {
                 Some(last) => last.offsets.push(offset),
                 None => {
                     bytes += group.len();
-                    request.push(GroupOffsets { group: group.clone(), offsets: vec![offset] });
+                    request.push(GroupOffsets { group: group.clone(), offsets: vec![offset], is_share });
                 }
             }
         }
@@ -114,8 +124,12 @@ fn split(groups: Vec<GroupOffsets>) -> Vec<Vec<GroupOffsets>> {
 /// Stores all groups concurrently, so that they share flushes.
 pub(crate) async fn answer_store_offsets(services: &Services, request: StoreOffsetsRequest) -> StoreOffsetsResponse {
     let StoreOffsetsRequest { mirror_created_ms, groups } = request;
-    let store = |GroupOffsets { group, offsets }| async move {
-        let stored = services.store_mirrored_offsets(&Arc::from(group), mirror_created_ms, offsets).await;
+    let store = |GroupOffsets { group, offsets, is_share }| async move {
+        let group = Arc::from(group);
+        let stored = match is_share {
+            true => services.store_mirrored_share_offsets(&group, mirror_created_ms, offsets).await,
+            false => services.store_mirrored_offsets(&group, mirror_created_ms, offsets).await,
+        };
         stored.map_err(|code| match code {
             ResponseError::InvalidCommitOffsetSize => {
                 "limit of groups or offsets reached; delete unused groups here, or select fewer in groups".to_owned()
@@ -142,8 +156,11 @@ mod tests {
             offset: i64::MAX,
             metadata: "\0".repeat(4_096),
         };
-        let group =
-            |name: &str, count| GroupOffsets { group: name.to_owned(), offsets: (0..count).map(offset).collect() };
+        let group = |name: &str, count| GroupOffsets {
+            group: name.to_owned(),
+            offsets: (0..count).map(offset).collect(),
+            is_share: false,
+        };
         let requests = split(vec![group("a", 1), group("b", 200), group("c", 1)]);
         let names = |request: &Vec<GroupOffsets>| request.iter().map(|one| one.group.as_str()).collect::<String>();
         assert_eq!(requests.iter().map(names).collect::<Vec<_>>(), ["ab", "bc"]);

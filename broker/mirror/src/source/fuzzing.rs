@@ -33,6 +33,7 @@ pub fn read_responses(selector: u8, body: &Bytes) {
         metadata.and_then(Result::err),
         decode(selector, body).and_then(|response| configs::configs_of("b:1", &response, "t").err()),
         decode(selector, body).and_then(|response| groups::offsets_of("g", response).err()),
+        decode(selector, body).and_then(|response| groups::start_offsets_of("g", response).err()),
         mirrors::statuses_of("b:1", body).err(),
     ];
     for error in errors.into_iter().flatten() {

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::{
-    FindCoordinatorRequest, GroupId, ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse,
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, FindCoordinatorRequest, GroupId,
+    ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 use lockgate_common::names::TopicName;
 
@@ -17,6 +19,14 @@ const FIND_COORDINATOR: Api = Api::new("FindCoordinator", 0, 3);
 /// Version 2 is the first that can ask for all topics, and version 7 the first with `require_stable`.
 const OFFSET_FETCH: Api = Api::new("OffsetFetch", 2, 7);
 const STABLE_OFFSET_FETCH: Api = Api::new("OffsetFetch", 7, 7);
+const SHARE_OFFSETS: Api = Api::new("DescribeShareGroupOffsets", 0, 0);
+
+/// Which offsets of a group are read.
+#[derive(Clone, Copy)]
+enum OffsetKind {
+    Committed { require_stable: bool },
+    ShareStart,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceGroup {
@@ -75,9 +85,18 @@ impl Source {
     /// All committed offsets of a group. With `require_stable` it fails with `UNSTABLE_OFFSET_COMMIT` while a transaction has
     /// pending ones, if the source can tell.
     pub async fn group_offsets(&self, group: &str, require_stable: bool) -> Result<Vec<GroupOffset>> {
+        self.read_offsets(group, OffsetKind::Committed { require_stable }).await
+    }
+
+    /// The start offsets of a share group. None if it is another kind of group, or the source has no share groups.
+    pub async fn share_start_offsets(&self, group: &str) -> Result<Vec<GroupOffset>> {
+        self.read_offsets(group, OffsetKind::ShareStart).await
+    }
+
+    async fn read_offsets(&self, group: &str, kind: OffsetKind) -> Result<Vec<GroupOffset>> {
         let known = self.shared.coordinators.lock().remove(group);
         if let Some(server) = known {
-            match self.offsets_from(&server, group, require_stable).await {
+            match self.offsets_from(&server, group, kind).await {
                 // The group may have moved.
                 Err(error) if error.code().is_none_or(|code| code == ResponseError::NotCoordinator) => {}
                 result => return result,
@@ -90,18 +109,30 @@ impl Source {
         let server = server_address(&found.host, found.port);
         let server = server
             .ok_or_else(|| SourceError::malformed(connection.server(), "FindCoordinator has no valid address"))?;
-        self.offsets_from(&server, group, require_stable).await
+        self.offsets_from(&server, group, kind).await
     }
 
-    async fn offsets_from(&self, server: &str, group: &str, require_stable: bool) -> Result<Vec<GroupOffset>> {
-        let connection = self.shared_connection(server);
-        let request = OffsetFetchRequest::default().with_group_id(GroupId(group.to_owned().into())).with_topics(None);
-        let response =
-            match connection.call(STABLE_OFFSET_FETCH, &request.clone().with_require_stable(require_stable)).await {
-                Err(SourceError::Unsupported { .. }) => connection.call(OFFSET_FETCH, &request).await?,
-                response => response?,
-            };
-        let offsets = offsets_of(group, response)?;
+    async fn offsets_from(&self, server: &str, group: &str, kind: OffsetKind) -> Result<Vec<GroupOffset>> {
+        let (connection, id) = (self.shared_connection(server), GroupId(group.to_owned().into()));
+        let offsets = match kind {
+            OffsetKind::Committed { require_stable } => {
+                let request = OffsetFetchRequest::default().with_group_id(id).with_topics(None);
+                let stable = request.clone().with_require_stable(require_stable);
+                let response = match connection.call(STABLE_OFFSET_FETCH, &stable).await {
+                    Err(SourceError::Unsupported { .. }) => connection.call(OFFSET_FETCH, &request).await?,
+                    response => response?,
+                };
+                offsets_of(group, response)?
+            }
+            OffsetKind::ShareStart => {
+                let asked = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(id).with_topics(None);
+                let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![asked]);
+                match connection.call(SHARE_OFFSETS, &request).await {
+                    Err(SourceError::Unsupported { .. }) => Vec::new(),
+                    response => start_offsets_of(group, response?)?,
+                }
+            }
+        };
         let mut coordinators = self.shared.coordinators.lock();
         if coordinators.len() >= SOURCE_GROUPS {
             coordinators.clear();
@@ -129,6 +160,31 @@ pub(super) fn offsets_of(group: &str, response: OffsetFetchResponse) -> Result<V
                     offset: partition.committed_offset,
                     metadata: partition.metadata.as_deref().unwrap_or_default().to_owned(),
                 });
+            }
+        }
+    }
+    Ok(offsets)
+}
+
+pub(super) fn start_offsets_of(group: &str, response: DescribeShareGroupOffsetsResponse) -> Result<Vec<GroupOffset>> {
+    let what = || format!("DescribeShareGroupOffsets for group {group}");
+    // Kafka answers UNSUPPORTED_VERSION while its share groups are switched off.
+    let absent = [ResponseError::GroupIdNotFound.code(), ResponseError::UnsupportedVersion.code()];
+    let hidden = [ResponseError::TopicAuthorizationFailed.code(), ResponseError::UnknownTopicOrPartition.code()];
+    let mut offsets = Vec::new();
+    for described in response.groups.iter().filter(|described| !absent.contains(&described.error_code)) {
+        SourceError::check_code(described.error_code, what)?;
+        for topic in described.topics.iter().filter(|topic| TopicName::parse(&topic.topic_name).is_ok()) {
+            for partition in topic.partitions.iter().filter(|partition| !hidden.contains(&partition.error_code)) {
+                SourceError::check_code(partition.error_code, what)?;
+                if partition.start_offset >= 0 && partition.partition_index >= 0 {
+                    offsets.push(GroupOffset {
+                        topic: topic.topic_name.to_string(),
+                        partition: partition.partition_index,
+                        offset: partition.start_offset,
+                        metadata: String::new(),
+                    });
+                }
             }
         }
     }

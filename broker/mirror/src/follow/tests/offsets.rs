@@ -1,7 +1,11 @@
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{ApiKey, OffsetFetchRequest, OffsetFetchResponse};
+use kafka_protocol::messages::describe_share_group_offsets_response::*;
+use kafka_protocol::messages::list_groups_response::ListedGroup;
+use kafka_protocol::messages::{
+    ApiKey, GroupId, ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
+};
 use lockgate_coordinator::group::{MemberIdentity, OffsetCommitValue};
 use lockgate_coordinator::runtime::{Coordinator, PartitionOwnership};
 
@@ -115,4 +119,30 @@ async fn last_copy_needs_stable_offsets_of_every_group() {
     fixture.mock.change(|state| state.groups.remove("denied"));
     let error = fixture.copy(true).await.expect_err("a transaction is open").to_string();
     assert!(error.contains("'open'") && error.contains("UNSTABLE_OFFSET_COMMIT"), "{error}");
+}
+
+#[tokio::test]
+async fn listed_and_named_share_groups_are_copied_as_share_groups() {
+    let mut fixture = Fixture::with_groups().await;
+    fixture.mirror.spec.groups = ["jobs-*", "named"].map(str::to_owned).into();
+    fixture.mock.intercept(|request| match request.key {
+        ApiKey::ListGroups => {
+            let group =
+                ListedGroup::default().with_group_id(GroupId("jobs-1".into())).with_protocol_type("share".into());
+            Some(Reply::response(request.version, &ListGroupsResponse::default().with_groups(vec![group])))
+        }
+        ApiKey::DescribeShareGroupOffsets => {
+            let partition = DescribeShareGroupOffsetsResponsePartition::default().with_start_offset(4);
+            let topic = DescribeShareGroupOffsetsResponseTopic::default().with_topic_name(TopicName("t".into()));
+            let topics = vec![topic.with_partitions(vec![partition])];
+            let groups = vec![DescribeShareGroupOffsetsResponseGroup::default().with_topics(topics)];
+            Some(Reply::response(request.version, &DescribeShareGroupOffsetsResponse::default().with_groups(groups)))
+        }
+        _ => None,
+    });
+    let round = fixture.copy(false).await.expect("copied");
+    assert_eq!((round.groups, round.warnings), (2, Vec::new()));
+    assert!(fixture.services.cluster.catalog.image().has_format_8);
+    assert_eq!(fixture.services.groups.list().0.len(), 2);
+    assert_eq!((fixture.offset("jobs-1").await, fixture.offset("named").await), (None, None));
 }

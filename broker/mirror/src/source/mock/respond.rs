@@ -14,9 +14,9 @@ use kafka_protocol::messages::offset_fetch_response::{OffsetFetchResponsePartiti
 use kafka_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsResponse, BrokerId, DescribeClusterResponse, DescribeConfigsRequest, DescribeConfigsResponse,
-    FindCoordinatorResponse, GroupId, ListGroupsResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest,
-    MetadataResponse, OffsetFetchRequest, OffsetFetchResponse, OffsetForLeaderEpochRequest,
-    OffsetForLeaderEpochResponse,
+    DescribeShareGroupOffsetsResponse, FindCoordinatorResponse, GroupId, ListGroupsResponse, ListOffsetsRequest,
+    ListOffsetsResponse, MetadataRequest, MetadataResponse, OffsetFetchRequest, OffsetFetchResponse,
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
 use lockgate_common::extensions::LOCKGATE_TAG;
 
@@ -37,6 +37,9 @@ impl MockState {
             ApiKey::DescribeConfigs => Reply::response(version, &self.configs(request.decode())),
             ApiKey::ListGroups => Reply::response(version, &self.list_groups(request.broker)),
             ApiKey::OffsetFetch => Reply::response(version, &self.group_offsets(request)),
+            ApiKey::DescribeShareGroupOffsets => {
+                Reply::response(version, &DescribeShareGroupOffsetsResponse::default())
+            }
             ApiKey::FindCoordinator => {
                 let response = FindCoordinatorResponse::default().with_node_id(self.coordinator.into());
                 let port = self.ports[self.coordinator as usize];
