@@ -113,6 +113,13 @@ pub(super) async fn alter(
             alteration.edits = Err((ResponseError::PolicyViolation, message));
         }
     }
+    for alteration in alterations.iter_mut().filter(|one| one.resource_type == GROUP) {
+        if dead_letter_config::chooses_copies(access.image(), alteration)
+            && let Err(error) = services.check_copied_topics(access, &alteration.resource_name).await
+        {
+            alteration.edits = Err(error);
+        }
+    }
     let changed = services.cluster.catalog.change(|image| {
         let mut records = Vec::new();
         let decide_change = |alteration: &ConfigAlteration| {

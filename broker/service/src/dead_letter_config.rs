@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::Services;
-use super::configs::{ConfigEdit, ConfigsError};
+use super::configs::{ConfigAlteration, ConfigEdit, ConfigsError};
 use super::schemas::SCHEMAS_TOPIC;
 
 /// Has the [`CopyAuthor`] as JSON. It is stored as a group config that no request shows or changes.
@@ -107,6 +107,20 @@ fn check_writable(image: &CatalogImage, name: &str) -> Result<(), String> {
 fn is_chosen(edits: &[(String, ConfigEdit)], config: &DeadLetterConfig) -> bool {
     let is_set = |wanted: &str| edits.iter().any(|(name, edit)| name == wanted && matches!(edit, ConfigEdit::Set(_)));
     is_set(DEAD_LETTER_TOPIC) || config.copies_records && is_set(DEAD_LETTER_COPIES)
+}
+
+/// Whether an alteration of a group switches on copies, or chooses their topic.
+pub(super) fn chooses_copies(image: &CatalogImage, alteration: &ConfigAlteration) -> bool {
+    let Ok(edits) = &alteration.edits else { return false };
+    let stored = image.group_configs.get(alteration.resource_name.as_str()).filter(|_| !alteration.replace);
+    let mut configs = stored.cloned().unwrap_or_default();
+    for (name, edit) in edits {
+        match edit {
+            ConfigEdit::Set(value) => configs.insert(name.clone(), value.trim().to_owned()),
+            _ => configs.remove(name),
+        };
+    }
+    DeadLetterConfig::of(&configs).is_some_and(|config| config.copies_records && is_chosen(edits, &config))
 }
 
 /// Checks the dead letter topic in the `configs` that a group has after the edits, and adds the author of its copies.

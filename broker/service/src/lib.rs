@@ -24,6 +24,7 @@ mod create_acls;
 mod create_partitions;
 mod create_topics;
 mod dead_letter_config;
+mod dead_letter_sources;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;

@@ -1,0 +1,63 @@
+//! Refuses copies of records in dead letters if the user may not read the topics that the group has. Only the group's coordinator knows
+//! them. Later topics are checked when their records are copied, see [`Services::may_copy_dead_letters`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use lockgate_auth::Access;
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_catalog::share_config::DEAD_LETTER_COPIES;
+
+use super::cluster::CoordinatorKey;
+use super::configs::ConfigsError;
+use super::{LeaderLocation, RelayedRequest, Services};
+
+/// The API key of a relayed request whose body is a group id. The response is [`MAY_READ`] or empty.
+pub(super) const QUERY_API_KEY: i16 = 10_048;
+const MAY_READ: &[u8] = &[1];
+
+impl Services {
+    pub(super) async fn check_copied_topics(&self, access: &Access, group: &str) -> Result<(), ConfigsError> {
+        if !self.cluster.catalog.image().has_format_8 {
+            return Ok(());
+        }
+        let may_read = match (self.group_coordinator_location(group), &self.cluster.peers) {
+            (LeaderLocation::ThisBroker, _) => self.may_read_topics_of(access, group).await,
+            (LeaderLocation::Peer(address), Some(peers)) => {
+                let (session, body) = (access.session().clone(), Bytes::from(group.to_owned()));
+                let request = RelayedRequest { session, api_key: QUERY_API_KEY, version: 0, body };
+                peers.answer(address, request).await.map(|response| response == MAY_READ)
+            }
+            _ => Err("it has no coordinator".to_owned()),
+        };
+        match may_read {
+            Ok(true) => Ok(()),
+            Ok(false) => {
+                let message = format!("{DEAD_LETTER_COPIES} needs Read on all topics that the group reads");
+                Err((ResponseError::TopicAuthorizationFailed, message))
+            }
+            Err(reason) => {
+                Err((ResponseError::RequestTimedOut, format!("cannot check the group's topics ({reason}); try again")))
+            }
+        }
+    }
+
+    pub(super) async fn answer_copied_topics(&self, request: RelayedRequest) -> Result<Bytes, String> {
+        let group = std::str::from_utf8(&request.body).map_err(|_| "the group id is not UTF-8")?;
+        let access = self.access(&Arc::new(request.session));
+        // Clients can relay this request themselves.
+        let is_allowed = access.allows(Operation::AlterConfigs, ResourceType::Group, group)
+            && self.may_read_topics_of(&access, group).await?;
+        Ok(if is_allowed { Bytes::from_static(MAY_READ) } else { Bytes::new() })
+    }
+
+    async fn may_read_topics_of(&self, access: &Access, group: &str) -> Result<bool, String> {
+        let offsets = self.cluster.as_coordinator(CoordinatorKey::Group(group), self.groups.share_offsets(group)).await;
+        let ids: BTreeSet<_> = offsets.map_err(|code| code.to_string())?.iter().map(|offset| offset.topic).collect();
+        let image = self.cluster.catalog.image();
+        let mut topics = ids.into_iter().filter_map(|id| image.topic_by_id(id));
+        Ok(topics.all(|topic| access.allows(Operation::Read, ResourceType::Topic, topic.name.as_str())))
+    }
+}
