@@ -5,4 +5,5 @@ mod memory;
 mod mirrored;
 mod restore;
 mod scenario;
+mod share;
 mod topic_log;
