@@ -414,3 +414,14 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: "c", mirror: "slow", severity: "warning"}
             exp_annotations: {summary: "The source of the mirror slow has deleted records before they were copied"}
+  - interval: 1m
+    input_series:
+      - {series: 'lockgate_share_oldest_open_record_seconds{cluster="c",host="a",group="stuck",topic="t"}', values: '0+60x30'}
+      - {series: 'lockgate_share_oldest_open_record_seconds{cluster="c",host="a",group="slow",topic="t"}', values: '400x30'}
+      - {series: 'lockgate_share_oldest_open_record_seconds{cluster="c",host="b",group="slow",topic="t"}', values: '400x30'}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: LockgateShareRecordStuck
+        exp_alerts:
+          - exp_labels: {cluster: "c", group: "stuck", topic: "t", severity: "warning"}
+            exp_annotations: {summary: "The share group stuck has not finished a record of t for 30m 0s"}

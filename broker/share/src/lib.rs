@@ -20,6 +20,8 @@ mod acquire;
 pub mod limits;
 mod partition;
 mod snapshot;
+#[cfg(test)]
+mod tests;
 mod window;
 
 pub use acknowledge::{AcknowledgeError, AcknowledgeType, Acknowledgement};

@@ -131,6 +131,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.host }} omits {{ $value }} time series of groups"}
+      - alert: LockgateShareRecordStuck
+        expr: max by (cluster, group, topic) (lockgate_share_oldest_open_record_seconds) > 600
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "The share group {{ $labels.group }} has not finished a record of {{ $labels.topic }} for {{ $value | humanizeDuration }}"}
       - alert: LockgateTransactionsTimeOut
         expr: sum by (cluster) (increase(lockgate_transactions_timed_out_total[15m])) > 0
         labels: {severity: warning}

@@ -156,6 +156,7 @@ fn load(servers: &str, through: &Broker) -> Result<()> {
     for _ in 0..3 {
         kcat.produce("orders", 0, "none", &format!("1:{}\n", "x".repeat(300_000)))?;
     }
+    lockgate(&["consume", "orders", "--group", "workers", "--share", "-b", "-n", "1"])?;
     kcat.read_as("billing", "orders").map(drop)
 }
 
