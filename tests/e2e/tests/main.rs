@@ -7,6 +7,7 @@ mod clients;
 mod cluster;
 mod compatibility;
 mod console;
+mod console_records;
 mod console_sessions;
 mod deleted_topics;
 mod deployment;
