@@ -1,5 +1,7 @@
 //! Records that the console sends. Its pages of records are tested in `tests/browser/records.js`.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::admin_login;
@@ -33,9 +35,12 @@ fn sent_records_are_audited_without_their_content() -> Result<()> {
         "Send offset 0 of partition 0 of orders again to partition 0 of orders, at offset 1.",
     ];
     let is_audited = |entry: &str| {
-        broker.log_text().lines().any(|line| ["lockgate::audit", "User:admin", entry].iter().all(|word| line.contains(word)))
+        broker
+            .log_text()
+            .lines()
+            .any(|line| ["lockgate::audit", "User:admin", entry].iter().all(|word| line.contains(word)))
     };
-    until("the audit entries", || Ok(entries.into_iter().all(is_audited)))?;
+    until(Duration::from_secs(60), "the audit entries", || entries.into_iter().all(is_audited).then_some(()))?;
     assert!(!broker.log_text().contains("confidential"));
     Ok(())
 }

@@ -165,7 +165,8 @@ pub(super) mod tests {
     #[test]
     fn a_tree_has_the_lines_of_indented_json_and_is_closed_when_it_is_cut() {
         let mut random = StdRng::seed_from_u64(2);
-        for json in (0..500).map(|_| format!("{:#}", random_json(&mut random, 4))) {
+        for _ in 0..500 {
+            let json = format!("{:#}", random_json(&mut random, 4));
             let (lines, is_cut) = tree(&json, usize::MAX);
             let printed = lines.iter().map(|TreeLine { key, text, has_comma, .. }| {
                 format!("{key}{}{text}{}", if key.is_empty() { "" } else { ": " }, if *has_comma { "," } else { "" })

@@ -7,7 +7,7 @@ use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::Session;
-use lockgate_service::{ProduceProgress, RequestContext, Services, produce};
+use lockgate_service::{ConnectionId, ProduceProgress, RequestContext, Services, produce};
 use lockgate_storage::log::owned_record::OwnedRecord;
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +46,7 @@ impl Produce {
             version: VERSION,
             client_id: None,
             session: Arc::new(session.clone()),
+            connection: ConnectionId::unique(),
             listener: session.listener.clone(),
             advertised: Default::default(),
         };
