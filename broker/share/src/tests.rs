@@ -161,3 +161,29 @@ fn later_deliveries_are_smaller_and_the_last_has_one_record() {
     let due = DeadLetterRange { offsets: 0..1, delivery_count: 5, cause: DeadLetterCause::DeliveryLimit };
     assert_eq!((partition.dead_letters().collect::<Vec<_>>(), partition.start_offset()), (vec![due], 0));
 }
+
+#[test]
+fn invalid_acknowledgements_change_nothing_and_a_shorter_log_cuts_the_state() {
+    let (now, member) = (Instant::now(), Arc::from("a"));
+    let mut partition = SharePartition::new(&Snapshot::at(0), 0..10, now);
+    let request = AcquireRequest { member: &member, mode: AcquireMode::RecordLimit, max_records: 8, batch_size: 8 };
+    let read = LogRead { offsets: 0..10, batches: &[Batch { base_offset: 0, last_offset: 9, deliverable: true }] };
+    partition.acquire(&request, &read, &CONFIG, now);
+    let accept = Acknowledgement { first_offset: 2, last_offset: 5, types: &[1] };
+    let config = DeliveryConfig { renewal: false, ..CONFIG };
+    for (first_offset, last_offset, types, error) in [
+        (5, 6, &[1][..], AcknowledgeError::Order(5)),
+        (6, i64::MAX, &[1, 1][..], AcknowledgeError::TypeCount(6)),
+        (6, 6, &[5][..], AcknowledgeError::UnknownType(5)),
+        (6, i64::MAX, &[1][..], AcknowledgeError::NotDelivered(i64::MAX)),
+        (6, 6, &[4][..], AcknowledgeError::RenewalDisabled),
+    ] {
+        let both = [accept, Acknowledgement { first_offset, last_offset, types }];
+        assert_eq!(partition.acknowledge("a", &both, &config, now), Err(error));
+    }
+    partition.acknowledge("a", &[accept], &config, now).expect("records that are still held");
+    assert_eq!(partition.snapshot().lag(0..10), 6);
+    assert_eq!(SharePartition::new(&partition.snapshot(), 0..4, now).snapshot().lag(0..10), 8);
+    let ahead = SharePartition::new(&Snapshot::at(20), 0..10, now);
+    assert_eq!((ahead.next_offset(&CONFIG), ahead.acquirable(10, &CONFIG)), (Some(20), 0));
+}
