@@ -344,12 +344,13 @@ LIBRDKAFKA := $(SUITES)/librdkafka$(subst $() ,,$(LIBRDKAFKA_FLAGS)).done
 conformance: conformance-deps ## Run the test suites of other projects, and compare the results with the lists
 	$(BUILD)
 	target/debug/suite conformance
+	target/debug/suite conformance --brokers 3 --suite librdkafka-share-groups
 
 .PHONY: conformance-cluster
 conformance-cluster: conformance-deps $(TEST_CACHE)/venv.done ## Run the test suites with three brokers on a bucket
 	$(BUILD)
 	LOCKGATE_ON_STORE=1 target/debug/suite conformance --brokers 3 --suite kafka-python
-	for suite in librdkafka librdkafka-consumer-protocol; do \
+	for suite in librdkafka librdkafka-consumer-protocol librdkafka-share-groups; do \
 		LOCKGATE_ON_STORE=1 target/debug/suite conformance --brokers 3 --suite $$suite \
 			$$(sed -n 's/^passed //p' $(SUITE_FILES)/cluster/$$suite.txt) || exit 1; \
 	done

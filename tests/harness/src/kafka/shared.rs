@@ -40,6 +40,7 @@ fn options() -> KafkaOptions {
         "group.initial.rebalance.delay.ms=0".to_owned(),
         // As many as Lockgate has: the descriptions of transactions contain the partition.
         "offsets.topic.num.partitions=50".to_owned(),
+        "share.coordinator.state.topic.num.partitions=1".to_owned(),
     ];
     KafkaOptions { properties, ..KafkaOptions::default() }
 }

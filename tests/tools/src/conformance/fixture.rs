@@ -109,7 +109,9 @@ fn options(setting: BrokerSetup, index: usize, ports: Anonymous, certificate: &C
         listener("plain", "PLAINTEXT", ports.plain),
     );
     let groups = ["initial_rebalance_delay_ms = 500", "min_session_timeout_ms = 1000"].map(str::to_owned).to_vec();
-    Options { top: vec![top], groups, ..Options::default() }
+    // librdkafka's tests wait for locks of 3 s to end.
+    let tables = vec!["[share_groups]\nmin_record_lock_duration_ms = 1000".to_owned()];
+    Options { top: vec![top], groups, tables, ..Options::default() }
 }
 
 fn listener(name: &str, protocol: &str, port: u16) -> String {

@@ -15,12 +15,6 @@ use lockgate_harness::broker::binary;
 use lockgate_harness::program::{installed, workspace};
 use lockgate_harness::proxy::delaying_proxy;
 
-/// The version of Apache Kafka that selects the tests.
-const KAFKA_VERSION: &str = "4.0.0";
-
-/// Time limit of one test: twice the time of the slowest passing test on two busy cores.
-const LIMIT: Duration = Duration::from_secs(180);
-
 /// Tests of the suite's scenario `noautocreate`.
 const NO_AUTO_CREATE_TESTS: [&str; 4] = [
     "0045_subscribe_update_non_exist_and_partchange",
@@ -57,6 +51,26 @@ pub enum GroupProtocol {
     Classic,
     /// The broker assigns them (KIP-848).
     Consumer,
+    /// They share partitions (KIP-932).
+    Share,
+}
+
+impl GroupProtocol {
+    /// The version of Apache Kafka that selects the tests.
+    fn kafka_version(self) -> &'static str {
+        match self {
+            Self::Classic | Self::Consumer => "4.0.0",
+            Self::Share => "4.2.0",
+        }
+    }
+
+    /// Time limit of one test: twice the time of the slowest passing test on two busy cores.
+    fn limit(self) -> Duration {
+        match self {
+            Self::Classic | Self::Consumer => Duration::from_secs(180),
+            Self::Share => Duration::from_secs(1200),
+        }
+    }
 }
 
 /// The built suite.
@@ -88,7 +102,7 @@ enum Length {
 const NOTHING: f64 = 0.005;
 
 impl Librdkafka {
-    /// With the protocol of KIP-848, only tests with consumer groups run.
+    /// With the protocol of KIP-848, only tests with consumer groups run. Tests of share groups are a suite of their own.
     pub fn built(protocol: GroupProtocol) -> Result<Self> {
         let program = installed("conformance/crates/rdkafka-sys/librdkafka/tests/test-runner")?;
         let folder = program.parent().context("the program has no parent folder")?.to_owned();
@@ -110,6 +124,9 @@ impl Librdkafka {
 
     /// The tests that a name in the suite's report refers to.
     fn named(&self, test: String) -> Result<Vec<String>> {
+        if test.contains("_share_") != (self.protocol == GroupProtocol::Share) {
+            return Ok(Vec::new());
+        }
         let source = self.source(&test)?;
         let groups = ["subscribe", "test_consumer_group_protocol"].iter().any(|word| source.contains(word));
         if self.protocol == GroupProtocol::Consumer && !groups {
@@ -136,7 +153,7 @@ impl Librdkafka {
         let (whole, part) = split_subtest(test);
         let mut command = Command::new("./test-runner");
         command
-            .args(["-p1", "-L", "-V", KAFKA_VERSION])
+            .args(["-p1", "-L", "-V", self.protocol.kafka_version()])
             .current_dir(&self.folder)
             .env("LD_LIBRARY_PATH", "../src:../src-cpp")
             .env("TESTS", whole)
@@ -171,7 +188,7 @@ impl Librdkafka {
         if length == Length::Quick {
             command.arg("-Q");
         }
-        let ended = process::run(&mut command, LIMIT, &folder.join(format!("{test}.log")))?;
+        let ended = process::run(&mut command, self.protocol.limit(), &folder.join(format!("{test}.log")))?;
         let text = std::fs::read_to_string(&report).unwrap_or_default();
         Ok((ended, serde_json::from_str(&text).ok()))
     }
@@ -179,7 +196,7 @@ impl Librdkafka {
     fn once(&self, test: &str, length: Length, conf: &Path, fixture: &ConformanceFixture) -> Result<TestOutcome> {
         let (ended, report) = self.start(test, length, conf, Some(fixture))?;
         if ended.status.is_none() {
-            return Ok(TestOutcome::Failed(format!("not done after {} s", LIMIT.as_secs())));
+            return Ok(TestOutcome::Failed(format!("not done after {} s", self.protocol.limit().as_secs())));
         }
         let (whole, part) = split_subtest(test);
         let entry = report.as_ref().and_then(|report| report.tests.get(whole));
@@ -199,6 +216,7 @@ impl Suite for Librdkafka {
         match self.protocol {
             GroupProtocol::Classic => "librdkafka",
             GroupProtocol::Consumer => "librdkafka-consumer-protocol",
+            GroupProtocol::Share => "librdkafka-share-groups",
         }
     }
 
@@ -214,6 +232,10 @@ impl Suite for Librdkafka {
     fn run(&self, test: &str, fixture: &ConformanceFixture) -> Result<TestOutcome> {
         let conf = output_folder(self.name())?.join(format!("{test}.conf"));
         std::fs::write(&conf, properties(test, fixture)?)?;
+        if self.protocol == GroupProtocol::Share {
+            // Quick mode omits nearly all of their subtests, and the tests still pass.
+            return self.once(test, Length::Full, &conf, fixture);
+        }
         match self.once(test, Length::Quick, &conf, fixture)? {
             TestOutcome::Skipped(_) => self.once(test, Length::Full, &conf, fixture),
             outcome => Ok(outcome),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 /// The fields that identify the items of lists.
-const KEYS: [&str; 22] = [
+const KEYS: [&str; 23] = [
     "name",
     "topic",
     "topic_name",
@@ -31,6 +31,7 @@ const KEYS: [&str; 22] = [
     "source",
     "broker_id",
     "node_id",
+    "first_offset",
 ];
 /// Placeholders for lists and structs.
 const LIST: &str = "list";

@@ -12,9 +12,12 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, FetchResponse};
 use kafka_protocol::protocol::Request;
 
+use lockgate_messages::ShareFetchResponse;
+
 use super::Step;
 use super::flatten::{Fields, flatten};
 use super::settle::Settling;
+use lockgate_harness::batch;
 use lockgate_harness::wire::{Connection, Login};
 
 /// The field for a connection that was closed without a response.
@@ -171,7 +174,20 @@ fn fields_of<T: Debug + Clone + 'static>(response: &T) -> Fields {
         let partitions = fetched.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
         partitions.filter_map(|partition| partition.records.as_mut()).for_each(forget_epochs);
     }
+    if let Some(fetched) = (&mut response as &mut dyn Any).downcast_mut::<ShareFetchResponse>() {
+        let partitions = fetched.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
+        partitions.filter_map(|partition| partition.records.as_mut()).for_each(summarize);
+    }
     flatten(&response, &mut placeholder)
+}
+
+/// Replaces batches by their offsets, so that a difference shows which ones were sent.
+fn summarize(records: &mut Bytes) {
+    let (batches, _) = batch::parse(records.clone());
+    let summary = batches.iter().map(|batch| {
+        format!("{}-{}{}", batch.base_offset, batch.end() - 1, if batch.intact { "" } else { " damaged" })
+    });
+    *records = summary.collect::<Vec<_>>().join(",").into();
 }
 
 /// Removes the leader epoch from each batch: it differs between brokers, and the batch's CRC does not cover it.
@@ -192,9 +208,9 @@ fn placeholder(name: &str, value: &str) -> String {
     let number = value.parse::<i64>().ok();
     let placeholder = match name {
         // Kafka returns neither of them.
-        "error_message" if value == "\"\"" || value == "\"NONE\"" => "None",
+        "error_message" | "acknowledge_error_message" if value == "\"\"" || value == "\"NONE\"" => "None",
         // Messages have different texts. Only their presence is compared.
-        "error_message" if value.starts_with('"') => "<message>",
+        "error_message" | "acknowledge_error_message" if value.starts_with('"') => "<message>",
         "cluster_id" if value != "None" => "<cluster>",
         "host" | "client_host" if value != "\"\"" => "<host>",
         "port" if number != Some(-1) => "<port>",

@@ -21,7 +21,7 @@ enum Place {
     Around,
 }
 
-const TOOLS: [(&str, &str, Place); 22] = [
+const TOOLS: [(&str, &str, Place); 23] = [
     ("kafka-topics", "org.apache.kafka.tools.TopicCommand", Place::First),
     ("kafka-configs", "kafka.admin.ConfigCommand", Place::First),
     ("kafka-acls", "org.apache.kafka.tools.AclCommand", Place::First),
@@ -39,6 +39,7 @@ const TOOLS: [(&str, &str, Place); 22] = [
     ("kafka-cluster", "org.apache.kafka.tools.ClusterTool", Place::AfterSubcommand),
     ("kafka-console-producer", "org.apache.kafka.tools.ConsoleProducer", Place::First),
     ("kafka-console-consumer", "org.apache.kafka.tools.consumer.ConsoleConsumer", Place::First),
+    ("kafka-console-share-consumer", "org.apache.kafka.tools.consumer.ConsoleShareConsumer", Place::First),
     ("kafka-producer-perf-test", "org.apache.kafka.tools.ProducerPerformance", Place::First),
     ("kafka-consumer-perf-test", "org.apache.kafka.tools.ConsumerPerformance", Place::First),
     ("kafka-e2e-latency", "org.apache.kafka.tools.EndToEndLatency", Place::Around),

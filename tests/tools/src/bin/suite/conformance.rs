@@ -23,10 +23,11 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
             _ => selection.patterns.push(arg),
         }
     }
-    let suites: [Box<dyn Suite>; 3] = [
+    let suites: [Box<dyn Suite>; 4] = [
         Box::new(KafkaPython::built()?),
         Box::new(Librdkafka::built(GroupProtocol::Classic)?),
         Box::new(Librdkafka::built(GroupProtocol::Consumer)?),
+        Box::new(Librdkafka::built(GroupProtocol::Share)?),
     ];
     let chosen = suites.iter().filter(|suite| only.as_deref().is_none_or(|name| name == suite.name()));
     let mut lines = Vec::new();

@@ -31,7 +31,7 @@ use lockgate_harness::wire::{Connection, Login, check};
 
 const TRANSACTIONAL_ID: i8 = 5;
 const WRITE: i8 = 4;
-const DESCRIBE: i8 = 8;
+pub(super) const DESCRIBE: i8 = 8;
 const PASSWORD: &str = "correct horse battery staple";
 
 /// A user with its permitted operations on the scenario's topic, group and transactional id, and on the cluster.
@@ -209,7 +209,7 @@ impl AccessFixture<'_> {
 }
 
 /// Creates a user with a password, as an administrator.
-fn make_user(peer: &mut Peer, name: &str) -> Result<Login> {
+pub(super) fn make_user(peer: &mut Peer, name: &str) -> Result<Login> {
     let salt = b"pepper and salt.";
     let salted = salted_password(PASSWORD, salt, 4096.try_into()?);
     let upsert = ScramCredentialUpsertion::default()

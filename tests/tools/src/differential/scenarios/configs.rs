@@ -68,7 +68,7 @@ pub(super) fn shown(peer: &mut Peer) -> Result<()> {
 
 /// Kinds of an incremental change, as on the wire.
 pub(super) const SET: i8 = 0;
-const DELETE: i8 = 1;
+pub(super) const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 

@@ -9,6 +9,7 @@ mod groups;
 mod offsets;
 mod records;
 mod recreated;
+pub(crate) mod share;
 pub(super) mod topics;
 mod transactions;
 mod users;
@@ -54,6 +55,22 @@ pub const ALL: &[Scenario] = &[
     Scenario { name: "transactions-read", play: transactions::read },
     Scenario { name: "recreated", play: recreated::ids },
     Scenario { name: "access", play: access::rights },
+    Scenario { name: "share-members", play: share::members::lifecycle },
+    Scenario { name: "share-kinds", play: share::members::other_kinds },
+    Scenario { name: "share-offsets", play: share::offsets::changed },
+    Scenario { name: "share-configs", play: share::configs::bounds },
+    Scenario { name: "share-sessions", play: share::sessions::epochs },
+    Scenario { name: "share-closed", play: share::sessions::closed },
+    Scenario { name: "share-acknowledged", play: share::delivery::acknowledged },
+    Scenario { name: "share-acquired", play: share::delivery::acquired },
+    Scenario { name: "share-pieces", play: share::delivery::pieces },
+    Scenario { name: "share-locks", play: share::delivery::locks },
+    Scenario { name: "share-start", play: share::removed::start },
+    Scenario { name: "share-deleted", play: share::removed::deleted },
+    Scenario { name: "share-compacted", play: share::removed::compacted },
+    Scenario { name: "share-transactions", play: share::removed::transactions },
+    Scenario { name: "share-dead-letters", play: share::dead_letters::written },
+    Scenario { name: "share-access", play: share::access::rights },
 ];
 
 /// The scenarios of `make test`.
@@ -80,4 +97,5 @@ pub const SHORT: &[&str] = &[
     "transactions-read",
     "recreated",
     "access",
+    "share-acknowledged",
 ];

@@ -143,7 +143,7 @@ pub(super) fn begin(peer: &mut Peer, admin: &mut Connection, name: &str, version
 }
 
 /// Waits until the transaction is complete.
-fn settle(peer: &mut Peer, admin: &mut Connection, name: &str) -> Result<()> {
+pub(super) fn settle(peer: &mut Peer, admin: &mut Connection, name: &str) -> Result<()> {
     let done = ["Empty", "CompleteCommit", "CompleteAbort"];
     peer.await_answer(admin, &described(&[name]), 0, |answer| {
         answer.transaction_states.first().is_some_and(|one| done.contains(&one.transaction_state.as_str()))

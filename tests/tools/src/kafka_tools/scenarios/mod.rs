@@ -6,6 +6,7 @@ mod cluster;
 mod configs;
 mod groups;
 mod records;
+mod share_groups;
 mod topics;
 mod transactions;
 
@@ -33,6 +34,7 @@ pub const ALL: &[Scenario] = &[
     Scenario { name: "console", play: clients::console },
     Scenario { name: "measured", play: clients::measured },
     Scenario { name: "verifiable", play: clients::verifiable },
+    Scenario { name: "share-groups", play: share_groups::lifecycle },
 ];
 
 /// The scenarios of `make test`.

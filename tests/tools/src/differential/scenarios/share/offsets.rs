@@ -1,0 +1,94 @@
+//! Start offsets: described, altered and deleted.
+
+use anyhow::Result;
+use lockgate_harness::requests::topic_name;
+use lockgate_messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use lockgate_messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
+use lockgate_messages::describe_share_group_offsets_request::{
+    DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
+};
+use lockgate_messages::{AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest};
+
+use super::members;
+use super::queue::Queue;
+use super::worker::{ACCEPT, RELEASE};
+use crate::differential::Peer;
+use crate::differential::scenarios::groups::group_id;
+
+/// Without a topic: all of the group.
+pub(super) fn described(group: &str, topic: Option<(&str, &[i32])>) -> DescribeShareGroupOffsetsRequest {
+    let topics = topic.map(|(name, partitions)| {
+        let topic = DescribeShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(name));
+        vec![topic.with_partitions(partitions.to_vec())]
+    });
+    let group = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group_id(group)).with_topics(topics);
+    DescribeShareGroupOffsetsRequest::default().with_groups(vec![group])
+}
+
+pub(super) fn altered(group: &str, topic: &str, partition: i32, offset: i64) -> AlterShareGroupOffsetsRequest {
+    let partition =
+        AlterShareGroupOffsetsRequestPartition::default().with_partition_index(partition).with_start_offset(offset);
+    let topic =
+        AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(topic)).with_partitions(vec![partition]);
+    AlterShareGroupOffsetsRequest::default().with_group_id(group_id(group)).with_topics(vec![topic])
+}
+
+pub(super) fn deleted(group: &str, topic: &str) -> DeleteShareGroupOffsetsRequest {
+    let topic = DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(topic));
+    DeleteShareGroupOffsetsRequest::default().with_group_id(group_id(group)).with_topics(vec![topic])
+}
+
+pub(in crate::differential) fn changed(peer: &mut Peer) -> Result<()> {
+    let mut queue = Queue::new(peer, "g", &[10], &[])?;
+    let (name, unknown, new) = (queue.name.clone(), peer.own("nothing"), peer.own("new"));
+    let all = described(&name, None);
+    for version in 0..=1 {
+        peer.ask_once("before the first fetch", &all, version)?;
+        peer.ask_once("unknown partition", &described(&name, Some((&name, &[0, 7]))), version)?;
+        peer.ask_once("unknown topic", &described(&name, Some((&unknown, &[0]))), version)?;
+        peer.ask_once("unknown group", &described(&unknown, Some((&name, &[0]))), version)?;
+        peer.ask_once("all of an unknown group", &described(&unknown, None), version)?;
+    }
+    peer.ask_once("altered with a member", &altered(&name, &name, 0, 1), 0)?;
+    peer.ask_once("deleted with a member", &deleted(&name, &name), 0)?;
+
+    let mut worker = queue.worker(peer, "a")?;
+    worker.fetch(peer, "fetched")?;
+    worker.acknowledge(peer, "accepted", &[(0, 2, &[ACCEPT]), (6, 7, &[ACCEPT])])?;
+    peer.ask_once("after accepting", &all, 1)?;
+    worker.acknowledge(peer, "released", &[(3, 5, &[RELEASE]), (8, 9, &[RELEASE])])?;
+    peer.ask_once("after releasing", &all, 1)?;
+    worker.close(peer, "closed")?;
+    queue.leave()?;
+
+    for (step, request) in [
+        ("altered", altered(&name, &name, 0, 2)),
+        ("altered: unknown partition", altered(&name, &name, 7, 2)),
+        ("altered: unknown topic", altered(&name, &unknown, 0, 2)),
+        ("altered: no name", altered("", &name, 0, 2)),
+        ("altered: new group", altered(&new, &name, 1, 0)),
+    ] {
+        peer.ask_once(step, &request, 0)?;
+    }
+    peer.ask_once("after altering", &all, 1)?;
+    peer.ask_once("of the new group", &described(&new, None), 1)?;
+    peer.ask_once("the new group", &members::described(&new), 1)?;
+    members::join(&mut queue.admin, &name, "a", &name)?;
+    peer.note("fetched after altering", worker.poll()?.acquired_records);
+    worker.acknowledge(peer, "accepted after altering", &[(2, 9, &[ACCEPT])])?;
+    worker.close(peer, "closed again")?;
+    queue.leave()?;
+
+    for (step, request) in [
+        ("deleted: unknown topic", deleted(&name, &unknown)),
+        ("deleted: unknown group", deleted(&unknown, &name)),
+        ("deleted: no name", deleted("", &name)),
+        ("deleted", deleted(&name, &name)),
+        ("deleted again", deleted(&name, &name)),
+    ] {
+        peer.ask_once(step, &request, 0)?;
+    }
+    peer.ask_once("after deleting", &all, 1)
+}
