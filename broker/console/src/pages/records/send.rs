@@ -19,8 +19,8 @@ use crate::render::link;
 use crate::view::{Reply, View};
 use crate::{PageError, PageRequest};
 
-/// Where Kafka Connect and Spring name the topic that a dead letter comes from.
-const ORIGIN_HEADERS: [&str; 2] = ["__connect.errors.topic", "kafka_dlt-original-topic"];
+/// Where share groups, Kafka Connect and Spring name the topic that a dead letter comes from.
+const ORIGIN_HEADERS: [&str; 3] = ["__dlq.errors.topic", "__connect.errors.topic", "kafka_dlt-original-topic"];
 
 #[derive(Template)]
 #[template(path = "produce.html")]
