@@ -96,6 +96,9 @@ pub async fn serve(
         }
         Err(reason) => tracing::info!(%host, listener = &*listener, %reason, "connection closed"),
     }
+    // Its requests are cancelled first, so that they acquire no more records.
+    connection.pending.clear();
+    connection.services.close_share_sessions(connection.id);
 }
 
 struct Connection<T> {

@@ -70,6 +70,8 @@ macro_rules! for_each_api {
         [ConsumerGroupDescribe         0..=1   Service         SinceV0     Sequential  Cancel  Allowed  ConsumerGroupDescribeRequest]
         [ShareGroupHeartbeat           1..=1   Service         SinceV0     Consumer    Cancel  Refused  ShareGroupHeartbeatRequest]
         [ShareGroupDescribe            1..=1   Service         SinceV0     Sequential  Cancel  Allowed  ShareGroupDescribeRequest]
+        [ShareFetch                    1..=2   ShareFetch      SinceV0     Sequential  Cancel  Refused  ShareFetchRequest]
+        [ShareAcknowledge              1..=2   Service         SinceV0     Sequential  Cancel  Refused  ShareAcknowledgeRequest]
         [DescribeShareGroupOffsets     0..=1   Service         SinceV0     Sequential  Cancel  Allowed  DescribeShareGroupOffsetsRequest]
         [AlterShareGroupOffsets        0..=0   Service         SinceV0     Sequential  Cancel  Allowed  AlterShareGroupOffsetsRequest]
         [DeleteShareGroupOffsets       0..=0   Service         SinceV0     Sequential  Cancel  Allowed  DeleteShareGroupOffsetsRequest]

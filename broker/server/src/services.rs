@@ -23,6 +23,7 @@ use lockgate_metrics::Metrics;
 use lockgate_mirror::Mirrors;
 use lockgate_registry_service::SchemaRegistry;
 use lockgate_service::acknowledgement::is_journal_default;
+use lockgate_service::share::ShareService;
 use lockgate_service::{
     AdminServices, ClientServices, ClusterControl, ClusterMarkerWriter, ClusterServices, LocalMarkerWriter,
     ProducerIdAllocator, Services, SingleBrokerControl,
@@ -83,6 +84,8 @@ pub(super) fn build(
     );
     let quotas = Arc::new(ClientQuotas::new(clock.clone()));
     quotas.apply(&catalog.image());
+    let share = Arc::new(ShareService::default());
+    share.report_to(&metrics);
     Arc::new(Services {
         config: config.clone(),
         clock: clock.clone(),
@@ -90,6 +93,7 @@ pub(super) fn build(
         stopping: CancellationToken::new(),
         cluster,
         groups,
+        share,
         transactions,
         producer_ids,
         schemas: layers.schemas.clone(),

@@ -9,6 +9,7 @@ use lockgate_protocol::api::{Handler, for_each_api};
 use lockgate_protocol::throttle::throttle_time_ms;
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
 
+use super::share::share_fetch;
 use super::{RequestContext, RequestHandler, Services, fetch};
 
 /// A response, and how long its connection is muted after it (KIP-219).
@@ -32,6 +33,9 @@ pub async fn dispatch<M: Send>(
     request: EncodedRequest,
     memory: Option<M>,
 ) -> Result<ThrottledResponse, ProtocolError> {
+    if request.api.handler == Handler::ShareFetch {
+        return handle_share_fetch(&services, context, request, memory).await;
+    }
     if request.api.handler != Handler::Fetch {
         let response = handle_request(&services, &context, &request).await;
         drop(memory);
@@ -47,6 +51,24 @@ pub async fn dispatch<M: Send>(
 }
 
 type ResponseFuture<'a> = BoxFuture<'a, Result<ThrottledResponse, ProtocolError>>;
+
+/// Boxed, so that its size does not add to that of all other requests.
+fn handle_share_fetch<'a, M: Send + 'a>(
+    services: &'a Arc<Services>,
+    mut context: RequestContext,
+    request: EncodedRequest,
+    memory: Option<M>,
+) -> ResponseFuture<'a> {
+    Box::pin(async move {
+        let (decoded, correlation_id) = (request.decode()?, request.correlation_id);
+        if memory.is_some() {
+            context.detach();
+        }
+        let response = share_fetch(services, &context, decoded, (request, memory)).await;
+        let throttle_ms = response.throttle_time_ms;
+        Ok(ThrottledResponse { response: response.encode(context.version, correlation_id), throttle_ms })
+    })
+}
 
 fn unknown_api(key: ApiKey) -> ResponseFuture<'static> {
     Box::pin(std::future::ready(Err(ProtocolError::UnknownApi(key as i16))))

@@ -78,6 +78,7 @@ mod produce;
 mod producer_ids;
 mod relay;
 pub mod schemas;
+pub mod share;
 mod share_group_describe;
 mod share_group_heartbeat;
 mod stored_logs;
@@ -142,6 +143,7 @@ pub struct Services {
     pub stopping: CancellationToken,
     pub cluster: ClusterServices,
     pub groups: Arc<group::GroupCoordinator>,
+    pub share: Arc<share::ShareService>,
     pub transactions: Arc<txn::TransactionCoordinator>,
     pub producer_ids: Arc<ProducerIdAllocator>,
     pub schemas: Arc<dyn schemas::SchemaService>,

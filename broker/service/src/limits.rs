@@ -38,3 +38,25 @@ pub(crate) const DEAD_LETTER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause after a failure. It doubles up to the longest, which delays the effect of a corrected config.
 pub(crate) const DEAD_LETTER_FIRST_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) const DEAD_LETTER_LONGEST_PAUSE: Duration = Duration::from_secs(5);
+
+/// Partitions in all share sessions of a broker. Clients can invent topic ids.
+pub(crate) const SHARE_SESSION_PARTITIONS: usize = 1_000_000;
+/// As in Kafka: the longest string of its protocol, and a UUID.
+pub(crate) const SHARE_GROUP_ID_BYTES: usize = i16::MAX as usize;
+pub(crate) const SHARE_MEMBER_ID_CHARS: usize = 36;
+/// How long a request waits for the group's coordinator: longer than a failover, and shorter than clients wait.
+pub(crate) const SHARE_STATE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Pause after a delivery state could not be loaded or stored.
+pub(crate) const SHARE_STATE_RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Interval at which live states are checked against the coordinator. A session may outlast its member, and so a reset.
+pub(crate) const SHARE_STATE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval at which lease and start offset of a partition are checked for its share groups.
+pub(crate) const SHARE_LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Writes of a group's delivery states at a time. More would shorten the wait, but fewer acknowledgements would share one.
+pub(crate) const SHARE_WRITES_IN_FLIGHT: usize = 2;
+/// A write takes no more states above this size, so that it fits one record batch.
+pub(crate) const SHARE_WRITE_BYTES: usize = 256 << 10;
+/// States that are loaded with one request.
+pub(crate) const SHARE_LOAD_PARTITIONS: usize = 100;
+/// Reads of a partition without a record to deliver, before a fetch turns to its other partitions.
+pub(crate) const SHARE_READS_PER_VISIT: u32 = 12;

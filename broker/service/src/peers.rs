@@ -8,6 +8,7 @@ use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, TransactionPartiti
 
 use super::RelayedRequest;
 use crate::schemas::{SchemaLogRequest, SchemaLogResponse};
+use crate::share::{SharePeerRequest, SharePeerResponse};
 
 /// The other brokers of the cluster.
 pub trait PeerBrokers: Send + Sync + 'static {
@@ -25,6 +26,12 @@ pub trait PeerBrokers: Send + Sync + 'static {
         to: Address,
         request: SchemaLogRequest,
     ) -> BoxFuture<'_, Result<SchemaLogResponse, String>>;
+    /// Sends a request to the coordinator of a share group, or the leader of a dead letter topic.
+    fn exchange_share(
+        &self,
+        to: Address,
+        request: SharePeerRequest,
+    ) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>>;
     /// Relays a client's request to a broker. Returns the body of the response, or why there is none.
     fn answer(&self, to: Address, request: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>>;
 }

@@ -77,6 +77,7 @@ pub async fn services(
         stopping: Default::default(),
         cluster: ClusterServices { id: "cluster".into(), catalog: catalog.clone(), membership, logs, peers },
         groups,
+        share: Arc::default(),
         transactions,
         producer_ids: Arc::new(ProducerIdAllocator::new(catalog.clone())),
         schemas: Arc::new(NotUsed),

@@ -15,6 +15,7 @@ mod moves;
 mod queue;
 mod refusals;
 mod server;
+mod share;
 mod tls;
 mod transactions;
 mod verifier;

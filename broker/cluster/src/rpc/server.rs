@@ -27,6 +27,7 @@ use lockgate_coordinator::txn::{
 };
 use lockgate_service::RelayedRequest;
 use lockgate_service::schemas::{SchemaLogRequest, SchemaLogResponse};
+use lockgate_service::share::{SharePeerRequest, SharePeerResponse};
 use lockgate_storage::store::{Offset, PartitionId};
 use rustls::ServerConfig;
 use tokio::io::BufReader;
@@ -93,6 +94,8 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     fn answer_client(&self, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>>;
     /// As the leader of the schema registry's topic. The future is dropped if it takes too long.
     fn exchange_schemas(&self, request: SchemaLogRequest) -> BoxFuture<'_, Result<SchemaLogResponse, String>>;
+    /// As the coordinator of a share group, or the leader of a dead letter topic. The future is dropped if it takes too long.
+    fn exchange_share(&self, request: SharePeerRequest) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>>;
     /// Log start and high watermark of a partition that this broker leads. Must not block.
     fn readable(&self, partition: PartitionId) -> Option<Range<Offset>>;
     /// The writes that this broker keeps for the owners of shards.
@@ -395,6 +398,16 @@ impl Cluster for PeerService {
         wire::check_version(request.version)?;
         let request = SchemaLogRequest::decode(request).map_err(wire::refusal)?;
         Ok(Response::new(self.answer_in_time(self.handler.exchange_schemas(request)).await?.into()))
+    }
+
+    async fn exchange_share(
+        &self,
+        request: Request<proto::ExchangeShareRequest>,
+    ) -> Result<Response<proto::ExchangeShareResponse>, Status> {
+        let request = request.into_inner();
+        wire::check_version(request.version)?;
+        let request = SharePeerRequest::decode(request).map_err(wire::refusal)?;
+        Ok(Response::new(self.within(MARKER_TIMEOUT, self.handler.exchange_share(request)).await?.encode()))
     }
 
     type KeepWritesStream = BoxStream<'static, Result<proto::KeepWritesResponse, Status>>;

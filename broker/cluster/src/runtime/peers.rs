@@ -16,6 +16,7 @@ use lockgate_coordinator::txn::{
     FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
 };
 use lockgate_service::schemas::{SchemaLogRequest, SchemaLogResponse};
+use lockgate_service::share::{SharePeerRequest, SharePeerResponse};
 use lockgate_service::{PeerBrokers, RelayedRequest, Services};
 use lockgate_storage::store::{Offset, PartitionId};
 
@@ -57,6 +58,14 @@ impl PeerBrokers for PeerClient {
         request: SchemaLogRequest,
     ) -> BoxFuture<'_, Result<SchemaLogResponse, String>> {
         async move { self.0.exchange_schemas(&to, &request).await }.boxed()
+    }
+
+    fn exchange_share(
+        &self,
+        to: Address,
+        request: SharePeerRequest,
+    ) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>> {
+        async move { self.0.exchange_share(&to, &request).await }.boxed()
     }
 
     fn answer(&self, to: Address, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
@@ -125,6 +134,10 @@ impl PeerRequestHandler for BrokerRequestHandler {
             .answer_as_leader(&self.services, request)
             .map(|answer| answer.map_err(|error| error.to_string()))
             .boxed()
+    }
+
+    fn exchange_share(&self, request: SharePeerRequest) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>> {
+        self.services.answer_share_request(request)
     }
 
     fn readable(&self, partition: PartitionId) -> Option<Range<Offset>> {

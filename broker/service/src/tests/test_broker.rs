@@ -22,6 +22,7 @@ use lockgate_storage::store::PartitionId;
 use parking_lot::Mutex;
 
 use crate::schemas::{SchemaLogRequest, SchemaLogResponse};
+use crate::share::{SharePeerRequest, SharePeerResponse};
 use crate::testing::{self, ROOT};
 use crate::{PeerBrokers, RelayedRequest, RequestContext, RequestHandler, Services};
 
@@ -73,6 +74,14 @@ impl PeerBrokers for MockPeers {
         request: SchemaLogRequest,
     ) -> BoxFuture<'_, Result<SchemaLogResponse, String>> {
         ready(Err(format!("{to} does not answer {request:?}"))).boxed()
+    }
+
+    fn exchange_share(
+        &self,
+        _: Address,
+        _: SharePeerRequest,
+    ) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>> {
+        ready(Err(ResponseError::BrokerNotAvailable)).boxed()
     }
 
     fn answer(&self, to: Address, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {

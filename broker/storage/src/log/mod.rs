@@ -4,6 +4,7 @@
 //! Records are visible to consumers only below the high watermark, which is where the log is durable.
 
 mod append;
+mod batch_list;
 mod cleaned_transactions;
 mod cleaner;
 pub mod codec;
@@ -50,6 +51,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 pub use append::VerificationGuard;
+pub use batch_list::{BatchList, ListedBatch};
 pub use config::{CleanupPolicy, CompressionType, LogConfig, TimestampType, WriteMode};
 pub use log_manager::LogManager;
 pub use marker::{DecodedBatch, EndMarker, decode_batches};

@@ -30,6 +30,7 @@ use lockgate_coordinator::txn::{
 };
 use lockgate_service::RelayedRequest;
 use lockgate_service::schemas::{SchemaLogRequest, SchemaLogResponse};
+use lockgate_service::share::{SharePeerRequest, SharePeerResponse};
 use lockgate_storage::store::{Offset, PartitionId};
 use lockgate_trust as trust;
 use lockgate_trust::ClusterTrust;
@@ -173,6 +174,10 @@ impl PeerRequestHandler for TestHandler {
 
     fn exchange_schemas(&self, request: SchemaLogRequest) -> BoxFuture<'_, Result<SchemaLogResponse, String>> {
         ready(Err(format!("{request:?}"))).boxed()
+    }
+
+    fn exchange_share(&self, _: SharePeerRequest) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>> {
+        ready(Err(ResponseError::NotCoordinator)).boxed()
     }
 
     fn readable(&self, partition: PartitionId) -> Option<Range<Offset>> {

@@ -11,6 +11,7 @@ mod moves;
 mod quotas;
 mod relayed;
 mod schemas;
+mod share;
 mod transactions;
 mod view;
 mod watermarks;

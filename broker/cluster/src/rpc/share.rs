@@ -1,0 +1,32 @@
+//! Requests to other brokers for share groups.
+
+use kafka_protocol::ResponseError;
+use lockgate_cluster_state::Address;
+use lockgate_service::share::{SharePeerRequest, SharePeerResponse};
+
+use super::connection::PeerConnection;
+use super::mesh::PeerMesh;
+use super::wire::WireFormat;
+
+impl PeerMesh {
+    /// Without a response the outcome is unknown, and the error is BROKER_NOT_AVAILABLE.
+    pub async fn exchange_share(
+        &self,
+        to: &Address,
+        request: &SharePeerRequest,
+    ) -> Result<SharePeerResponse, ResponseError> {
+        let request = request.encode();
+        let call = |connection: PeerConnection| {
+            let request = request.clone();
+            async move { connection.client().exchange_share(request).await }
+        };
+        let no_answer = |error: &dyn std::fmt::Display| {
+            tracing::debug!(address = %to, %error, "share request not answered");
+            ResponseError::BrokerNotAvailable
+        };
+        // Like a transaction marker, the request waits for an append to become durable.
+        let response = self.ask_over(|peer| &peer.requests, self.timeouts().mark, to, call).await;
+        let response = response.map_err(|error| no_answer(&error))?;
+        <Result<SharePeerResponse, ResponseError>>::decode(response).map_err(|malformed| no_answer(&malformed))?
+    }
+}

@@ -1,0 +1,160 @@
+//! Encoding of the requests of share groups. Delivery states are sent as they are stored.
+
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::ResponseError;
+use lockgate_coordinator::group::{LoadedShareState, ShareStateLoad, ShareStateWrite};
+use lockgate_service::share::{SharePeerRequest, SharePeerResponse};
+use lockgate_share::Snapshot;
+use lockgate_storage::store::PartitionId;
+
+use super::proto::exchange_share_request::{DeadLetters, Load, Loads, Request, Write, Writes};
+use super::proto::exchange_share_response::{Outcome, State, States};
+use super::{MalformedMessage, PROTOCOL, WireFormat, name_of, present, proto, uuid, uuid_bytes};
+
+impl WireFormat for SharePeerRequest {
+    type Proto = proto::ExchangeShareRequest;
+
+    fn encode(&self) -> Self::Proto {
+        let request = match self {
+            Self::Load { group, loads } => {
+                let loads = loads.iter().map(|&ShareStateLoad { topic, partition, leader_epoch }| Load {
+                    topic_id: uuid_bytes(topic),
+                    partition,
+                    leader_epoch,
+                });
+                Request::Loads(Loads { group: group.to_string(), loads: loads.collect() })
+            }
+            Self::Write { group, writes } => {
+                let writes = writes.iter().map(|write| Write {
+                    topic_id: uuid_bytes(write.topic),
+                    partition: write.partition,
+                    state_epoch: write.state_epoch,
+                    sequence: write.sequence,
+                    snapshot: write.snapshot.as_ref().map(encode_snapshot),
+                });
+                Request::Writes(Writes { group: group.to_string(), writes: writes.collect() })
+            }
+            Self::DeadLetters { partition, batch } => Request::DeadLetters(DeadLetters {
+                topic_id: uuid_bytes(partition.topic),
+                partition: partition.index,
+                batch: batch.clone(),
+            }),
+        };
+        Self::Proto { version: PROTOCOL, request: Some(request) }
+    }
+
+    fn decode(request: Self::Proto) -> Result<Self, MalformedMessage> {
+        Ok(match present("request", request.request)? {
+            Request::Loads(Loads { group, loads }) => {
+                let loads = loads.into_iter().map(|Load { topic_id, partition, leader_epoch }| {
+                    Ok(ShareStateLoad { topic: uuid("topic_id", &topic_id)?, partition, leader_epoch })
+                });
+                Self::Load { group: name_of("group", group)?, loads: loads.collect::<Result<_, _>>()? }
+            }
+            Request::Writes(Writes { group, writes }) => {
+                let writes =
+                    writes.into_iter().map(|Write { topic_id, partition, state_epoch, sequence, snapshot }| {
+                        let (topic, snapshot) = (uuid("topic_id", &topic_id)?, decode_snapshot(snapshot)?);
+                        Ok(ShareStateWrite { topic, partition, state_epoch, sequence, snapshot })
+                    });
+                Self::Write { group: name_of("group", group)?, writes: writes.collect::<Result<_, _>>()? }
+            }
+            Request::DeadLetters(DeadLetters { topic_id, partition, batch }) => {
+                let partition = PartitionId { topic: uuid("topic_id", &topic_id)?, index: partition };
+                Self::DeadLetters { partition, batch }
+            }
+        })
+    }
+}
+
+impl WireFormat for Result<SharePeerResponse, ResponseError> {
+    type Proto = proto::ExchangeShareResponse;
+
+    fn encode(&self) -> Self::Proto {
+        let failed = |error: &ResponseError| State { error: error.code().into(), ..State::default() };
+        let loaded = |loaded: &LoadedShareState| State {
+            error: 0,
+            state_epoch: loaded.state_epoch,
+            snapshot: loaded.snapshot.as_ref().map(encode_snapshot),
+        };
+        let outcome = match self {
+            Ok(SharePeerResponse::Loaded(results)) => {
+                let states = results.iter().map(|result| result.as_ref().map_or_else(failed, loaded));
+                Outcome::Loaded(States { states: states.collect() })
+            }
+            Ok(SharePeerResponse::Written(results)) => {
+                let states = results.iter().map(|result| result.as_ref().err().map(failed).unwrap_or_default());
+                Outcome::Written(States { states: states.collect() })
+            }
+            Ok(SharePeerResponse::DeadLettersStored) => Outcome::DeadLettersStored(true),
+            Err(error) => Outcome::Error(error.code().into()),
+        };
+        Self::Proto { outcome: Some(outcome) }
+    }
+
+    fn decode(response: Self::Proto) -> Result<Self, MalformedMessage> {
+        let result = |code: i32| if code == 0 { Ok(()) } else { Err(error(code)) };
+        Ok(match present("outcome", response.outcome)? {
+            Outcome::Loaded(States { states }) => {
+                let results = states.into_iter().map(|State { error, state_epoch, snapshot }| {
+                    let snapshot = decode_snapshot(snapshot)?;
+                    Ok(result(error).map(|()| LoadedShareState { state_epoch, snapshot }))
+                });
+                Ok(SharePeerResponse::Loaded(results.collect::<Result<_, MalformedMessage>>()?))
+            }
+            Outcome::Written(States { states }) => {
+                Ok(SharePeerResponse::Written(states.iter().map(|state| result(state.error)).collect()))
+            }
+            Outcome::DeadLettersStored(_) => Ok(SharePeerResponse::DeadLettersStored),
+            Outcome::Error(code) => Err(error(code)),
+        })
+    }
+}
+
+fn error(code: i32) -> ResponseError {
+    i16::try_from(code).ok().and_then(ResponseError::try_from_code).unwrap_or(ResponseError::UnknownServerError)
+}
+
+fn encode_snapshot(snapshot: &Snapshot) -> Bytes {
+    let mut bytes = BytesMut::with_capacity(snapshot.encoded_len());
+    snapshot.encode(&mut bytes);
+    bytes.freeze()
+}
+
+fn decode_snapshot(bytes: Option<Bytes>) -> Result<Option<Snapshot>, MalformedMessage> {
+    let snapshot = bytes.map(|mut bytes| Snapshot::decode(&mut bytes)).transpose();
+    snapshot.map_err(|_| MalformedMessage::new("snapshot", "cannot be read"))
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn share_requests_and_responses_round_trip() {
+        let (topic, snapshot) = (Uuid::from_u128(7), Some(Snapshot::at(12)));
+        let write = |snapshot| ShareStateWrite { topic, partition: 3, state_epoch: u64::MAX, sequence: 9, snapshot };
+        let loads = vec![ShareStateLoad { topic, partition: 3, leader_epoch: 5 }];
+        for request in [
+            SharePeerRequest::Load { group: "jobs".into(), loads },
+            SharePeerRequest::Write { group: "jobs".into(), writes: vec![write(snapshot.clone()), write(None)] },
+            SharePeerRequest::DeadLetters { partition: PartitionId { topic, index: 1 }, batch: "batch".into() },
+        ] {
+            assert_eq!(SharePeerRequest::decode(request.encode()), Ok(request));
+        }
+        let (loaded, fenced) =
+            (|snapshot| Ok(LoadedShareState { state_epoch: 4, snapshot }), ResponseError::FencedStateEpoch);
+        for response in [
+            Ok(SharePeerResponse::Loaded(vec![loaded(snapshot), Err(fenced), loaded(None)])),
+            Ok(SharePeerResponse::Written(vec![Err(fenced), Ok(())])),
+            Ok(SharePeerResponse::DeadLettersStored),
+            Err(ResponseError::NotCoordinator),
+        ] {
+            assert_eq!(WireFormat::decode(response.encode()), Ok(response));
+        }
+        assert!(decode_snapshot(Some("short".into())).is_err());
+        assert!(SharePeerRequest::decode(proto::ExchangeShareRequest::default()).is_err());
+    }
+}
