@@ -41,9 +41,6 @@ pub(crate) const DEAD_LETTER_LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
 /// Partitions in all share sessions of a broker. Clients can invent topic ids.
 pub(crate) const SHARE_SESSION_PARTITIONS: usize = 1_000_000;
-/// As in Kafka: the longest string of its protocol, and a UUID.
-pub(crate) const SHARE_GROUP_ID_BYTES: usize = i16::MAX as usize;
-pub(crate) const SHARE_MEMBER_ID_CHARS: usize = 36;
 /// How long a request waits for the group's coordinator: longer than a failover, and shorter than clients wait.
 pub(crate) const SHARE_STATE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause after a delivery state could not be loaded or stored.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use indexmap::IndexSet;
 use kafka_protocol::ResponseError;
+use lockgate_coordinator::group::limits::{MAX_NAME_BYTES, MAX_SHARE_MEMBER_ID_CHARS};
 use lockgate_storage::store::PartitionId;
 use parking_lot::Mutex;
 
@@ -14,7 +15,7 @@ use super::group::LiveGroup;
 use super::live::{LivePartition, Subscription};
 use super::ready::ReadyQueue;
 use super::{ShareError, ShareService};
-use crate::limits::{SHARE_GROUP_ID_BYTES, SHARE_MEMBER_ID_CHARS, SHARE_SESSION_PARTITIONS};
+use crate::limits::SHARE_SESSION_PARTITIONS;
 use crate::{ConnectionId, RequestContext, Services};
 
 /// The epochs of requests that open and close a session.
@@ -33,10 +34,10 @@ impl SessionKey {
         let invalid = |field, limit, unit| {
             ShareError::new(ResponseError::InvalidRequest, format!("the {field} must have 1 to {limit} {unit}"))
         };
-        let group = group.filter(|group| (1..=SHARE_GROUP_ID_BYTES).contains(&group.len()));
-        let group = group.ok_or_else(|| invalid("group id", SHARE_GROUP_ID_BYTES, "bytes"))?;
-        let member = member.filter(|member| (1..=SHARE_MEMBER_ID_CHARS).contains(&member.chars().count()));
-        let member = member.ok_or_else(|| invalid("member id", SHARE_MEMBER_ID_CHARS, "characters"))?;
+        let group = group.filter(|group| (1..=MAX_NAME_BYTES).contains(&group.len()));
+        let group = group.ok_or_else(|| invalid("group id", MAX_NAME_BYTES, "bytes"))?;
+        let member = member.filter(|member| (1..=MAX_SHARE_MEMBER_ID_CHARS).contains(&member.chars().count()));
+        let member = member.ok_or_else(|| invalid("member id", MAX_SHARE_MEMBER_ID_CHARS, "characters"))?;
         let holder = format!("{} {member} {}", member.len(), context.session.principal.as_str());
         Ok(Self { group: group.into(), holder: holder.into() })
     }

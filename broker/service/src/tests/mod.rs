@@ -10,6 +10,7 @@ mod mirrors;
 mod moves;
 mod partitions;
 mod relay;
+mod share;
 mod test_broker;
 mod topics;
 mod transactions;

@@ -21,6 +21,7 @@ use lockgate_storage::log::LogConfig;
 use lockgate_storage::store::PartitionId;
 use parking_lot::Mutex;
 
+use super::share::MockCoordinator;
 use crate::schemas::{SchemaLogRequest, SchemaLogResponse};
 use crate::share::{SharePeerRequest, SharePeerResponse};
 use crate::testing::{self, ROOT};
@@ -45,6 +46,7 @@ pub(super) enum PeerRequest {
 /// The requests to mock peers, and their responses.
 pub(super) struct PeerState {
     requests: Vec<PeerRequest>,
+    pub(super) share: MockCoordinator,
     pub(super) marked: MarkerOutcome,
     pub(super) missing: Result<TransactionPartitions, ResponseError>,
 }
@@ -79,9 +81,9 @@ impl PeerBrokers for MockPeers {
     fn exchange_share(
         &self,
         _: Address,
-        _: SharePeerRequest,
+        request: SharePeerRequest,
     ) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>> {
-        ready(Err(ResponseError::BrokerNotAvailable)).boxed()
+        ready(self.0.lock().share.answer(request)).boxed()
     }
 
     fn answer(&self, to: Address, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
@@ -105,7 +107,12 @@ impl TestBroker {
         let membership = Membership::in_cluster(Arc::new(move |shard| leases.lock().contains(&shard)));
         membership.update(Some(1), view());
         let missing = Ok(TransactionPartitions::new());
-        let peers = Arc::new(Mutex::new(PeerState { requests: Vec::new(), marked: MarkerOutcome::Written, missing }));
+        let peers = Arc::new(Mutex::new(PeerState {
+            requests: Vec::new(),
+            share: Default::default(),
+            marked: MarkerOutcome::Written,
+            missing,
+        }));
         let clock = Arc::new(ManualClock::at(1_000_000));
         let mock_peers = Arc::new(MockPeers(peers.clone()));
         let services = testing::services(config, folder.path(), clock, catalog, membership, Some(mock_peers)).await;

@@ -183,3 +183,31 @@ fn scan(
     }
     Ok(headers)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{Rig, plain_batch};
+    use super::super::transaction_tests::{marker, write};
+    use super::super::{Acks, LogConfig};
+    use super::*;
+
+    #[tokio::test]
+    async fn list_completes_the_last_batch_and_marks_aborted_ones() {
+        let (_rig, partition) = Rig::new(LogConfig::default()).await;
+        for (sequence, commit) in [(0, false), (1, true)] {
+            write(&partition, 1, 0, sequence).unwrap();
+            partition.append_marker(marker(1, 0, commit)).unwrap();
+        }
+        partition.append(plain_batch(3), Acks::All).unwrap();
+        partition.append(plain_batch(3), Acks::All).unwrap().wait_until_durable().await.unwrap();
+        let list = async |offsets, max_bytes, isolation| {
+            let list = partition.list_batches(offsets, max_bytes, true, isolation, &Arc::default()).await.unwrap();
+            let wanted = list.batches.iter().filter(|batch| batch.is_for_consumers).map(|batch| batch.first);
+            (wanted.collect::<Vec<_>>(), list.next_offset)
+        };
+        assert_eq!(list(0..5, usize::MAX, IsolationLevel::ReadCommitted).await, (vec![2, 4], 7));
+        assert_eq!(list(0..5, usize::MAX, IsolationLevel::ReadUncommitted).await, (vec![0, 2, 4], 7));
+        assert_eq!(list(5..6, usize::MAX, IsolationLevel::ReadCommitted).await, (vec![4], 7));
+        assert_eq!(list(4..99, 1, IsolationLevel::ReadCommitted).await, (vec![4], 7));
+    }
+}

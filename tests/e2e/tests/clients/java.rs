@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use kafka_protocol::ResponseError;
-use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_client::admin::{AclOperation, AclResourceType, Alteration, ConfigChange, ConfigResource};
 use lockgate_harness::authority::Authority;
 use lockgate_harness::batch::{Batch, HEAD, seal};
 use lockgate_harness::broker::{Options, free_ports};
@@ -122,6 +122,25 @@ const TRANSACTIONS: [&str; 3] = ["transactions", "fencing", "consume_transform_p
 #[test]
 fn newest_java_client_has_transactions_and_both_group_protocols() -> Result<()> {
     put_through(NEWEST, &[&["forms"][..], &TRANSACTIONS, &["static_member", "consumer_protocol"]].concat())
+}
+
+#[test]
+fn share_consumers_divide_a_partition_and_get_released_records_again() -> Result<()> {
+    let (fixture, name) = (Fixture::start(cluster::size(), &Options::default())?, format!("{PREFIX}jobs"));
+    let operator = Operator::of(&fixture.cluster.brokers[0])?;
+    operator.topic(&name, 1, &[])?;
+    let changes = vec![("share.auto.offset.reset".to_owned(), ConfigChange::Set("earliest".to_owned()))];
+    let alteration = Alteration { resource: ConfigResource::Group(name.clone()), changes };
+    operator.wait(operator.admin().alter_configs(&[alteration], false))?.remove(0).1?;
+    let mut command = java_client(NEWEST)?;
+    // In place of the main class.
+    command.pop();
+    command.push(workspace().join("tests/clients/java/share/Workers.java"));
+    run(&command, &["share"], &fixture.environment).with_context(|| fixture.cluster.log_tails())?;
+    let offsets = operator.wait(operator.admin().share_group_offsets(&name))?;
+    let start = offsets.into_values().next().context("no start offset")??;
+    ensure!(start.start == 3000, "{start:?}");
+    Ok(())
 }
 
 #[test]
