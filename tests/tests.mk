@@ -408,6 +408,18 @@ test-mirrors: $(NEXTEST_BIN) test-deps $(KAFKA)/2.8.done ## Test mirrors of Apac
 	$(BUILD)
 	LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) --run-ignored all -E 'test(/^mirrors::/)'
 
+APPLICATIONS := $(TEST_CACHE)/applications
+
+.PHONY: test-applications
+test-applications: $(NEXTEST_BIN) test-deps requirements-postgres $(TEST_CACHE)/franz_go_producer $(foreach name,connect flink spark spring,$(APPLICATIONS)/$(name).done) ## Run the programs of docs/clients.md, such as Debezium, Flink and Spring, while brokers are killed
+	$(BUILD)
+	$(LONG_E2E) --run-ignored all -E 'test(/^clients::applications::/)'
+
+$(APPLICATIONS)/%.done: $(CLIENTS)/applications/%/pom.xml | requirements-java
+	rm -rf $(APPLICATIONS)/$*
+	mvn --quiet --batch-mode --file $< dependency:copy-dependencies -DoutputDirectory=$(CURDIR)/$(APPLICATIONS)/$*/lib
+	@touch $@
+
 KERBEROS := $(TEST_CACHE)/kerberos
 
 .PHONY: test-kerberos kerberos-deps

@@ -92,6 +92,11 @@ impl PageContext {
         (answers, notes)
     }
 
+    /// The bootstrap addresses and the CA certificates that clients get.
+    pub(super) async fn published(&self) -> Result<(Vec<String>, String), PageError> {
+        self.console.source()?.published().await.map_err(PageError::unavailable)
+    }
+
     pub(super) fn search(&self) -> Search {
         Search { path: self.request.path.clone(), text: self.request.field("search").to_owned() }
     }

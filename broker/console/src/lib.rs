@@ -53,6 +53,8 @@ pub trait ConsoleSource: Send + Sync {
     fn state(&self) -> ObservedState;
     /// The groups that this broker coordinates.
     fn groups(&self) -> Vec<ObservedGroup>;
+    /// The bootstrap addresses and the CA certificates in `public/`.
+    fn published(&self) -> BoxFuture<'_, Result<(Vec<String>, String), String>>;
 }
 
 pub struct Console {

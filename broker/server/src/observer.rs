@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lockgate_catalog::CatalogImage;
 use lockgate_cluster::runtime::ClusterObserver;
 use lockgate_console::ConsoleSource;
@@ -206,6 +207,13 @@ impl ServerObserver {
 }
 
 impl ConsoleSource for ServerObserver {
+    fn published(&self) -> BoxFuture<'_, Result<(Vec<String>, String), String>> {
+        Box::pin(async {
+            let files = tokio::try_join!(self.trust.published_bootstrap(), self.trust.published_authorities());
+            files.map_err(|error| error.to_string())
+        })
+    }
+
     fn services(&self) -> Arc<Services> {
         self.services.clone()
     }

@@ -19,6 +19,7 @@ pub mod certificate;
 mod files;
 mod layout;
 mod objects;
+mod published;
 mod rotation;
 mod signed_authority;
 #[cfg(any(test, feature = "testing"))]
@@ -367,7 +368,7 @@ impl ClusterTrust {
 
     /// All certificates in the current bundle, which clients trust.
     async fn trusted_certificates(&self) -> Result<Vec<CertificateDer<'static>>, TrustError> {
-        let bundle = self.layout.read(CA_BUNDLE, FileAccess::Public).await?.unwrap_or_default();
+        let bundle = self.published_authorities().await?;
         CertificateDer::pem_slice_iter(bundle.as_bytes()).collect::<Result<_, _>>().map_err(|error| {
             TrustError::Damaged { path: self.layout.place(CA_BUNDLE), reason: format!("invalid PEM: {error}") }
         })
@@ -409,35 +410,6 @@ impl ClusterTrust {
         }
         Ok(())
     }
-
-    /// The published bootstrap addresses.
-    pub async fn published_bootstrap(&self) -> Result<Vec<String>, TrustError> {
-        let Some(text) = self.layout.read(CLUSTER, FileAccess::Public).await? else { return Ok(Vec::new()) };
-        Ok(parse_json::<ClusterDescription>(&self.layout, CLUSTER, &text)?.bootstrap_servers)
-    }
-
-    /// Publishes the bootstrap addresses (`host:port`), in a folder also in the client config. Unchanged files are not
-    /// written. In a cluster only the controller does this.
-    pub async fn publish_bootstrap(&self, addresses: &[String]) -> Result<(), TrustError> {
-        let cluster = ClusterDescription { cluster_id: self.cluster_id.clone(), bootstrap_servers: addresses.to_vec() };
-        self.layout.replace(CLUSTER, FileAccess::Public, to_json(&cluster)).await?;
-        let Some(bundle) = self.layout.path(CA_BUNDLE) else { return Ok(()) };
-        let config = client_config(&read_or_create_user(&self.layout, FIRST_USERS[0]).await?, addresses, bundle);
-        self.layout.replace(CLIENT_PROPERTIES, FileAccess::Secret, config).await
-    }
-}
-
-/// The client config in librdkafka's format (`kcat -F`).
-fn client_config(user: &AdminCredential, addresses: &[String], bundle: PathBuf) -> String {
-    let bundle = std::path::absolute(&bundle).unwrap_or(bundle);
-    format!(
-        "bootstrap.servers={}\nsecurity.protocol=SASL_SSL\nssl.ca.location={}\nsasl.mechanism=SCRAM-SHA-512\n\
-         sasl.username={}\nsasl.password={}\n",
-        addresses.join(","),
-        bundle.display(),
-        user.username,
-        user.current.password,
-    )
 }
 
 /// Writes the users' current passwords to the catalog, if `is_outdated` still holds for them.

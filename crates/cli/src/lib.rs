@@ -3,6 +3,7 @@
 mod acl;
 mod bench;
 mod broker;
+mod client_config;
 mod cluster;
 mod config;
 mod connection;
@@ -85,6 +86,10 @@ pub enum Command {
     /// Users and their SCRAM passwords: list, create, delete
     #[command(subcommand)]
     User(user::UserCommand),
+    /// Print the connection settings of an application, for Java or librdkafka
+    ///
+    /// With a cluster URL, the right to read its public/ is enough.
+    ClientConfig(client_config::ClientConfigArgs),
     /// Quotas of users, client ids and addresses: list, set, remove
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
@@ -186,6 +191,7 @@ async fn run_client_command(global: GlobalArgs, command: Command) -> CliResult {
             Command::Topic(command) => topic::run(command, connection, output).await,
             Command::Acl(command) => acl::run(command, connection, output).await,
             Command::User(command) => user::run(command, connection, output).await,
+            Command::ClientConfig(args) => client_config::run(args, connection, output).await,
             Command::Quota(command) => quota::run(command, connection, output).await,
             Command::Group(command) => group::run(command, connection, output).await,
             Command::Transaction(command) => transaction::run(command, connection, output).await,

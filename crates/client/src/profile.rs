@@ -57,6 +57,9 @@ pub enum SaslMechanism {
 }
 
 impl SaslMechanism {
+    /// The strongest first.
+    pub const BY_STRENGTH: [Self; 3] = [Self::ScramSha512, Self::ScramSha256, Self::Plain];
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
@@ -76,7 +79,7 @@ impl FromStr for SaslMechanism {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        [Self::Plain, Self::ScramSha256, Self::ScramSha512]
+        Self::BY_STRENGTH
             .into_iter()
             .find(|mechanism| mechanism.name().eq_ignore_ascii_case(text))
             .ok_or_else(|| format!("{text:?} is not one of PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512"))
@@ -184,6 +187,10 @@ impl Profile {
 
     pub fn cluster(&self) -> Option<&ClusterUrl> {
         self.cluster.as_ref()
+    }
+
+    pub fn has_tls(&self) -> bool {
+        self.tls.is_some()
     }
 
     /// The CA that the servers' certificates are checked against, unless those are the system's authorities.

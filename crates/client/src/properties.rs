@@ -1,8 +1,9 @@
-//! Reads the connection settings in the `client.properties` of Java clients and the config files of librdkafka.
+//! Reads and writes the connection settings in the `client.properties` of Java clients and the config files of librdkafka.
 
 mod format;
 mod jaas;
 mod sasl;
+mod write;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,8 @@ use crate::connection::system_authorities;
 use crate::error::{Error, Result};
 use crate::settings::{Settings, TlsSettings, split_servers};
 use lockgate_common::Secret;
+
+pub use write::{ClientConfig, ClientFormat, ClientTrust, PASSWORD_PLACEHOLDER};
 
 /// First words of the names of settings of Kafka's clients and of librdkafka.
 const KEY_PREFIXES: &str = "acks allow api auto batch bootstrap broker buffer check client compression config connections debug default \

@@ -1,6 +1,7 @@
 //! The pages. [`PAGES`] lists them; routing and the navigation bar come from it.
 
 mod access;
+mod clients;
 mod groups;
 mod mirrors;
 mod overview;
@@ -75,6 +76,8 @@ const PAGES: &[Route] = &[
     Route::get("users", Navigation::Link("Users"), |context| access::users(context).boxed()),
     Route::get("acls", Navigation::Link("ACLs"), |context| access::acls(context).boxed()),
     Route::get("quotas", Navigation::Link("Quotas"), |context| access::quotas(context).boxed()),
+    Route::get("clients", Navigation::Link("Connect"), |context| clients::config(context).boxed()),
+    Route::get("client-ca", Navigation::Under("Connect"), |context| clients::authorities(context).boxed()),
     Route::get("change", Navigation::Hidden, |context| changes::form(context).boxed()),
     Route::post("change", Navigation::Hidden, |context| changes::apply(context).boxed()),
 ];

@@ -1,5 +1,6 @@
 //! Third-party client libraries.
 
+mod applications;
 mod groups;
 mod java;
 mod libraries;

@@ -34,6 +34,7 @@ const COMMANDS: &[&str] = &[
     "acl list",
     "acl create --principal User:carol --topic made --operation Read",
     "acl delete --principal User:carol --yes",
+    "client-config --user carol",
     "quota list",
     "quota set --user carol producer_byte_rate=1",
     "quota remove --user carol",

@@ -8,7 +8,8 @@ use crate::kafka_tools::ToolFixture;
 use lockgate_harness::requests::commit;
 use lockgate_harness::wire::check;
 
-const VIEWS: [&str; 6] = ["", " --offsets --verbose", " --members", " --members --verbose", " --state", " --state --verbose"];
+const VIEWS: [&str; 6] =
+    ["", " --offsets --verbose", " --members", " --members --verbose", " --state", " --state --verbose"];
 
 pub(super) fn lifecycle(fixture: &mut ToolFixture<'_>) -> Result<()> {
     // Records of 2023 would be beyond their retention.

@@ -28,7 +28,8 @@ pub(in crate::differential) fn rights(peer: &mut Peer) -> Result<()> {
         let name = queue.name.clone();
         let login = make_user(peer, &name)?;
         let principal = format!("User:{name}");
-        let binding = |(kind, operation): &(i8, i8)| (*kind, name.as_str(), LITERAL, principal.as_str(), "*", *operation, ALLOW);
+        let binding =
+            |(kind, operation): &(i8, i8)| (*kind, name.as_str(), LITERAL, principal.as_str(), "*", *operation, ALLOW);
         let bindings: Vec<Binding> = rights.iter().map(binding).collect();
         queue.admin.call(&acls::create(&bindings), 3)?;
         peer.settle()?;

@@ -41,7 +41,11 @@ pub(in crate::differential) fn acknowledged(peer: &mut Peer) -> Result<()> {
     b.send_acknowledge(peer, "renewed", b.acknowledge_request(&[(5, 5, &[RENEW])]).with_is_renew_ack(true))?;
     let renewal = b.fetch_request(&[(5, 5, &[RENEW])]).with_is_renew_ack(true);
     b.send_fetch(peer, "renewed by a fetch with limits", renewal.clone())?;
-    b.send_fetch(peer, "renewed by a fetch", renewal.with_max_wait_ms(0).with_min_bytes(0).with_max_bytes(0).with_max_records(0))?;
+    b.send_fetch(
+        peer,
+        "renewed by a fetch",
+        renewal.with_max_wait_ms(0).with_min_bytes(0).with_max_bytes(0).with_max_records(0),
+    )?;
     b.version = 1;
     b.acknowledge(peer, "renewed", &[(5, 5, &[RENEW])])?;
     b.version = 2;
@@ -55,7 +59,11 @@ pub(in crate::differential) fn acknowledged(peer: &mut Peer) -> Result<()> {
 pub(in crate::differential) fn acquired(peer: &mut Peer) -> Result<()> {
     let mut queue = Queue::new(peer, "g", &[5, 5, 5], &[])?;
     let (mut a, mut b) = (queue.worker(peer, "a")?, queue.worker(peer, "b")?);
-    a.send_fetch(peer, "part of a batch", a.fetch_request(&[]).with_share_acquire_mode(RECORD_LIMIT).with_max_records(3))?;
+    a.send_fetch(
+        peer,
+        "part of a batch",
+        a.fetch_request(&[]).with_share_acquire_mode(RECORD_LIMIT).with_max_records(3),
+    )?;
     b.send_fetch(peer, "rest of the batch", b.fetch_request(&[]).with_max_records(1))?;
     let limited = a.fetch_request(&[]).with_share_acquire_mode(RECORD_LIMIT).with_max_records(7).with_batch_size(2);
     a.send_fetch(peer, "across batches", limited)?;
@@ -92,7 +100,9 @@ pub(in crate::differential) fn pieces(peer: &mut Peer) -> Result<()> {
         while deliveries_left > 0 {
             let ranges = worker.poll().with_context(|| format!("after {pieces:?}"))?.acquired_records;
             deliveries_left -= ranges.iter().map(|range| range.last_offset - range.first_offset + 1).sum::<i64>();
-            let shown = ranges.iter().map(|range| format!("{}-{}#{}", range.first_offset, range.last_offset, range.delivery_count));
+            let shown = ranges
+                .iter()
+                .map(|range| format!("{}-{}#{}", range.first_offset, range.last_offset, range.delivery_count));
             pieces.push(shown.collect::<Vec<_>>().join("+"));
             let released: Vec<Acknowledgement> =
                 ranges.iter().map(|range| (range.first_offset, range.last_offset, &[RELEASE][..])).collect();

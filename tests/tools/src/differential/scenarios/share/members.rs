@@ -120,7 +120,11 @@ fn as_other_kind(peer: &mut Peer, queue: &mut Queue, state: &str) -> Result<()> 
     let name = queue.name.as_str();
     let step = |step: &str| format!("{state}: {step}");
     for version in [5, 6] {
-        peer.ask_once(&step("described"), &DescribeGroupsRequest::default().with_groups(vec![group_id(name)]), version)?;
+        peer.ask_once(
+            &step("described"),
+            &DescribeGroupsRequest::default().with_groups(vec![group_id(name)]),
+            version,
+        )?;
     }
     let describe = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(name)]);
     peer.ask_once(&step("described as consumer group"), &describe, 1)?;

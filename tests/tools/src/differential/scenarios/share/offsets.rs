@@ -9,7 +9,9 @@ use lockgate_messages::delete_share_group_offsets_request::DeleteShareGroupOffse
 use lockgate_messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
 };
-use lockgate_messages::{AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest};
+use lockgate_messages::{
+    AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
+};
 
 use super::members;
 use super::queue::Queue;
@@ -30,8 +32,9 @@ pub(super) fn described(group: &str, topic: Option<(&str, &[i32])>) -> DescribeS
 pub(super) fn altered(group: &str, topic: &str, partition: i32, offset: i64) -> AlterShareGroupOffsetsRequest {
     let partition =
         AlterShareGroupOffsetsRequestPartition::default().with_partition_index(partition).with_start_offset(offset);
-    let topic =
-        AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(topic)).with_partitions(vec![partition]);
+    let topic = AlterShareGroupOffsetsRequestTopic::default()
+        .with_topic_name(topic_name(topic))
+        .with_partitions(vec![partition]);
     AlterShareGroupOffsetsRequest::default().with_group_id(group_id(group)).with_topics(vec![topic])
 }
 

@@ -38,9 +38,11 @@ pub(in crate::differential) fn epochs(peer: &mut Peer) -> Result<()> {
         worker.send_fetch(peer, "fetch acknowledges", worker.short_request(&[(0, 0, &[ACCEPT])]))?;
         worker.send_fetch(peer, "fetch acknowledges too much", worker.short_request(&[(1, 9, &[ACCEPT])]))?;
         worker.acknowledge(peer, "nothing acknowledged", &[])?;
-        for (step, topic_id, partition) in
-            [("second partition", queue.topic_id, 1), ("unknown partition", queue.topic_id, 7), ("unknown topic", Uuid::from_u128(7), 0)]
-        {
+        for (step, topic_id, partition) in [
+            ("second partition", queue.topic_id, 1),
+            ("unknown partition", queue.topic_id, 7),
+            ("unknown topic", Uuid::from_u128(7), 0),
+        ] {
             (worker.topic_id, worker.partition) = (topic_id, partition);
             worker.fetch_nothing(peer, step)?;
             worker.acknowledge(peer, &format!("{step} acknowledged"), &[(0, 0, &[ACCEPT])])?;
@@ -72,7 +74,11 @@ pub(in crate::differential) fn closed(peer: &mut Peer) -> Result<()> {
     a.fetch_nothing(peer, "the lost session")?;
 
     let forgotten = ForgottenTopic::default().with_topic_id(queue.topic_id).with_partitions(vec![0]);
-    b.send_fetch(peer, "forgotten", b.short_request(&[]).with_topics(Vec::new()).with_forgotten_topics_data(vec![forgotten]))?;
+    b.send_fetch(
+        peer,
+        "forgotten",
+        b.short_request(&[]).with_topics(Vec::new()).with_forgotten_topics_data(vec![forgotten]),
+    )?;
     a.epoch = 0;
     a.fetch_nothing(peer, "after forgetting")?;
     b.acknowledge(peer, "accepted after forgetting", &[(2, 5, &[ACCEPT])])?;

@@ -48,8 +48,9 @@ impl Worker {
                 .with_last_offset(*last)
                 .with_acknowledge_types(types.to_vec())
         });
-        let partition =
-            FetchPartition::default().with_partition_index(self.partition).with_acknowledgement_batches(batches.collect());
+        let partition = FetchPartition::default()
+            .with_partition_index(self.partition)
+            .with_acknowledgement_batches(batches.collect());
         ShareFetchRequest::default()
             .with_group_id(Some(group_id(&self.group)))
             .with_member_id(Some(text(&self.member)))
@@ -81,16 +82,28 @@ impl Worker {
             .with_group_id(Some(group_id(&self.group)))
             .with_member_id(Some(text(&self.member)))
             .with_share_session_epoch(self.epoch)
-            .with_topics(vec![AcknowledgeTopic::default().with_topic_id(self.topic_id).with_partitions(vec![partition])])
+            .with_topics(vec![
+                AcknowledgeTopic::default().with_topic_id(self.topic_id).with_partitions(vec![partition]),
+            ])
     }
 
-    pub(super) fn send_fetch(&mut self, peer: &mut Peer, step: &str, request: ShareFetchRequest) -> Result<ShareFetchResponse> {
+    pub(super) fn send_fetch(
+        &mut self,
+        peer: &mut Peer,
+        step: &str,
+        request: ShareFetchRequest,
+    ) -> Result<ShareFetchResponse> {
         let answer = peer.ask(&mut self.connection, step, &request, self.version)?;
         self.advance(request.share_session_epoch, answer.error_code);
         Ok(answer)
     }
 
-    pub(super) fn send_acknowledge(&mut self, peer: &mut Peer, step: &str, request: ShareAcknowledgeRequest) -> Result<()> {
+    pub(super) fn send_acknowledge(
+        &mut self,
+        peer: &mut Peer,
+        step: &str,
+        request: ShareAcknowledgeRequest,
+    ) -> Result<()> {
         let answer = peer.ask(&mut self.connection, step, &request, self.version)?;
         self.advance(request.share_session_epoch, answer.error_code);
         Ok(())
@@ -104,12 +117,21 @@ impl Worker {
         self.send_fetch(peer, step, self.short_request(&[])).map(drop)
     }
 
-    pub(super) fn acknowledge(&mut self, peer: &mut Peer, step: &str, acknowledgements: &[Acknowledgement]) -> Result<()> {
+    pub(super) fn acknowledge(
+        &mut self,
+        peer: &mut Peer,
+        step: &str,
+        acknowledgements: &[Acknowledgement],
+    ) -> Result<()> {
         self.send_acknowledge(peer, step, self.acknowledge_request(acknowledgements))
     }
 
     pub(super) fn close(&mut self, peer: &mut Peer, step: &str) -> Result<()> {
-        self.send_acknowledge(peer, step, self.acknowledge_request(&[]).with_topics(Vec::new()).with_share_session_epoch(CLOSE))
+        self.send_acknowledge(
+            peer,
+            step,
+            self.acknowledge_request(&[]).with_topics(Vec::new()).with_share_session_epoch(CLOSE),
+        )
     }
 
     /// Fetches until records are acquired, and keeps no response.

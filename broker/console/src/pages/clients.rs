@@ -1,0 +1,81 @@
+//! The connection settings of an application, as `lockgate client-config` prints them. They are public, like `public/`.
+
+use askama::Template;
+use lockgate_auth::sasl::mechanism_name;
+use lockgate_catalog::acl::Operation;
+use lockgate_client::SaslMechanism;
+use lockgate_client::properties::{ClientConfig, ClientFormat, ClientTrust, PASSWORD_PLACEHOLDER};
+use lockgate_config::{ClientCertificates, ListenerSettings, SecurityProtocol};
+
+use super::Page;
+use crate::PageError;
+use crate::context::PageContext;
+use crate::view::{Reply, View};
+
+const CA_FILE: &str = "lockgate-ca.pem";
+
+#[derive(Template)]
+#[template(path = "clients.html")]
+struct Clients<'a> {
+    user: &'a str,
+    placeholder: &'static str,
+    java: String,
+    librdkafka: String,
+    has_ca_file: bool,
+}
+
+pub(super) async fn config(context: &PageContext) -> Page {
+    let listeners = &context.services.config.listeners;
+    let listener = published_listener(listeners);
+    let offered = listener.map(password_mechanisms).unwrap_or_default();
+    let (Some(listener), Some(&first)) = (listener, offered.first()) else {
+        return Err(PageError::new(404, "The cluster's listener has no login with a password."));
+    };
+    let own_name = context.access.session().principal.name();
+    let user = Some(context.request.field("user")).filter(|user| !user.is_empty()).unwrap_or(own_name);
+    let mut notes = Vec::new();
+    let mut stored = Vec::new();
+    if context.may_on_cluster(Operation::Describe) {
+        match context.admin.describe_users(Some(&[user])).await?.remove(user) {
+            Some(Ok(credentials)) => stored.extend(credentials.iter().map(|credential| credential.mechanism.name())),
+            _ => notes.push(format!("The user {user} does not exist.")),
+        }
+    }
+    if listener.client_certificates == ClientCertificates::Required {
+        notes.push("The listener also needs the application's client certificate.".to_owned());
+    }
+    let (servers, ca_pem) = context.published().await?;
+    let has_ca_file = listener.protocol == SecurityProtocol::SaslSsl && listener.certificate_file.is_none();
+    let mechanism = offered.into_iter().find(|mechanism| stored.contains(&mechanism.name())).unwrap_or(first);
+    let text = |format, ca| {
+        let trust = match listener.protocol {
+            SecurityProtocol::SaslSsl if has_ca_file => ca,
+            SecurityProtocol::SaslSsl => ClientTrust::System,
+            _ => ClientTrust::Plaintext,
+        };
+        ClientConfig { servers: servers.clone(), trust, mechanism, user: user.to_owned(), password: None }.text(format)
+    };
+    let java = text(ClientFormat::Java, ClientTrust::Pem(ca_pem))?;
+    let librdkafka = text(ClientFormat::Librdkafka, ClientTrust::File(CA_FILE.to_owned()));
+    let librdkafka = librdkafka.unwrap_or_else(|refusal| format!("# {refusal}"));
+    let page = Clients { user, placeholder: PASSWORD_PLACEHOLDER, java, librdkafka, has_ca_file };
+    Ok(View::new("Connect a client", &page).notes(notes).into())
+}
+
+pub(super) async fn authorities(context: &PageContext) -> Page {
+    Ok(Reply::file(CA_FILE, context.published().await?.1))
+}
+
+/// The one whose address is the first bootstrap address.
+fn published_listener(listeners: &[ListenerSettings]) -> Option<&ListenerSettings> {
+    let secured = listeners.iter().find(|listener| listener.protocol == SecurityProtocol::SaslSsl);
+    secured.or(listeners.first()).filter(|listener| listener.protocol.sasl())
+}
+
+/// The strongest first.
+fn password_mechanisms(listener: &ListenerSettings) -> Vec<SaslMechanism> {
+    let is_offered = |mechanism: &SaslMechanism| {
+        listener.mechanisms.iter().any(|offered| mechanism_name(*offered) == mechanism.name())
+    };
+    SaslMechanism::BY_STRENGTH.into_iter().filter(is_offered).collect()
+}

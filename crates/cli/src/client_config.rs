@@ -1,0 +1,181 @@
+//! `lockgate client-config`: the connection settings of an application.
+
+use std::collections::BTreeMap;
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, ValueEnum};
+use lockgate_client::properties::{ClientConfig, ClientFormat, ClientTrust, PASSWORD_PLACEHOLDER};
+use lockgate_client::{
+    Admin, Error, LoginMechanism, Profile, SaslMechanism, SaslSettings, Secret, Settings, TlsSettings, discovery,
+};
+use serde::Serialize;
+
+use super::connection::ConnectionArgs;
+use super::failure::{CliError, CliResult};
+use super::output::Output;
+use super::password::read_password;
+
+const DEFAULT_CA_FILE: &str = "lockgate-ca.pem";
+
+#[derive(Debug, Args)]
+pub struct ClientConfigArgs {
+    /// The application's user
+    #[arg(long, short, value_parser = NonEmptyStringValueParser::new())]
+    user: String,
+    /// The client that reads the config
+    #[arg(long, value_enum, default_value_t = Format::Java)]
+    format: Format,
+    /// File with the user's password, - for standard input. It is checked with a login. Without it the config has a
+    /// placeholder
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Write the CA certificate to this file, and name it in the config. By default it is part of a config for Java, and
+    /// in lockgate-ca.pem for librdkafka
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512; by default the strongest one that the user has
+    #[arg(long)]
+    mechanism: Option<SaslMechanism>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Format {
+    /// Kafka's Java client and tools, Spring, Kafka Connect, Flink and Spark
+    Java,
+    /// kcat, and Confluent's clients for Python, Go, JavaScript and .NET
+    Librdkafka,
+}
+
+#[derive(Serialize)]
+struct ConfigView {
+    properties: BTreeMap<&'static str, String>,
+}
+
+pub(super) async fn run(args: ClientConfigArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
+    let password = args.password_file.as_ref().map(|file| read_password(&args.user, Some(file))).transpose()?;
+    let settings = connection.resolved()?;
+    warn_of_own_tls_settings(&settings);
+    let profile = profile_of(settings).await?;
+    let mechanism = match &password {
+        Some(password) => try_logins(&profile, &args, password).await?,
+        None => look_up_mechanism(&profile, &args).await,
+    };
+    let ca_file = args.ca_file.or_else(|| (args.format == Format::Librdkafka).then(|| DEFAULT_CA_FILE.into()));
+    let trust = match (profile.ca_pem(), ca_file) {
+        (Some(pem), Some(file)) => ClientTrust::File(write_ca(&file, pem)?),
+        (Some(pem), None) => ClientTrust::Pem(pem.to_owned()),
+        (None, _) if profile.has_tls() => ClientTrust::System,
+        (None, _) => ClientTrust::Plaintext,
+    };
+    let config = ClientConfig { servers: profile.servers().to_vec(), trust, mechanism, user: args.user, password };
+    let format = match args.format {
+        Format::Java => ClientFormat::Java,
+        Format::Librdkafka => ClientFormat::Librdkafka,
+    };
+    let text = if output.is_json() { String::new() } else { config.text(format)? };
+    output.print(&ConfigView { properties: config.properties(format).into_iter().collect() }, || text)?;
+    if config.password.is_none() {
+        eprintln!("Note: replace {PASSWORD_PLACEHOLDER}, or give --password-file.");
+    }
+    Ok(())
+}
+
+fn warn_of_own_tls_settings(settings: &Settings) {
+    let Some(tls) = &settings.tls else { return };
+    if tls.client_cert_file.is_some() || tls.client_cert_pem.is_some() {
+        eprintln!(
+            "lockgate: warning: the config has no client certificate; add the application's if the listener needs one"
+        );
+    }
+    if tls.server_name.is_some() {
+        eprintln!("lockgate: warning: applications need addresses that are in the brokers' certificates");
+    }
+}
+
+/// Developers may read `public/` under the cluster's URL, but not the administrator's password.
+async fn profile_of(settings: Settings) -> CliResult<Profile> {
+    let (refused, url) = match (Profile::from_settings(settings.clone()).await, &settings.cluster) {
+        (Ok(profile), _) => return Ok(profile),
+        (Err(refused), None) => return Err(refused.into()),
+        (Err(refused), Some(url)) => (refused, url.parse().map_err(Error::from)?),
+    };
+    let Ok((ca_pem, servers)) = tokio::try_join!(discovery::authorities(&url), discovery::bootstrap_servers(&url))
+    else {
+        return Err(refused.into());
+    };
+    let tls = Some(TlsSettings { ca_pem: Some(ca_pem), ..settings.tls.unwrap_or_default() });
+    let bootstrap_servers = settings.bootstrap_servers.or(Some(servers));
+    Ok(Profile::from_settings(Settings { bootstrap_servers, tls, ssh: settings.ssh, ..Settings::default() }).await?)
+}
+
+/// The first mechanism with which the user can log in.
+async fn try_logins(profile: &Profile, args: &ClientConfigArgs, password: &Secret) -> CliResult<SaslMechanism> {
+    let mut refusal = None;
+    for mechanism in SaslMechanism::BY_STRENGTH {
+        // PLAIN shows the password to the network unless there is TLS.
+        let is_safe = mechanism != SaslMechanism::Plain || profile.has_tls();
+        if !args.mechanism.map_or(is_safe, |chosen| chosen == mechanism) {
+            continue;
+        }
+        let login = SaslSettings {
+            mechanism: Some(LoginMechanism::Password(mechanism)),
+            username: Some(args.user.clone()),
+            password: Some(password.clone()),
+            ..SaslSettings::default()
+        };
+        match Admin::connect(profile.with_user(&login)?).await {
+            Ok(_) => return Ok(mechanism),
+            Err(error @ Error::Authentication { .. }) => refusal = refusal.or(Some(error)),
+            Err(error) if refusal.is_none() => {
+                eprintln!("lockgate: warning: the password is not checked. {error}");
+                return Ok(mechanism);
+            }
+            Err(_) => {}
+        }
+    }
+    Err(refusal.expect("one mechanism was tried").into())
+}
+
+/// The config is still useful where the brokers cannot be reached, or do not tell.
+async fn look_up_mechanism(profile: &Profile, args: &ClientConfigArgs) -> SaslMechanism {
+    let (admin, user) = (Admin::new(profile.clone()), args.user.as_str());
+    let described = match profile.username() {
+        Some(_) => admin.describe_users(Some(&[user])).await.ok().and_then(|mut users| users.remove(user)),
+        None => None,
+    };
+    let stored = match described {
+        Some(Ok(credentials)) => credentials.iter().map(|credential| credential.mechanism.name()).collect(),
+        Some(Err(error)) if error.is_not_found() => {
+            eprintln!("lockgate: warning: the user {user:?} does not exist; `lockgate user create` creates it");
+            Vec::new()
+        }
+        _ => Vec::new(),
+    };
+    let strongest = SaslMechanism::BY_STRENGTH.into_iter().find(|mechanism| stored.contains(&mechanism.name()));
+    args.mechanism.or(strongest).unwrap_or(SaslMechanism::BY_STRENGTH[0])
+}
+
+/// Returns the absolute path. Never replaces other content.
+fn write_ca(file: &Path, pem: &str) -> CliResult<String> {
+    let failed = |error| CliError::File(format!("The CA file {} cannot be written", file.display()), error);
+    let path = std::path::absolute(file).map_err(failed)?;
+    match std::fs::File::create_new(&path) {
+        Ok(mut created) => {
+            created.write_all(pem.as_bytes()).map_err(failed)?;
+            eprintln!("Note: wrote the CA certificate to {}.", path.display());
+        }
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(failed(error)),
+        Err(_) if std::fs::read_to_string(&path).is_ok_and(|found| found.trim() == pem.trim()) => {}
+        Err(_) => {
+            return Err(CliError::Text(format!(
+                "{} exists, and does not contain this cluster's CA. Delete it, or give another --ca-file.",
+                path.display()
+            )));
+        }
+    }
+    let not_text =
+        || CliError::Text(format!("The path {} is not valid UTF-8; give another --ca-file.", path.display()));
+    path.to_str().map(str::to_owned).ok_or_else(not_text)
+}
