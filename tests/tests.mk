@@ -444,6 +444,11 @@ bench-mirror: kafka-deps mirror-deps ## Measure a mirror beside MirrorMaker 2, a
 	$(BUILD_RELEASE) --bin lockgate --bin bench
 	$(TUNED) target/release/bench mirror $(ROW_OPTIONS)
 
+.PHONY: bench-share-groups
+bench-share-groups: kafka-deps java-deps ## Measure 16 Java workers beside Apache Kafka, and 1,000 idle share groups; with ROWS, MIB, MINUTES
+	$(BUILD_RELEASE) --bin lockgate --bin bench
+	$(TUNED) target/release/bench share-groups $(ROW_OPTIONS)
+
 # MirrorMaker 2 of Apache Kafka, which needs its own version of the client.
 MIRROR := $(TEST_CACHE)/mirror
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use lockgate_tools::bench::{ObjectKind, failover, groups, partitions, scaled_down, transactions};
+use lockgate_tools::bench::{ObjectKind, failover, groups, partitions, scaled_down, share_groups, transactions};
 
 #[test]
 fn bench_measures_transactions() -> Result<()> {
@@ -14,6 +14,11 @@ fn bench_measures_transactions() -> Result<()> {
 #[test]
 fn bench_measures_groups() -> Result<()> {
     groups::run(20)
+}
+
+#[test]
+fn bench_measures_idle_share_groups() -> Result<()> {
+    share_groups::idle::on_single_broker(3, Duration::from_millis(100))
 }
 
 #[test]

@@ -36,6 +36,7 @@ pub mod scan;
 pub mod scram;
 pub mod segments;
 pub mod sequence;
+pub mod share;
 pub mod slow_requests;
 pub mod sshd;
 pub mod state_server;

@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
 use lockgate_client::admin::{
-    Acl, AclOperation, AclPatternType, AclPermission, AclResourceType, NewTopic, ScramMechanism, ScramUpsert,
+    Acl, AclOperation, AclPatternType, AclPermission, AclResourceType, Alteration, ConfigChange, ConfigResource,
+    NewTopic, ScramMechanism, ScramUpsert,
 };
 use lockgate_client::{Admin, Profile, Settings};
 use uuid::Uuid;
@@ -63,6 +64,16 @@ impl Operator {
         let made = self.wait(self.admin.create_topics(&[topic], false))?;
         let id = made.into_values().next().context("the response lacks the topic")??.topic_id;
         Ok(Uuid::from_bytes(id.context("no topic id")?.0))
+    }
+
+    /// Sets configs of a group, which need not exist.
+    pub fn configure_group(&self, group: &str, configs: &[(&str, &str)]) -> Result<()> {
+        let changes = configs.iter().map(|(key, value)| (key.to_string(), ConfigChange::Set(value.to_string())));
+        let alteration = Alteration { resource: ConfigResource::Group(group.to_owned()), changes: changes.collect() };
+        for (_, result) in self.wait(self.admin.alter_configs(&[alteration], false))? {
+            result?;
+        }
+        Ok(())
     }
 
     /// Makes a user with both SCRAM mechanisms.

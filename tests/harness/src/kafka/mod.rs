@@ -82,7 +82,8 @@ impl KafkaNode {
              ssl.keystore.type=PEM\nssl.keystore.location={store}\n\
              ssl.truststore.type=PEM\nssl.truststore.location={store}\n\
              default.replication.factor=3\noffsets.topic.replication.factor=3\n\
-             transaction.state.log.replication.factor=3\ntransaction.state.log.min.isr=2\n"
+             transaction.state.log.replication.factor=3\ntransaction.state.log.min.isr=2\n\
+             share.coordinator.state.topic.replication.factor=3\nshare.coordinator.state.topic.min.isr=2\n"
         )
     }
 }

@@ -31,6 +31,8 @@ pub(super) struct Setup<'a> {
     pub(super) zones: usize,
     /// Lines for the `[cluster]` table.
     pub(super) settings: &'a [&'a str],
+    /// Further tables of the config file.
+    pub(super) tables: &'a [&'a str],
     pub(super) delays: Delays,
     pub(super) data_objects: DataObjects,
     /// See [`Options::real_timing`].
@@ -43,6 +45,7 @@ impl Default for Setup<'_> {
             brokers: 1,
             zones: 3,
             settings: &[],
+            tables: &[],
             delays: Delays::S3,
             data_objects: DataObjects::Keep,
             real_timing: true,
@@ -77,7 +80,7 @@ impl MeteredCluster {
             Broker::start(&Options {
                 plaintext: true,
                 real_timing: setup.real_timing,
-                tables: vec![table],
+                tables: vec![table, setup.tables.join("\n")],
                 environment: MeteredStore::environment(),
                 ..Options::default()
             })

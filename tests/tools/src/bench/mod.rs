@@ -18,6 +18,7 @@ pub mod partitions;
 mod rows;
 pub mod scaled_down;
 mod scaling;
+pub mod share_groups;
 pub(crate) mod store;
 mod sustained;
 mod throughput;
@@ -52,6 +53,7 @@ pub fn run(args: &[String]) -> Result<()> {
         Some(("catch-up", rest)) => catch_up::run(rest),
         Some(("scaling", rest)) => scaling::run(rest),
         Some(("mirror", rest)) => mirror::run(rest),
+        Some(("share-groups", rest)) => share_groups::run(rest),
         Some(("throughput", rest)) => throughput::run(number(MIB, rest)?),
         Some(("latency" | "lone", [])) => latency::run(),
         Some(("transactions", rest)) => in_filled_memory(|| transactions::run(number(transactions::COUNT, rest)?)),
@@ -83,7 +85,8 @@ fn in_filled_memory(part: impl FnOnce() -> Result<()>) -> Result<()> {
 
 const USAGE: &str = "usage: bench [MIB] | throughput [MIB] | latency | transactions [TRANSACTIONS] | groups [MEMBERS] | \
                      partitions [PARTITIONS] | bucket [MIB] | failover [TABLE ...] | zones | cluster [MIB] | \
-                     (sustained | catch-up | scaling | mirror) [--rows NAME,...] [--mib MIB] [--minutes MINUTES]";
+                     (sustained | catch-up | scaling | mirror | share-groups) [--rows NAME,...] \
+                     [--mib MIB] [--minutes MINUTES]";
 
 /// A thousand connections and more are open at the same time, on either side.
 fn raise_open_files() -> Result<()> {

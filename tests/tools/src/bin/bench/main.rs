@@ -2,7 +2,8 @@
 //!
 //! `bench [MIB]` prints all tables; `bench throughput [MIB]`, `bench latency`, `bench transactions [TRANSACTIONS]`, `bench
 //! groups [MEMBERS]` and `bench partitions [PARTITIONS]` print one. `bench sustained`, `bench catch-up` and `bench scaling`
-//! measure a cluster on a store with latency, and `bench mirror` a mirror beside MirrorMaker 2.
+//! measure a cluster on a store with latency, `bench mirror` a mirror beside MirrorMaker 2, and `bench share-groups`
+//! share groups beside Apache Kafka.
 //! `bench kafka` is `make bench-kafka`, and `bench provider-size` is `make provider-size`.
 
 mod provider_size;
