@@ -46,6 +46,10 @@ impl Services {
         let broker = field.try_get_i32().map_err(short)?;
         let api_key = field.try_get_i16().map_err(short)?;
         let version = field.try_get_i16().map_err(short)?;
+        // Queries about mirrors store offsets without a check of ACLs.
+        if api_key == super::mirrors::QUERY_API_KEY {
+            return Err(invalid(format!("API key {api_key} is only for requests between brokers")));
+        }
         // The session needs room in the message, too.
         if field.len() > limits::PEER_REQUEST_BYTES / 2 {
             return Err(invalid(format!("a request of {} bytes is too large to relay to another broker", field.len())));
