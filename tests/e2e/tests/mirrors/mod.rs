@@ -9,5 +9,6 @@ pub(crate) mod migration;
 mod named_credentials;
 mod old_formats;
 mod page;
+mod share_groups;
 mod sources;
 mod streams;
