@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexSet;
 use kafka_protocol::ResponseError;
 use lockgate_auth::{Access, authorize};
 use lockgate_catalog::quota::QuotaKey;
@@ -161,7 +162,7 @@ struct ShareFetch<'a> {
     ready: VecDeque<PartitionId>,
     /// Partitions whose records are too few, too large, or being loaded.
     deferred: Vec<PartitionId>,
-    served: Vec<PartitionId>,
+    served: IndexSet<PartitionId>,
     woken_for: Option<PartitionId>,
     /// Partitions of this round whose next records are in the bucket. `at` is the place in `cold_logs`.
     cold: Vec<ColdPartition>,
@@ -202,7 +203,7 @@ impl<'a> ShareFetch<'a> {
             outcomes,
             ready,
             deferred: Vec::new(),
-            served: Vec::new(),
+            served: IndexSet::new(),
             woken_for: None,
             cold: Vec::new(),
             cold_logs: Vec::new(),
@@ -365,9 +366,9 @@ impl<'a> ShareFetch<'a> {
                 self.cold_logs.push(live.clone());
             }
             if has_records {
-                self.served.push(id)
+                self.served.insert(id);
             } else {
-                self.deferred.push(id)
+                self.deferred.push(id);
             }
             return Ok(());
         }

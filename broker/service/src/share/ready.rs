@@ -55,7 +55,7 @@ impl ReadyQueue {
     }
 
     /// Returns partitions at the end of a fetch. Those that were served come last, so that all get their turn.
-    pub(super) fn restore(&self, mut unserved: IndexSet<PartitionId>, served: &[PartitionId]) {
+    pub(super) fn restore(&self, mut unserved: IndexSet<PartitionId>, served: &IndexSet<PartitionId>) {
         let mut state = self.state.lock();
         unserved.extend(state.ready.iter().copied());
         unserved.retain(|id| !served.contains(id));

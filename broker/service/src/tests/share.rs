@@ -1,6 +1,7 @@
 //! ShareFetch and ShareAcknowledge at the leader of a partition, with a mock coordinator at another broker.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
@@ -9,6 +10,7 @@ use kafka_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchP
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{Principal, Session};
 use lockgate_catalog::CatalogRecord;
+use lockgate_catalog::acl::{AclBinding, Operation, PatternType, Permission, ResourceType};
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group::LoadedShareState;
 use lockgate_messages::ShareFetchRequest;
@@ -93,8 +95,14 @@ impl Fixture {
         self.log().append_records(&records).expect("appended").wait_until_durable().await.expect("durable");
     }
 
-    fn worker(&self, member: &'static str) -> Worker<'_> {
-        Worker { fixture: self, context: self.broker.context(2, "clients"), member, epoch: 0 }
+    fn worker(&self, member: &str) -> Worker<'_> {
+        Worker {
+            fixture: self,
+            context: self.broker.context(2, "clients"),
+            member: member.to_owned(),
+            epoch: 0,
+            min_bytes: 1,
+        }
     }
 
     fn stored_start(&self) -> Option<i64> {
@@ -111,8 +119,9 @@ impl Fixture {
 struct Worker<'a> {
     fixture: &'a Fixture,
     context: RequestContext,
-    member: &'static str,
+    member: String,
     epoch: i32,
+    min_bytes: i32,
 }
 
 impl Worker<'_> {
@@ -129,9 +138,10 @@ impl Worker<'_> {
         let partition = FetchPartition::default().with_acknowledgement_batches(batches.collect());
         let request = ShareFetchRequest::default()
             .with_group_id(Some(GroupId(self.fixture.group.clone())))
-            .with_member_id(Some(StrBytes::from_static_str(self.member)))
+            .with_member_id(Some(StrBytes::from_string(self.member.clone())))
             .with_share_session_epoch(self.epoch)
             .with_max_wait_ms(max_wait_ms)
+            .with_min_bytes(self.min_bytes)
             .with_max_bytes(1 << 20)
             .with_max_records(max_records)
             .with_batch_size(max_records)
@@ -162,7 +172,7 @@ fn acquired(response: &ShareFetchResponse) -> Vec<(i64, i64, i16)> {
 
 async fn until(condition: impl Fn() -> bool) {
     while !condition() {
-        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
@@ -266,9 +276,68 @@ async fn first_start_offset_is_stored_and_deleted_records_are_passed() {
 }
 
 #[tokio::test]
-async fn group_without_permission_is_refused() {
+async fn lock_timeout_hands_records_to_a_parked_fetch() {
+    let fixture = Fixture::new(&[2]).await;
+    let (mut one, mut two) = (fixture.worker("one"), fixture.worker("two"));
+    assert_eq!((one.fetch(2).await, two.fetch(2).await), (vec![(0, 1, 1)], vec![]));
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(29)).await;
+    assert_eq!(acquired(&two.send(2, LONG_WAIT_MS, &[]).await), [(0, 1, 2)]);
+    assert_eq!(one.acknowledge(0, 1, ACCEPT).await, Some(ResponseError::InvalidRecordState));
+}
+
+#[tokio::test]
+async fn fetch_waits_for_min_bytes_without_holding_records() {
     let fixture = Fixture::new(&[1]).await;
-    let mut one = fixture.worker("one");
-    one.context.session = Arc::new(Session { principal: Principal::user("other"), ..(*one.context.session).clone() });
-    assert_eq!(one.send(1, 0, &[]).await.error_code, ResponseError::GroupAuthorizationFailed.code());
+    let (mut one, mut two) = (fixture.worker("one"), fixture.worker("two"));
+    one.min_bytes = 500;
+    let (response, ()) = tokio::join!(one.send(100, LONG_WAIT_MS, &[]), async {
+        until(|| fixture.live_partitions() == 1).await;
+        assert_eq!(two.fetch(1).await, [(0, 0, 1)]);
+        fixture.append(1).await;
+        fixture.append(60).await;
+    });
+    assert_eq!(acquired(&response), [(1, 61, 1)]);
+}
+
+#[tokio::test]
+async fn sessions_above_the_limit_are_refused_until_one_ends() {
+    let fixture = Fixture::new(&[]).await;
+    let limit = fixture.broker.services.config.share_groups.max_sessions;
+    let mut workers: Vec<_> = (0..limit).map(|number| fixture.worker(&number.to_string())).collect();
+    for worker in &mut workers {
+        assert_eq!(worker.fetch(0).await, []);
+    }
+    assert_eq!(fixture.worker("more").send(0, 0, &[]).await.error_code, ResponseError::ShareSessionLimitReached.code());
+    workers[0].disconnect();
+    assert_eq!(fixture.worker("more").fetch(0).await, []);
+}
+
+#[tokio::test]
+async fn other_user_needs_permissions_and_cannot_use_a_members_session_or_records() {
+    let fixture = Fixture::new(&[1]).await;
+    let (mut one, mut other) = (fixture.worker("one"), fixture.worker("one"));
+    other.context.session = Arc::new(Session { principal: Principal::user("other"), ..(*one.context.session).clone() });
+    let allow = async |resource_type| {
+        let acl = CatalogRecord::Acl(AclBinding {
+            resource_type,
+            pattern_type: PatternType::Literal,
+            resource_name: "*".to_owned(),
+            principal: "User:other".to_owned(),
+            host: "*".to_owned(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        });
+        fixture.broker.services.cluster.catalog.change::<_, ()>(|_| Ok((vec![acl.clone()], ()))).await.expect("stored");
+    };
+    assert_eq!(one.fetch(1).await, [(0, 0, 1)]);
+    assert_eq!(other.send(1, 0, &[]).await.error_code, ResponseError::GroupAuthorizationFailed.code());
+    allow(ResourceType::Group).await;
+    assert_eq!(other.send(1, 0, &[]).await.error_code, ResponseError::ShareSessionNotFound.code());
+    other.epoch = 0;
+    let response = other.send(1, 0, &[]).await;
+    assert_eq!(response.topics[0].partitions[0].error_code, ResponseError::TopicAuthorizationFailed.code());
+    allow(ResourceType::Topic).await;
+    assert_eq!(other.acknowledge(0, 0, ACCEPT).await, Some(ResponseError::InvalidRecordState));
+    assert_eq!(one.acknowledge(0, 0, ACCEPT).await, None);
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use kafka_protocol::ResponseError;
-use lockgate_client::admin::{AclOperation, AclResourceType, Alteration, ConfigChange, ConfigResource};
+use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::authority::Authority;
 use lockgate_harness::batch::{Batch, HEAD, seal};
 use lockgate_harness::broker::{Options, free_ports};
@@ -129,9 +129,7 @@ fn share_consumers_divide_a_partition_and_get_released_records_again() -> Result
     let (fixture, name) = (Fixture::start(cluster::size(), &Options::default())?, format!("{PREFIX}jobs"));
     let operator = Operator::of(&fixture.cluster.brokers[0])?;
     operator.topic(&name, 1, &[])?;
-    let changes = vec![("share.auto.offset.reset".to_owned(), ConfigChange::Set("earliest".to_owned()))];
-    let alteration = Alteration { resource: ConfigResource::Group(name.clone()), changes };
-    operator.wait(operator.admin().alter_configs(&[alteration], false))?.remove(0).1?;
+    operator.configure_group(&name, &[("share.auto.offset.reset", "earliest")])?;
     let mut command = java_client(NEWEST)?;
     // In place of the main class.
     command.pop();

@@ -11,5 +11,6 @@ mod logs;
 mod lost_coordinator;
 mod moves;
 mod operating;
+mod share_backlog;
 mod store_proxy;
 mod url;
