@@ -13,7 +13,7 @@ E2E = $(NEXTEST) --test e2e
 LONG_E2E = $(E2E) --profile long
 STORE_TESTS = $(NEXTEST) --lib --run-ignored only -E 'package(lockgate-storage) & test(conforms_at_a_url)'
 
-screenshots bench-console interfaces test-long test-cluster test-azure test-google test-s3 test-seaweedfs simulate provider-access lab \
+screenshots test-console-proxy bench-console interfaces test-long test-cluster test-azure test-google test-s3 test-seaweedfs simulate provider-access lab \
 	conformance-kafka: $(NEXTEST_BIN)
 
 .PHONY: requirements
@@ -64,10 +64,15 @@ screenshots: $(TEST_CACHE)/browser.done ## Test the console in a browser, with p
 	SCREENSHOTS=$(CURDIR)/target/screenshots $(E2E) -E 'test(/^console::/)'
 	for image in docs/images/*.png; do cp target/screenshots/$${image##*/} $$image || exit 1; done
 
+.PHONY: test-console-proxy
+test-console-proxy: $(TEST_CACHE)/browser.done requirements-nginx ## Test the console in a browser behind nginx, with TLS and under a sub-path
+	$(BUILD)
+	$(LONG_E2E) --run-ignored only -E 'test(/^console::pages_work_behind/)'
+
 .PHONY: bench-console
 bench-console: ## Measure the console's pages with 10,000 topics
 	$(BUILD_RELEASE) --bin lockgate --bin terraform-provider-lockgate
-	LOCKGATE_BIN=$(CURDIR)/target/release $(LONG_E2E) --run-ignored only -E 'test(/^console::/)'
+	LOCKGATE_BIN=$(CURDIR)/target/release $(LONG_E2E) --run-ignored only -E 'test(/^console::pages_with_ten/)'
 
 # Serializers that use the schema registry.
 SERIALIZERS := $(TEST_CACHE)/serializers

@@ -17,16 +17,21 @@ function launch() {
 // A tab with its own cookies.
 class Tab {
   static async open(browser, origin, options = {}) {
-    const tab = Object.assign(new Tab(), { origin, problems: [], page: await browser.newPage({ viewport: DESKTOP, ...options }) });
+    const tab = Object.assign(new Tab(), { origin, problems: [], page: await browser.newPage({ viewport: DESKTOP, ignoreHTTPSErrors: true, ...options }) });
     tab.page.on("pageerror", (error) => tab.problems.push(error.message));
     tab.page.on("console", (message) => /Content Security Policy/.test(message.text()) && tab.problems.push(message.text()));
     tab.page.on("request", (request) => request.url().startsWith(origin) || tab.problems.push(request.url()));
     return tab;
   }
 
+  // Behind nginx the console has another path than in `lockgate console`.
+  get base() {
+    return this.origin + (this.origin === process.env.CONSOLE ? process.env.CONSOLE_ROOT : "/console");
+  }
+
   // With the session's path, after a login.
   get root() {
-    return this.origin + (this.page.url().match(/\/console\/~[^/?]*/)?.[0] ?? "/console");
+    return this.base + (new URL(this.page.url()).pathname.match(/\/~[^/]*/)?.[0] ?? "");
   }
 
   async visit(path, query = {}, status = 200) {
@@ -72,6 +77,7 @@ class Tab {
 
   // Checks accessibility and width, dark on a phone and light on a desktop.
   async inspect(name) {
+    assert.equal(await this.page.innerText("#cluster"), "production");
     await this.page.evaluate(axe.source);
     for (const [viewport, colorScheme, suffix] of [[PHONE, "dark", "-phone"], [DESKTOP, "light", ""]]) {
       await this.page.setViewportSize(viewport);

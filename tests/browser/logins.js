@@ -49,7 +49,7 @@ module.exports = {
     const tab = await open();
     await tab.logIn(HOSTILE, PASSWORD);
     const cookies = await tab.page.context().cookies();
-    assert.deepEqual(cookies.map((cookie) => [cookie.httpOnly, cookie.sameSite]), [[true, "Strict"]]);
+    assert.deepEqual(cookies.map((cookie) => [cookie.httpOnly, cookie.sameSite, cookie.secure]), [[true, "Strict", tab.origin.startsWith("https:")]]);
     await tab.follow("Log out");
     await tab.page.context().addCookies(cookies);
     assert.match(await tab.logIn(HOSTILE, PASSWORD), /Overview/);
@@ -67,21 +67,41 @@ module.exports = {
     const [tab] = await Promise.all([open(), once(other, "listening")]);
     await tab.logIn("billing", PASSWORD);
     const root = tab.root;
-    for (const path of ["/", "/console", "/console/topics", "/console/~"]) {
+    for (const path of ["/", ...["", "/topics", "/~"].map((rest) => process.env.CONSOLE_ROOT + rest)]) {
       const response = await tab.page.goto(`http://127.0.0.1:${other.address().port}${path}`);
       assert.equal(await response.text(), "cookies: none");
     }
-    for (const bookmark of ["/console", "/console/~of-another-session"]) {
-      await tab.page.goto(`${tab.origin}${bookmark}/topic?topic=orders`, { waitUntil: "commit" });
+    for (const bookmark of ["", "/~of-another-session"]) {
+      await tab.page.goto(`${tab.base}${bookmark}/topic?topic=orders`, { waitUntil: "commit" });
       await tab.page.getByRole("heading", { name: "orders" }).waitFor();
       assert.equal(tab.page.url(), `${root}/topic?topic=orders`);
     }
   },
 
+  async "a link from a chat leads to its page, through the login, and never to another site"({ t, open }) {
+    const tab = await open();
+    await tab.visit("~of-another-session/topic", { topic: "orders" }, 401);
+    assert.match(await tab.text(), /sticky sessions/);
+    for (const password of ["wrong", PASSWORD]) {
+      await tab.fill({ user: "billing", password });
+      await tab.follow("Log in");
+    }
+    const link = tab.page.url();
+    assert.equal(link, `${tab.root}/topic?topic=orders`);
+    const chat = createServer((_, response) => response.setHeader("content-type", "text/html").end(`<a href="${link}">Look</a>`)).listen(0, "127.0.0.1");
+    t.after(() => chat.close().closeAllConnections());
+    await once(chat, "listening");
+    await tab.page.goto(`http://localhost:${chat.address().port}/`);
+    await tab.page.getByText("Look").click();
+    await tab.page.getByRole("heading", { name: "orders" }).waitFor();
+    const options = { form: { user: "billing", password: PASSWORD, next: "//other.example" }, headers: { origin: tab.origin }, maxRedirects: 0 };
+    assert.match((await tab.page.request.post(`${tab.base}/login`, options)).headers().location, /^\/\w+\/~[\w-]+$/);
+  },
+
   async "other hosts and origins are refused"({ admin }) {
     for (const origin of ["http://127.0.0.1:1", "null", ""]) assert.equal(await admin.post("change", { kind: "delete-topic", topic: "orders" }, origin), 403);
-    const status = async (path) => (await admin.page.request.get(admin.origin + path, { headers: { host: "other.example" } })).status();
-    assert.deepEqual([await status("/console"), await status("/metrics")], [421, 200]);
+    const status = async (url) => (await admin.page.request.get(url, { headers: { host: "other.example" } })).status();
+    assert.deepEqual([await status(`${admin.base}/`), await status(process.env.METRICS)], [421, 200]);
   },
 
   async "a link works once, at the broker and through SSH"({ t, open }) {
@@ -98,12 +118,13 @@ module.exports = {
     const issuer = startIssuer();
     t.after(() => issuer.close().closeAllConnections());
     const tab = await open();
-    await tab.visit("", {}, 401);
+    await tab.visit("topics", { search: "ord" }, 401);
     await tab.page.getByText("Use single sign-on").click();
     await tab.page.getByText("Agree").waitFor();
     assert.equal(await tab.post("oauth", { code: "granted", state: "of another browser" }), 401);
     await tab.page.getByText("Agree").click();
     assert.equal(await tab.page.innerText("header bdi"), "app");
+    assert.equal(tab.page.url(), `${tab.root}/topics?search=ord`);
     tab.problems = tab.problems.filter((problem) => !problem.startsWith(`http://localhost:${process.env.ISSUER_PORT}/`));
     await tab.visit("topics");
     assert.deepEqual((await tab.rows("Topics")).map((row) => row[0]), ["orders"]);

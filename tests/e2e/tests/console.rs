@@ -1,21 +1,65 @@
 //! The console with real brokers. The scenarios for the browser are in `tests/browser`.
 
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use lockgate_client::admin::NewTopic;
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::cluster::Cluster;
-use lockgate_harness::command::stdout_of;
+use lockgate_harness::command::{Process, stdout_of};
+use lockgate_harness::guide::Guide;
 use lockgate_harness::issuer::Issuer;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::{installed, workspace};
 use lockgate_harness::sshd::Sshd;
 use lockgate_harness::terraform::Terraform;
+use lockgate_harness::until;
 
 #[test]
 fn pages_work_in_a_browser() -> Result<()> {
+    run_scenarios(None)
+}
+
+#[test]
+#[ignore = "repeats all scenarios, for make test-console-proxy"]
+fn pages_work_behind_nginx() -> Result<()> {
+    let [port] = free_ports();
+    run_scenarios(Some(port))
+}
+
+fn proxy_example(language: &str) -> Result<String> {
+    Guide::read("docs/console.md")?.section("## Behind a reverse proxy")?.block(language)
+}
+
+/// With TLS, and the `location` of the manual.
+fn start_nginx(folder: &Path, port: u16, broker: SocketAddr) -> Result<Process> {
+    let key = rcgen::KeyPair::generate()?;
+    let certificate = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()])?.self_signed(&key)?;
+    std::fs::write(folder.join("tls.pem"), certificate.pem() + key.serialize_pem().as_str())?;
+    let location = proxy_example("nginx")?.replace("127.0.0.1:9644", &broker.to_string());
+    let temporary =
+        ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|name| format!("{name}_temp_path {name};"));
+    let config = format!(
+        "daemon off; master_process off; pid nginx.pid; events {{}}\n\
+         http {{ access_log off; {} server {{ listen 127.0.0.1:{port} ssl;\n\
+         ssl_certificate tls.pem; ssl_certificate_key tls.pem;\n{location}\n}} }}",
+        temporary.join(" ")
+    );
+    std::fs::write(folder.join("nginx.conf"), config)?;
+    let mut nginx = Command::new("/usr/sbin/nginx");
+    let nginx = Process(nginx.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(folder).spawn()?);
+    until(Duration::from_secs(60), "nginx listens", || TcpStream::connect(("127.0.0.1", port)).ok())?;
+    Ok(nginx)
+}
+
+fn run_scenarios(proxy_port: Option<u16>) -> Result<()> {
+    let console = match proxy_port {
+        Some(port) => proxy_example("toml")?.replace("ops.example.com", &format!("127.0.0.1:{port}")),
+        None => "[console]\ncluster_name = 'production'".to_owned(),
+    };
     let (issuer, sshd, [issuer_port]) = (Issuer::start()?, Sshd::start()?, free_ports());
     let tables = format!(
         "{}\nconsole_client_id = 'console'\nconsole_authorization_url = 'http://localhost:{issuer_port}/authorize'\n\
@@ -25,15 +69,23 @@ fn pages_work_in_a_browser() -> Result<()> {
     let cluster = Cluster::of(3, |index| Options {
         plaintext: true,
         listener: vec!["mechanisms = ['SCRAM-SHA-512', 'OAUTHBEARER']".to_owned()],
-        tables: vec![tables.clone()],
+        tables: vec![tables.clone(), console.clone()],
         environment: vec![("LOCKGATE_CLUSTER__ZONE", format!("zone-{index}"))],
         ..Options::default()
     })?;
     let (first, terraform) = (&cluster.brokers[0], Terraform::new("variable \"password\" {}")?);
+    let folder = tempfile::tempdir()?;
+    let _nginx = proxy_port.map(|port| start_nginx(folder.path(), port, first.http_address())).transpose()?;
+    let (origin, root) = match proxy_port {
+        Some(port) => (format!("https://127.0.0.1:{port}"), "/kafka"),
+        None => (format!("http://{}", first.http_address()), "/console"),
+    };
     let environment = [
         ("PATH", format!("{}:{}", binary("lockgate")?.with_file_name("").display(), sshd.path_with_config("")?)),
         ("LOCKGATE_CLUSTER", format!("file://{}", cluster.bucket().display())),
-        ("CONSOLE", format!("http://{}", first.http_address())),
+        ("CONSOLE", origin),
+        ("CONSOLE_ROOT", root.to_owned()),
+        ("METRICS", format!("http://{}/metrics", first.http_address())),
         ("PLAINTEXT", first.plaintext_address().to_string()),
         ("ADMIN_PASSWORD", admin_login(first)?.password),
         ("LAST_BROKER", cluster.brokers[2].process_id()?.to_string()),

@@ -1,6 +1,6 @@
 //! Sessions of the console end with the password, token or certificate of the connection that they come from.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use lockgate_client::admin::ScramMechanism;
 use lockgate_client::{Admin, Settings, TlsSettings};
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::command::stdout_of;
+use lockgate_harness::http::{Request, reply};
 use lockgate_harness::issuer::{Issuer, now};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::until;
@@ -162,5 +163,97 @@ fn sessions_end_with_their_token_or_certificate() -> Result<()> {
         until(Duration::from_secs(30), "the session ends", || session.status().ok().filter(|status| status == "401"))?;
     }
     assert_ended(&operator.wait(client.query_console(&page_request()))?, "the certificate has expired");
+    Ok(())
+}
+
+#[test]
+fn single_sign_on_lasts_until_the_issuer_refuses_the_refresh_token() -> Result<()> {
+    let (issuer, endpoint) = (Issuer::start()?, TcpListener::bind("127.0.0.1:0")?);
+    let tables = format!(
+        "{}\nconsole_client_id = 'console'\nconsole_authorization_url = 'http://localhost/authorize'\n\
+         console_token_url = 'http://{}/token'",
+        issuer.settings().join("\n"),
+        endpoint.local_addr()?
+    );
+    let listener = vec!["mechanisms = ['SCRAM-SHA-512', 'OAUTHBEARER']".to_owned()];
+    let broker = Broker::start(&Options { listener, tables: vec![tables], ..Options::default() })?;
+    let (timeout, token) = (Duration::from_secs(150), issuer.sign(&issuer.claims(3_600))?);
+    until(timeout, "the keys are read", || token_connection(&broker, &token).ok())?;
+    let answers = [
+        ("code=granted", "200 OK", "refresh-one"),
+        ("refresh_token=refresh-one", "503 Service Unavailable", ""),
+        ("refresh_token=refresh-one", "200 OK", "refresh-two"),
+        ("refresh_token=refresh-two", "400 Bad Request", ""),
+    ];
+    let server = std::thread::spawn(move || {
+        for (expected, status, refresh_token) in answers {
+            let (stream, _) = endpoint.accept()?;
+            let form = String::from_utf8(Request::read(&stream)?.body)?;
+            ensure!(form.contains(expected) && form.contains("client_id=console"), "{form}");
+            let answer = match refresh_token {
+                "" => json!({"error": "invalid_grant"}),
+                _ => json!({"access_token": issuer.sign(&issuer.claims(2))?, "refresh_token": refresh_token}),
+            };
+            reply(&stream, status, answer.to_string().as_bytes())?;
+        }
+        Ok(())
+    });
+
+    let (origin, cookies) = (format!("http://{}", broker.http_address()), tempfile::NamedTempFile::new()?);
+    let post = |path: &str, form: &str| {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--include", "--data", form, "--header", &format!("Origin: {origin}")]);
+        curl.arg(format!("{origin}/console/{path}"));
+        stdout_of(curl.arg("--cookie").arg(cookies.path()).arg("--cookie-jar").arg(cookies.path()))
+    };
+    let start = post("oauth-start", "")?;
+    let state = start.split("state=").nth(1).and_then(|rest| rest.split('&').next()).context("no state")?;
+    let login = post("oauth", &format!("code=granted&state={state}"))?;
+    let path = login.lines().find_map(|line| line.strip_prefix("location: ")).with_context(|| login.clone())?;
+    let (session, mut statuses) = (LinkSession { url: format!("{origin}{path}"), cookies }, Vec::new());
+    until(timeout, "the session ends", || {
+        let status = session.status().ok()?;
+        statuses.push(status.clone());
+        (status == "401").then_some(())
+    })?;
+    statuses.dedup();
+    assert!(statuses.join(" ").ends_with("503 200 401"), "{statuses:?}");
+    server.join().expect("no panic")?;
+    assert!(!login.contains("refresh-") && !broker.log_text().contains("refresh-one"));
+    Ok(())
+}
+
+#[test]
+fn only_trusted_proxies_name_the_address_and_none_names_a_user() -> Result<()> {
+    for (proxies, is_trusted) in [("", false), ("'127.0.0.0/8'", true)] {
+        let tables =
+            vec![format!("[console]\npublic_url = 'https://ops.example/kafka'\ntrusted_proxies = [{proxies}]")];
+        let broker = Broker::start(&Options { tables, ..Options::default() })?;
+        let send = |path: &str, arguments: &[&str]| {
+            let mut curl = Command::new("curl");
+            for header in [
+                "Host: ops.example",
+                "Origin: https://ops.example",
+                "X-Forwarded-For: 192.0.2.1, 192.0.2.7",
+                "X-Forwarded-User: admin",
+            ] {
+                curl.args(["--header", header]);
+            }
+            stdout_of(
+                curl.args(["--silent", "--include", &format!("http://{}{path}", broker.http_address())])
+                    .args(arguments),
+            )
+        };
+        for path in ["/kafka/topics", "/console/topics", "/topics"] {
+            let page = send(path, &[])?;
+            assert!(page.starts_with("HTTP/1.1 401") && page.contains(r#"action="/kafka/login""#), "{page}");
+        }
+        assert!(send("/kafka/login", &["--data", "user=mistyped&password=wrong"])?.contains("password is wrong"));
+        let entry = until(Duration::from_secs(60), "the failure is audited", || {
+            broker.log_text().lines().find(|line| line.contains("mistyped")).map(str::to_owned)
+        })?;
+        assert_eq!(entry.contains("192.0.2.7"), is_trusted, "{entry}");
+        assert_eq!([broker.health("/console")?.0, broker.health("/readyz")?.0], [421, 200]);
+    }
     Ok(())
 }
