@@ -2,10 +2,8 @@
 
 use url::form_urlencoded;
 
+use super::limits::MAX_DESTINATION_BYTES;
 use super::{PageRequest, pages};
-
-/// With more, the cookie of a single sign-on or a proxy's buffer for headers could overflow (bytes).
-const MAX_DESTINATION_BYTES: usize = 2_000;
 
 /// A page's path and query, below the session's path. Empty for the overview.
 #[derive(Debug, Default, PartialEq)]

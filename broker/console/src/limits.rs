@@ -22,3 +22,7 @@ pub(crate) const MAX_DECODED_BYTES: usize = 1 << 20;
 pub(crate) const WHOLE_RECORD_BYTES: usize = 16 << 20;
 /// Largest record that is sent (bytes). In base64 it fits into a request between brokers.
 pub(crate) const SENT_RECORD_BYTES: usize = 4 << 20;
+
+/// A link that is kept through the login. With more, the cookie of a single sign-on or a proxy's
+/// buffer for headers could overflow (bytes).
+pub(crate) const MAX_DESTINATION_BYTES: usize = 2_000;
