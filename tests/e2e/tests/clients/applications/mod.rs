@@ -122,7 +122,7 @@ impl Site {
     }
 
     fn committed(&self, topic: &str) -> Result<String> {
-        self.shell(&format!("lockgate consume {topic} --from-beginning --exit-at-end --isolation read_committed"))
+        self.shell(&format!("lockgate consume {topic} --from-beginning --exit-at-end --isolation-level read_committed"))
     }
 }
 
