@@ -67,7 +67,7 @@ impl<'a> Content<'a> {
         self.shown(shortened(self.pieces(), limit))
     }
 
-    pub(super) fn indented(self, limit: usize) -> Shown {
+    pub(crate) fn indented(self, limit: usize) -> Shown {
         match self {
             Self::Json(text) => self.shown(shortened(json::indented(text), limit)),
             _ => self.line(limit),
