@@ -5,6 +5,7 @@ const STYLE: &str = concat!(
     // One file for each group of pages.
     include_str!("assets/charts.css"),
     include_str!("assets/records.css"),
+    include_str!("assets/schemas.css"),
 );
 const SCRIPT: &str = concat!(
     include_str!("assets/console.js"),

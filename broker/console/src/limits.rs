@@ -18,6 +18,15 @@ pub(crate) const SHOWN_HEADERS: usize = 100;
 pub(crate) const SHOWN_HEADER_BYTES: usize = 8 << 10;
 /// Larger keys and values are not decoded (bytes).
 pub(crate) const MAX_DECODED_BYTES: usize = 1 << 20;
+/// What a page shows and compares of a schema, after JSON is indented.
+pub(crate) const SHOWN_SCHEMA_BYTES: usize = 512 << 10;
+pub(crate) const SHOWN_SCHEMA_LINES: usize = 10_000;
+/// Time to search for the fewest differences between two schemas. After it, more lines count as changed.
+pub(crate) const DIFF_TIME: Duration = Duration::from_secs(1);
+/// Versions of a subject that a field offers.
+pub(crate) const LISTED_VERSIONS: usize = 1_000;
+/// Subjects of a list that are read at the same time. The registry decides on few requests at once, and clients need it too.
+pub(crate) const CONCURRENT_SUBJECTS: usize = 2;
 /// Largest record for downloads (bytes). It is in memory several times on its way to the browser.
 pub(crate) const WHOLE_RECORD_BYTES: usize = 16 << 20;
 /// Largest record that is sent (bytes). In base64 it fits into a request between brokers.

@@ -7,14 +7,13 @@ use std::collections::hash_map::Entry;
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
 use krafka::consumer::ConsumerRecord;
-use lockgate_client::registry::{Registry, optional};
+use lockgate_client::registry::{Registry, optional, subject_and_version};
 use lockgate_schema::framing::{self, KEY_HEADER, SchemaId, VALUE_HEADER};
 use lockgate_schema::{Notation, Schema};
 use serde::de::IgnoredAny;
 
 use super::failure::CliResult;
 use super::record_line::{RecordContent, describe_syntax_error, json_text};
-use super::schema::subject_and_version;
 
 /// Binary data can look like any id.
 const MAX_CACHED_IDS: usize = 1_000;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use lockgate_client::registry::{Registry, SchemaDefinition, optional};
+use lockgate_client::registry::{Registry, SchemaDefinition, optional, parse_reference};
 use lockgate_common::text;
 use lockgate_schema::framing::SchemaId;
 use lockgate_schema::{CompatibilityLevel, SchemaReference, SchemaType};
@@ -73,19 +73,6 @@ pub struct SchemaArgs {
     /// Compatibility level instead of the subject's, such as FULL_TRANSITIVE; register stores it for the subject
     #[arg(long, value_name = "LEVEL")]
     compatibility: Option<CompatibilityLevel>,
-}
-
-/// Splits `SUBJECT[@VERSION]`.
-pub(super) fn subject_and_version(text: &str) -> (&str, Option<i32>) {
-    text.rsplit_once('@')
-        .and_then(|(subject, version)| Some((subject, Some(version.parse().ok()?))))
-        .unwrap_or((text, None))
-}
-
-fn parse_reference(text: &str) -> Result<SchemaReference, String> {
-    let (name, target) = text.split_once('=').ok_or("it must be written as NAME=SUBJECT or NAME=SUBJECT@VERSION")?;
-    let (subject, version) = subject_and_version(target);
-    Ok(SchemaReference { name: name.to_owned(), subject: subject.to_owned(), version: version.unwrap_or(-1) })
 }
 
 impl SchemaArgs {

@@ -8,6 +8,7 @@ mod cluster;
 mod compatibility;
 mod console;
 mod console_records;
+mod console_schemas;
 mod console_sessions;
 mod deleted_topics;
 mod deployment;

@@ -6,6 +6,7 @@ mod groups;
 mod mirrors;
 mod overview;
 mod records;
+mod schemas;
 mod topics;
 
 use std::sync::Arc;
@@ -71,6 +72,11 @@ const PAGES: &[Route] = &[
     Route::get("topic-access", Navigation::Under("Topics"), |context| ready(access::of_topic(context)).boxed()),
     Route::get("groups", Navigation::Link("Groups"), |context| groups::list(context).boxed()),
     Route::get("group", Navigation::Under("Groups"), |context| groups::details(context).boxed()),
+    Route::get("schemas", Navigation::Link("Schemas"), |context| schemas::list(context).boxed()),
+    Route::get("schema", Navigation::Under("Schemas"), |context| schemas::version(context).boxed()),
+    Route::get("schema-diff", Navigation::Under("Schemas"), |context| schemas::differences(context).boxed()),
+    Route::get("schema-check", Navigation::Under("Schemas"), |context| schemas::check::check(context).boxed()),
+    Route::get("schema-download", Navigation::Under("Schemas"), |context| schemas::download(context).boxed()),
     Route::get("mirrors", Navigation::Link("Mirrors"), |context| mirrors::list(context).boxed()),
     Route::get("mirror", Navigation::Under("Mirrors"), |context| mirrors::details(context).boxed()),
     Route::get("users", Navigation::Link("Users"), |context| access::users(context).boxed()),

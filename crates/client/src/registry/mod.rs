@@ -90,6 +90,20 @@ pub fn optional<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
+/// Splits `SUBJECT[@VERSION]`.
+pub fn subject_and_version(text: &str) -> (&str, Option<i32>) {
+    text.rsplit_once('@')
+        .and_then(|(subject, version)| Some((subject, Some(version.parse().ok()?))))
+        .unwrap_or((text, None))
+}
+
+/// Parses `NAME=SUBJECT[@VERSION]`. The registry takes version -1 as the latest one.
+pub fn parse_reference(text: &str) -> Result<SchemaReference, String> {
+    let (name, target) = text.split_once('=').ok_or("it must be written as NAME=SUBJECT or NAME=SUBJECT@VERSION")?;
+    let (subject, version) = subject_and_version(target);
+    Ok(SchemaReference { name: name.to_owned(), subject: subject.to_owned(), version: version.unwrap_or(-1) })
+}
+
 impl Registry {
     /// Any registry with Confluent's API. `user_info` is `user:password`.
     pub fn at_url(url: &str, user_info: Option<&str>) -> Result<Self> {
@@ -175,6 +189,13 @@ impl Registry {
         Ok(config.and_then(|config| config["compatibilityLevel"].as_str()?.parse().ok()))
     }
 
+    /// The level that applies to a subject: its own, or else that of its context or of the whole registry.
+    pub async fn effective_compatibility(&self, subject: &str) -> Result<CompatibilityLevel> {
+        let config: Value =
+            self.call("GET", &format!("{}?defaultToGlobal=true", path("/config", subject)?), None).await?;
+        Ok(config["compatibilityLevel"].as_str().and_then(|level| level.parse().ok()).unwrap_or_default())
+    }
+
     /// Without a level, the subject's own is removed. Its other settings stay.
     pub async fn set_compatibility(&self, subject: &str, level: Option<CompatibilityLevel>) -> Result<()> {
         let path = path("/config", subject)?;
@@ -235,7 +256,7 @@ impl Registry {
 
 impl RegisteredSchema {
     /// The references, each with the context of this subject unless it names its own.
-    fn qualified_references(&self) -> impl Iterator<Item = SchemaReference> {
+    pub fn qualified_references(&self) -> impl Iterator<Item = SchemaReference> {
         let context = self.subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map(|(context, _)| context);
         self.definition.references.iter().cloned().map(move |reference| match context {
             Some(context) if !reference.subject.starts_with(":.") => {

@@ -1,0 +1,134 @@
+//! Whether the registry would accept a schema as a subject's next version. Nothing is stored.
+
+use askama::Template;
+use lockgate_client::registry::{SchemaDefinition, optional, parse_reference};
+use lockgate_schema::{CompatibilityLevel, SchemaType};
+
+use super::listing::{Listing, readable_text};
+use super::{SubjectHead, page_without_registry, refusal};
+use crate::context::PageContext;
+use crate::pages::Page;
+use crate::view::View;
+use crate::{PageError, PageRequest};
+
+#[derive(Template)]
+#[template(path = "schema_check.html")]
+struct CheckPage {
+    /// Present if the subject exists.
+    head: Option<SubjectHead>,
+    form: Form,
+    /// Names, each with whether it is selected.
+    kinds: Vec<(&'static str, bool)>,
+    levels: Vec<(&'static str, bool)>,
+    verdict: Option<Verdict>,
+    /// The latest version, and the differences from it.
+    differences: Option<(i32, Listing)>,
+}
+
+/// The fields as they are typed.
+struct Form {
+    subject: String,
+    kind: String,
+    schema: String,
+    references: String,
+    level: String,
+}
+
+enum Verdict {
+    /// The version with an equivalent schema, and a warning if it is not the latest one.
+    Known(i32, Option<String>),
+    FirstVersion,
+    /// At this level.
+    Compatible(&'static str),
+    Incompatible(Vec<String>),
+}
+
+impl Form {
+    fn of(request: &PageRequest) -> Self {
+        // Browsers send each line break as CR LF.
+        let [subject, kind, schema, references, level] =
+            ["subject", "type", "schema", "references", "level"].map(|name| request.field(name).replace("\r\n", "\n"));
+        Self { subject, kind, schema, references, level }
+    }
+
+    /// A stored schema, for the user to change.
+    fn fill(&mut self, schema: &SchemaDefinition) {
+        let (text, is_cut) = readable_text(schema);
+        self.kind = schema.schema_type.name().to_owned();
+        self.schema = if is_cut { String::new() } else { text };
+        let lines = schema.references.iter().map(|one| format!("{}={}@{}", one.name, one.subject, one.version));
+        self.references = lines.collect::<Vec<_>>().join("\n");
+    }
+
+    fn definition(&self) -> Result<SchemaDefinition, PageError> {
+        let lines = self.references.lines().map(str::trim).enumerate().filter(|(_, line)| !line.is_empty());
+        let references = lines.map(|(index, line)| {
+            let invalid = |reason| PageError::invalid(format!("Line {} of the references: {reason}.", index + 1));
+            parse_reference(line).map_err(invalid)
+        });
+        Ok(SchemaDefinition {
+            schema_type: self.kind.parse::<SchemaType>().map_err(PageError::invalid)?,
+            schema: self.schema.clone(),
+            references: references.collect::<Result<_, _>>()?,
+        })
+    }
+
+    fn level(&self) -> Result<Option<CompatibilityLevel>, PageError> {
+        let name = Some(self.level.as_str()).filter(|name| !name.is_empty());
+        name.map(str::parse::<CompatibilityLevel>).transpose().map_err(PageError::invalid)
+    }
+}
+
+/// The form is posted because a schema does not fit into a URL.
+pub(in crate::pages) async fn check(context: &PageContext) -> Page {
+    if let Some(page) = page_without_registry(context) {
+        return Ok(page);
+    }
+    let mut form = Form::of(&context.request);
+    let latest = match form.subject.is_empty() {
+        true => None,
+        false => optional(context.admin.schema_registry().version(&form.subject, None).await).map_err(refusal)?,
+    };
+    let head = latest.as_ref().map(|latest| SubjectHead::new(context, &latest.subject));
+    let (mut verdict, mut differences, mut problem) = (None, None, None);
+    if context.request.is_post {
+        match judge(context, &form, latest.is_some()).await {
+            Ok((found, schema)) => {
+                if let Some(latest) = latest.filter(|_| !matches!(found, Verdict::Known(..))) {
+                    differences = Some((latest.version, Listing::between(latest.definition, schema).await?));
+                }
+                verdict = Some(found);
+            }
+            // Shown with the form, so that the typed schema is not lost.
+            Err(error) => problem = Some(error.message),
+        }
+    } else if let Some(latest) = latest {
+        form.fill(&latest.definition);
+    }
+    let title = head.as_ref().map_or("Check a schema", |head| head.subject.as_str()).to_owned();
+    let kinds = SchemaType::ALL.map(|kind| (kind.name(), kind.name() == form.kind)).into();
+    let levels = CompatibilityLevel::ALL.map(|level| (level.name(), level.name() == form.level)).into();
+    Ok(View::new(title, &CheckPage { head, form, kinds, levels, verdict, differences }).problem(problem).into())
+}
+
+async fn judge(
+    context: &PageContext,
+    form: &Form,
+    has_versions: bool,
+) -> Result<(Verdict, SchemaDefinition), PageError> {
+    let (registry, subject) = (context.admin.schema_registry(), form.subject.as_str());
+    let (schema, level) = (form.definition()?, form.level()?);
+    // As in a registration, a stored version is found without a comparison.
+    if let Some(known) = registry.look_up(subject, &schema).await.map_err(refusal)? {
+        let warning = registry.older_version_warning(&known.subject, known.version).await.map_err(refusal)?;
+        return Ok((Verdict::Known(known.version, warning), schema));
+    }
+    let problems = registry.incompatibilities(subject, &schema, level).await.map_err(refusal)?;
+    let verdict = match level {
+        _ if !problems.is_empty() => Verdict::Incompatible(problems),
+        _ if !has_versions => Verdict::FirstVersion,
+        Some(level) => Verdict::Compatible(level.name()),
+        None => Verdict::Compatible(registry.effective_compatibility(subject).await.map_err(refusal)?.name()),
+    };
+    Ok((verdict, schema))
+}

@@ -1,0 +1,220 @@
+//! The text of a schema as numbered lines, and the differences between two schemas.
+
+use std::time::Instant;
+
+use askama::Template;
+use askama::filters::HtmlSafe;
+use lockgate_client::registry::SchemaDefinition;
+use lockgate_schema::SchemaReference;
+use similar::{Algorithm, DiffTag, capture_diff_slices_deadline, group_diff_ops};
+
+use crate::PageError;
+use crate::limits::{DIFF_TIME, SHOWN_SCHEMA_BYTES, SHOWN_SCHEMA_LINES};
+use crate::queries::records::{Content, shortened};
+
+/// Unchanged lines around a change. They reach the name of a field from its other attributes.
+const CONTEXT_LINES: usize = 6;
+
+#[derive(Template)]
+#[template(path = "schema_listing.html")]
+pub(super) struct Listing {
+    is_comparison: bool,
+    /// Differences outside the texts.
+    changes: Vec<String>,
+    lines: Vec<Line>,
+    is_cut: bool,
+}
+
+impl HtmlSafe for Listing {}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Mark {
+    Same,
+    Removed,
+    Added,
+    /// In place of unchanged lines.
+    Omitted,
+}
+
+struct Line {
+    mark: Mark,
+    /// The numbers in both texts; empty in a text that lacks the line.
+    old: String,
+    new: String,
+    /// The start of a line of JSON, up to the end of its member's name.
+    name: String,
+    rest: String,
+}
+
+impl Line {
+    fn new(mark: Mark, old: Option<usize>, new: Option<usize>, text: &str) -> Self {
+        let [old, new] = [old, new].map(|index| index.map(|index| (index + 1).to_string()).unwrap_or_default());
+        let end = text.find("\": ").filter(|_| text.trim_start().starts_with('"'));
+        let (name, rest) = text.split_at(end.map_or(0, |end| end + 1));
+        Self { mark, old, new, name: name.to_owned(), rest: rest.to_owned() }
+    }
+}
+
+/// The text, and whether its end is cut off. JSON is indented, because it is stored in one line.
+pub(super) fn readable_text(schema: &SchemaDefinition) -> (String, bool) {
+    let (mut text, is_cut) = match Content::of(Some(schema.schema.as_bytes())) {
+        json @ Content::Json(_) => {
+            let shown = json.indented(SHOWN_SCHEMA_BYTES);
+            (shown.text, shown.is_cut)
+        }
+        _ => shortened([schema.schema.trim_end()], SHOWN_SCHEMA_BYTES),
+    };
+    let end = text.match_indices('\n').nth(SHOWN_SCHEMA_LINES - 1).map(|(end, _)| end);
+    text.truncate(end.unwrap_or(text.len()));
+    (text, is_cut || end.is_some())
+}
+
+impl Listing {
+    pub(super) fn of(schema: &SchemaDefinition) -> Self {
+        let (text, is_cut) = readable_text(schema);
+        let lines = text.lines().enumerate().map(|(index, line)| Line::new(Mark::Same, None, Some(index), line));
+        Self { is_comparison: false, changes: Vec::new(), lines: lines.collect(), is_cut }
+    }
+
+    pub(super) async fn between(old: SchemaDefinition, new: SchemaDefinition) -> Result<Self, PageError> {
+        tokio::task::spawn_blocking(move || Self::compare(&old, &new)).await.map_err(PageError::unavailable)
+    }
+
+    fn compare(old: &SchemaDefinition, new: &SchemaDefinition) -> Self {
+        let [(old_text, is_old_cut), (new_text, is_new_cut)] = [old, new].map(readable_text);
+        let lines = changed_lines(&old_text, &new_text);
+        Self { is_comparison: true, changes: other_changes(old, new), lines, is_cut: is_old_cut || is_new_cut }
+    }
+
+    fn count(&self, mark: Mark) -> usize {
+        self.lines.iter().filter(|line| line.mark == mark).count()
+    }
+
+    fn summary(&self) -> String {
+        format!("Lines added: {}, removed: {}", self.count(Mark::Added), self.count(Mark::Removed))
+    }
+}
+
+fn other_changes(old: &SchemaDefinition, new: &SchemaDefinition) -> Vec<String> {
+    let mut changes = Vec::new();
+    if old.schema_type != new.schema_type {
+        changes.push(format!("The type changes from {} to {}.", old.schema_type.name(), new.schema_type.name()));
+    }
+    for (event, own, other) in [("removed", old, new), ("added", new, old)] {
+        for SchemaReference { name, subject, version } in
+            own.references.iter().filter(|one| !other.references.contains(one))
+        {
+            let version = if *version > 0 { format!("version {version}") } else { "the latest version".to_owned() };
+            changes.push(format!("Reference {event}: {name}, {version} of {subject}"));
+        }
+    }
+    changes
+}
+
+/// Empty if there are no differences.
+fn changed_lines(old: &str, new: &str) -> Vec<Line> {
+    let [old, new] = [old, new].map(|text| text.lines().collect::<Vec<_>>());
+    // A new last member of an object does not change the one before it.
+    let [old_keys, new_keys] =
+        [&old, &new].map(|lines| lines.iter().map(|line| line.trim_end_matches(',')).collect::<Vec<_>>());
+    let operations =
+        capture_diff_slices_deadline(Algorithm::Myers, &old_keys, &new_keys, Some(Instant::now() + DIFF_TIME));
+    let (mut lines, mut next) = (Vec::new(), 0);
+    let omitted =
+        |count: usize| (count > 0).then(|| Line::new(Mark::Omitted, None, None, &format!("Unchanged lines: {count}")));
+    for operation in group_diff_ops(operations, CONTEXT_LINES).into_iter().flatten() {
+        let (tag, olds, news) = operation.as_tag_tuple();
+        if tag == DiffTag::Equal {
+            lines.extend(omitted(news.start.saturating_sub(next)));
+            next = news.end;
+            lines.extend(olds.zip(news).map(|(from, to)| Line::new(Mark::Same, Some(from), Some(to), new[to])));
+        } else {
+            next += news.len();
+            lines.extend(olds.map(|from| Line::new(Mark::Removed, Some(from), None, old[from])));
+            lines.extend(news.map(|to| Line::new(Mark::Added, None, Some(to), new[to])));
+        }
+    }
+    if !lines.is_empty() {
+        lines.extend(omitted(new.len() - next));
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_schema::SchemaType;
+    use rand::prelude::*;
+
+    use super::*;
+
+    fn avro(text: &str) -> SchemaDefinition {
+        SchemaDefinition { schema_type: SchemaType::Avro, schema: text.to_owned(), references: Vec::new() }
+    }
+
+    fn marked(listing: &Listing, mark: Mark) -> Vec<String> {
+        let lines = listing.lines.iter().filter(|line| line.mark == mark);
+        lines.map(|line| format!("{}{}", line.name, line.rest).trim().to_owned()).collect()
+    }
+
+    #[test]
+    fn layout_and_the_comma_before_a_new_member_are_no_differences() {
+        let old = avro(r#"{"name":"a","type":"int"}"#);
+        assert!(Listing::compare(&old, &avro("{ \"name\": \"\\u0061\",\n\"type\": \"int\" }")).lines.is_empty());
+        let listing = Listing::compare(&old, &avro(r#"{"name":"a","type":"int","default":1.50}"#));
+        assert_eq!(marked(&listing, Mark::Added), [r#""default": 1.50"#]);
+        assert_eq!(listing.count(Mark::Removed), 0);
+    }
+
+    #[test]
+    fn type_and_references_are_compared() {
+        let reference =
+            |version| vec![SchemaReference { name: "Money".to_owned(), subject: "money".to_owned(), version }];
+        let old = SchemaDefinition { references: reference(1), ..avro("{}") };
+        let new = SchemaDefinition { references: reference(2), schema_type: SchemaType::Json, ..avro("{}") };
+        let expected = [
+            "The type changes from AVRO to JSON.",
+            "Reference removed: Money, version 1 of money",
+            "Reference added: Money, version 2 of money",
+        ];
+        assert_eq!(Listing::compare(&old, &new).changes, expected);
+    }
+
+    #[test]
+    fn differences_turn_the_old_text_into_the_new_one() {
+        let mut random = StdRng::seed_from_u64(1);
+        for _ in 0..500 {
+            let old: Vec<_> =
+                (0..random.random_range(0..60)).map(|_| random.random_range(0..9u8).to_string()).collect();
+            let mut new = old.clone();
+            for _ in 0..random.random_range(0..4) {
+                let start = random.random_range(0..=new.len());
+                let end = random.random_range(start..=new.len().min(start + 2));
+                new.splice(start..end, (0..random.random_range(0..3u8)).map(|number| number.to_string()));
+            }
+            let lines = changed_lines(&old.join("\n"), &new.join("\n"));
+            assert_eq!(lines.is_empty(), old == new);
+            let (mut rest, mut patched) = (old.iter().cloned(), Vec::new());
+            for line in &lines {
+                match line.mark {
+                    Mark::Same => patched.extend(rest.next().filter(|text| *text == line.rest)),
+                    Mark::Removed => assert_eq!(rest.next().as_ref(), Some(&line.rest)),
+                    Mark::Added => patched.push(line.rest.clone()),
+                    Mark::Omitted => {
+                        let count = line.rest.rsplit(' ').next().and_then(|count| count.parse().ok());
+                        patched.extend(rest.by_ref().take(count.expect("a number")));
+                    }
+                }
+            }
+            assert!(lines.is_empty() || patched == new && rest.next().is_none(), "{old:?} {new:?}");
+        }
+    }
+
+    #[test]
+    fn long_texts_are_cut_and_say_so() {
+        let listing = Listing::of(&avro(&format!("[{}1]", "1,".repeat(SHOWN_SCHEMA_LINES))));
+        assert_eq!((listing.lines.len(), listing.is_cut), (SHOWN_SCHEMA_LINES, true));
+        let long = |last: &str| avro(&("x".repeat(SHOWN_SCHEMA_BYTES) + last));
+        let page = Listing::compare(&long("a"), &long("b")).render().expect("rendered");
+        assert!(page.contains("only their first parts are compared") && !page.contains("are the same"), "{page}");
+    }
+}

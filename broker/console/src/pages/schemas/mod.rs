@@ -1,0 +1,268 @@
+//! Subjects and their versions. The pages send requests of the registry's REST API as the user, so its ACLs apply.
+
+pub(super) mod check;
+mod listing;
+
+use askama::Template;
+use askama::filters::HtmlSafe;
+use futures_util::{StreamExt, stream};
+use lockgate_catalog::acl::Operation;
+use lockgate_client::Error;
+use lockgate_client::registry::{RegisteredSchema, optional};
+use lockgate_registry::{Action as RegistryAction, ApiError, Permissions};
+use lockgate_registry_service::SubjectAccess;
+use lockgate_schema::SchemaReference;
+use lockgate_schema::framing::SchemaId;
+
+use self::listing::Listing;
+use super::Page;
+use crate::PageError;
+use crate::context::PageContext;
+use crate::limits::{CONCURRENT_SUBJECTS, LISTED_VERSIONS};
+use crate::render::link;
+use crate::view::{Action, Paging, Reply, Search, View};
+
+#[derive(Template)]
+#[template(path = "schemas_off.html")]
+struct RegistryOff;
+
+#[derive(Template)]
+#[template(path = "schemas.html")]
+struct Subjects {
+    search: Search,
+    rows: Vec<SubjectRow>,
+    paging: Paging,
+}
+
+struct SubjectRow {
+    name: String,
+    /// A subject may have been deleted since it was listed, or be an alias of one that the user may not read.
+    latest: Result<Facts, String>,
+}
+
+struct Facts {
+    kind: &'static str,
+    version: i32,
+    id: i32,
+    /// Unknown to a user who may read the version only as the reference of another schema.
+    level: Option<&'static str>,
+}
+
+/// The tabs of a subject.
+#[derive(Template)]
+#[template(path = "schema_head.html")]
+struct SubjectHead {
+    subject: String,
+    path: String,
+    /// The topic that the subject is named after, if the user may describe it.
+    topic: Option<String>,
+}
+
+impl HtmlSafe for SubjectHead {}
+
+/// A field that selects a version.
+#[derive(Template)]
+#[template(path = "schema_versions.html")]
+struct VersionField {
+    label: &'static str,
+    name: &'static str,
+    /// Newest first, each with whether it is selected.
+    options: Vec<(i32, bool)>,
+}
+
+impl HtmlSafe for VersionField {}
+
+#[derive(Template)]
+#[template(path = "schema.html")]
+struct VersionPage {
+    subject: String,
+    head: Option<(SubjectHead, VersionField)>,
+    facts: Facts,
+    latest: Option<i32>,
+    previous: Option<i32>,
+    references: Vec<SchemaReference>,
+    listing: Listing,
+}
+
+#[derive(Template)]
+#[template(path = "schema_diff.html")]
+struct DifferencesPage {
+    head: SubjectHead,
+    from: VersionField,
+    to: VersionField,
+    /// None if the subject has one version.
+    listing: Option<Listing>,
+}
+
+impl SubjectHead {
+    fn new(context: &PageContext, subject: &str) -> Self {
+        let topic = subject.strip_suffix("-key").or(subject.strip_suffix("-value"));
+        let is_visible = |topic: &&str| {
+            context.access.image().topic(topic).is_some() && context.may_on_topic(Operation::Describe, topic)
+        };
+        let topic = topic.filter(is_visible).map(str::to_owned);
+        Self { subject: subject.to_owned(), path: context.request.path.clone(), topic }
+    }
+}
+
+impl VersionField {
+    /// `versions` are in ascending order.
+    fn new(label: &'static str, name: &'static str, versions: &[i32], selected: i32) -> Self {
+        let newest = versions.iter().rev().take(LISTED_VERSIONS);
+        let mut options: Vec<_> = newest.map(|version| (*version, *version == selected)).collect();
+        if !options.contains(&(selected, true)) {
+            options.push((selected, true));
+        }
+        Self { label, name, options }
+    }
+}
+
+impl Facts {
+    async fn of(context: &PageContext, schema: &RegisteredSchema) -> Result<Self, PageError> {
+        let registry = context.admin.schema_registry();
+        let level = match may_describe(context, &schema.subject) {
+            true => Some(registry.effective_compatibility(&schema.subject).await.map_err(refusal)?.name()),
+            false => None,
+        };
+        Ok(Self { kind: schema.definition.schema_type.name(), version: schema.version, id: schema.id, level })
+    }
+}
+
+/// The page in place of all others while the registry is off.
+fn page_without_registry(context: &PageContext) -> Option<Reply> {
+    (!context.services.config.schema_registry.enabled).then(|| View::new("Schemas", &RegistryOff).into())
+}
+
+/// Decides only what a page asks for, so that the audit log has no denials that the user has not caused.
+fn may_describe(context: &PageContext, subject: &str) -> bool {
+    SubjectAccess(&context.access).allows(RegistryAction::Read, subject)
+}
+
+/// An error of the registry keeps its status.
+fn refusal(error: Error) -> PageError {
+    match error {
+        Error::Registry(error) => PageError::new(ApiError::new(error.error_code, "").status(), error.message),
+        error => error.into(),
+    }
+}
+
+fn version_before(versions: &[i32], version: i32) -> Option<i32> {
+    versions.iter().copied().rfind(|other| *other < version)
+}
+
+/// The version that the fields `subject` and `version` name, by default the latest one; or that with the field `id`.
+async fn requested_version(context: &PageContext) -> Result<RegisteredSchema, PageError> {
+    let (registry, subject) = (context.admin.schema_registry(), context.request.field("subject"));
+    let found = match context.request.number("id")? {
+        Some(id) => registry.by_id(SchemaId::Id(id), subject).await,
+        None => registry.version(subject, context.request.number("version")?).await,
+    };
+    found.map_err(refusal)
+}
+
+pub(super) async fn list(context: &PageContext) -> Page {
+    if let Some(page) = page_without_registry(context) {
+        return Ok(page);
+    }
+    let mut names = context.admin.schema_registry().subjects(false).await.map_err(refusal)?;
+    names.retain(|name| context.matches(name));
+    let (names, paging) = context.page_of(&names)?;
+    let rows: Vec<_> = names.iter().map(|name| subject_row(context, name.clone())).collect();
+    let rows = stream::iter(rows).buffered(CONCURRENT_SUBJECTS).collect().await;
+    let view = View::new("Schemas", &Subjects { search: context.search(), rows, paging });
+    Ok(view.action_if(true, Action::new("Check a schema", link("schema-check", []))).into())
+}
+
+async fn subject_row(context: &PageContext, name: String) -> SubjectRow {
+    let latest = match context.admin.schema_registry().version(&name, None).await {
+        Ok(schema) => Facts::of(context, &schema).await,
+        Err(error) => Err(refusal(error)),
+    };
+    SubjectRow { name, latest: latest.map_err(|error| error.message) }
+}
+
+pub(super) async fn version(context: &PageContext) -> Page {
+    if let Some(page) = page_without_registry(context) {
+        return Ok(page);
+    }
+    let schema = requested_version(context).await?;
+    let (subject, facts) = (schema.subject.clone(), Facts::of(context, &schema).await?);
+    let mut versions = Vec::new();
+    if may_describe(context, &subject) {
+        // An id also finds the schema of a deleted subject.
+        let listed = context.admin.schema_registry().versions(&subject, false).await;
+        versions = optional(listed).map_err(refusal)?.unwrap_or_default();
+    }
+    let is_listed = versions.contains(&schema.version);
+    let field = VersionField::new("Version", "version", &versions, schema.version);
+    let notes = [
+        (!is_listed && facts.level.is_some(), "This version is deleted. Records with its id can still be decoded."),
+        (facts.level.is_none(), "You may read this version because a schema that you may read refers to it."),
+        (
+            context.request.field("id").is_empty() && context.request.field("subject") != subject,
+            "The name in the link is an alias of this subject.",
+        ),
+    ];
+    let page = VersionPage {
+        head: is_listed.then(|| (SubjectHead::new(context, &subject), field)),
+        latest: versions.last().copied().filter(|latest| *latest != schema.version),
+        previous: version_before(&versions, schema.version).filter(|_| is_listed),
+        references: schema.qualified_references().collect(),
+        listing: Listing::of(&schema.definition),
+        subject,
+        facts,
+    };
+    let id = schema.id.to_string();
+    let download = link("schema-download", [("subject", page.subject.as_str()), ("id", id.as_str())]);
+    let notes = notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()).collect();
+    Ok(View::new(&page.subject, &page).notes(notes).action_if(true, Action::new("Download", download)).into())
+}
+
+/// The text as it is stored.
+pub(super) async fn download(context: &PageContext) -> Page {
+    let RegisteredSchema { id, definition, .. } = requested_version(context).await?;
+    Ok(Reply::file(format!("schema-{id}.{}", definition.schema_type.extension()), definition.schema))
+}
+
+/// Compares the versions `from` and `to`: by default the latest one and the one before it.
+pub(super) async fn differences(context: &PageContext) -> Page {
+    if let Some(page) = page_without_registry(context) {
+        return Ok(page);
+    }
+    let (registry, subject) = (context.admin.schema_registry(), context.request.field("subject"));
+    let versions = registry.versions(subject, false).await.map_err(refusal)?;
+    let new = registry.version(subject, context.request.number("to")?).await.map_err(refusal)?;
+    let from = context.request.number("from")?.or(version_before(&versions, new.version));
+    let old = registry.version(subject, Some(from.unwrap_or(new.version))).await.map_err(refusal)?;
+    let page = DifferencesPage {
+        head: SubjectHead::new(context, &new.subject),
+        from: VersionField::new("From version", "from", &versions, old.version),
+        to: VersionField::new("To version", "to", &versions, new.version),
+        listing: match versions.len() {
+            1 => None,
+            _ => Some(Listing::between(old.definition, new.definition).await?),
+        },
+    };
+    Ok(View::new(new.subject, &page).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_client::registry::RegistryError;
+
+    use super::*;
+
+    #[test]
+    fn field_has_the_newest_versions_and_the_selected_one() {
+        assert_eq!(VersionField::new("", "", &[1, 3, 4], 3).options, [(4, false), (3, true), (1, false)]);
+        let versions: Vec<_> = (1..=LISTED_VERSIONS as i32 + 5).collect();
+        let options = VersionField::new("", "", &versions, 2).options;
+        assert_eq!(options[LISTED_VERSIONS - 1..], [(6, false), (2, true)]);
+    }
+
+    #[test]
+    fn errors_of_the_registry_keep_their_status() {
+        let status = |error_code| refusal(RegistryError { error_code, message: String::new() }.into()).status;
+        assert_eq!([40301, 40402, 42201, 501].map(status), [403, 404, 422, 501]);
+    }
+}
