@@ -3,14 +3,15 @@
 mod batch;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::Topic;
 use lockgate_catalog::share_config::{ACCEPTS_DEAD_LETTERS, DeadLetterConfig};
 use lockgate_catalog::topic_config::log_config;
-use lockgate_metrics::ShareCounts;
+use lockgate_metrics::{LogLimiter, ShareCounts};
 use lockgate_share::DeadLetterRange;
 use lockgate_storage::log::{Acks, IsolationLevel, LogError, Partition, read_slice};
 use lockgate_storage::store::PartitionId;
@@ -20,13 +21,17 @@ use tokio::sync::Semaphore;
 use self::batch::{BatchSettings, Letters};
 use super::{SharePeerRequest, SharePeerResponse};
 use crate::limits::{
-    DEAD_LETTER_BATCH_BYTES, DEAD_LETTER_FIRST_PAUSE, DEAD_LETTER_LONGEST_PAUSE, DEAD_LETTER_READ_BYTES,
-    DEAD_LETTER_TIMEOUT, DEAD_LETTER_WRITES,
+    DEAD_LETTER_BATCH_BYTES, DEAD_LETTER_FIRST_PAUSE, DEAD_LETTER_LONGEST_PAUSE, DEAD_LETTER_QUIET_FAILURES,
+    DEAD_LETTER_READ_BYTES, DEAD_LETTER_TIMEOUT, DEAD_LETTER_WARNING_INTERVAL, DEAD_LETTER_WARNINGS,
+    DEAD_LETTER_WRITES,
 };
 use crate::{DeadLetterTopicError, LeaderLocation, NewTopic, Services, TopicError, create_topics};
 
 /// Bounds the memory of the process for batches of dead letters.
 static WRITES: Semaphore = Semaphore::const_new(DEAD_LETTER_WRITES);
+/// By group and reason, because all partitions of a group fail together.
+static WARNINGS: LazyLock<LogLimiter<(String, String)>> =
+    LazyLock::new(|| LogLimiter::new(DEAD_LETTER_WARNING_INTERVAL, DEAD_LETTER_WARNINGS));
 
 #[derive(Debug, Error)]
 enum WriteError {
@@ -36,11 +41,14 @@ enum WriteError {
     Create(#[from] TopicError),
     #[error("cannot read the records: {0}")]
     Read(#[from] LogError),
+    #[error("the topic refuses them; a compacted topic needs keys, so set its config cleanup.policy=delete")]
+    Invalid,
     #[error("the topic's leader did not store them: {0}")]
     Append(#[from] ResponseError),
 }
 
-/// Returns when all dead letters are stored, or when the group has no dead letter topic any more.
+/// Returns when all dead letters are stored, or when the group has no dead letter topic any more. Closing the live state
+/// drops this future.
 pub(super) async fn write(
     services: &Arc<Services>,
     group: &str,
@@ -51,9 +59,13 @@ pub(super) async fn write(
     let mut writer = Writer { services, group, topic, partition, due: due.iter().cloned().collect(), halvings: 0 };
     let mut failures = 0u32;
     while !writer.due.is_empty() {
-        let image = services.cluster.catalog.image();
-        let Some(config) = services.config.share_groups.of(group, &image).dead_letters else { return };
-        drop(image);
+        if !writer.is_state_stored(failures > 0).await {
+            // A return would archive the records.
+            return std::future::pending().await;
+        }
+        let mut catalog_changes = services.cluster.catalog.watch();
+        let config = services.config.share_groups.of(group, &services.cluster.catalog.image());
+        let Some(config) = config.dead_letters else { return };
         let Err(error) = writer.write_batch(&config).await else {
             (failures, writer.halvings) = (0, 0);
             continue;
@@ -61,14 +73,19 @@ pub(super) async fn write(
         // The topic's codec can make a batch larger.
         writer.halvings += u32::from(matches!(error, WriteError::Append(ResponseError::MessageTooLarge)));
         failures = failures.saturating_add(1);
-        // The first attempts also fail in an ordinary failover.
-        if failures >= 4 && failures.is_power_of_two() {
+        if failures > DEAD_LETTER_QUIET_FAILURES && may_warn(group, error.to_string()) {
             let (topic, partition, dead_letter_topic) = (topic.name.as_str(), partition.id().index, &config.topic);
-            tracing::warn!(group, topic, partition, dead_letter_topic, %error, failures, "dead letters not stored");
+            tracing::warn!(group, topic, partition, dead_letter_topic, %error, "dead letters not stored");
         }
         let pause = DEAD_LETTER_FIRST_PAUSE.saturating_mul(2u32.saturating_pow(failures - 1));
-        tokio::time::sleep(pause.min(DEAD_LETTER_LONGEST_PAUSE)).await;
+        // A corrected config ends the pause, but a busy catalog must not cause a stream of attempts.
+        let changed = async { tokio::join!(tokio::time::sleep(DEAD_LETTER_FIRST_PAUSE), catalog_changes.changed()) };
+        _ = tokio::time::timeout(pause.min(DEAD_LETTER_LONGEST_PAUSE), changed).await;
     }
+}
+
+fn may_warn(group: &str, reason: String) -> bool {
+    WARNINGS.admit((group.to_owned(), reason), Instant::now()).is_some()
 }
 
 struct Writer<'a> {
@@ -82,6 +99,28 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
+    /// Waits until the coordinator has the state, so that no letter comes from one that was reset, deleted or taken over by
+    /// another leader. `check` asks it even if nothing has changed. False if the live state is closed.
+    async fn is_state_stored(&self, check: bool) -> bool {
+        let group = self.services.share.groups.lock().get(self.group).cloned();
+        let Some(live) = group.and_then(|group| group.partition(self.partition.id())) else { return false };
+        if check {
+            live.request_check();
+        }
+        let Some(confirmation) = live.confirmation() else { return false };
+        confirmation.wait().await
+    }
+
+    fn may_copy(&self) -> bool {
+        let (group, topic) = (self.group, self.topic.name.as_str());
+        let may_copy = self.services.may_copy_dead_letters(group, topic);
+        if !may_copy && may_warn(group, topic.to_owned()) {
+            let reason = "the user who has switched on copies lacks Read on the topic";
+            tracing::warn!(group, topic, reason, "dead letters written without copies");
+        }
+        may_copy
+    }
+
     /// Stores the first of the dead letters that are due.
     async fn write_batch(&mut self, config: &DeadLetterConfig) -> Result<(), WriteError> {
         let services = self.services;
@@ -97,7 +136,7 @@ impl Writer<'_> {
             timestamp: services.clock.now_ms(),
             max_bytes: allowed.min(DEAD_LETTER_BATCH_BYTES).checked_shr(self.halvings).unwrap_or(0),
         };
-        let (records, end) = match config.copies_records && services.may_copy_dead_letters(self.group, source) {
+        let (records, end) = match config.copies_records && self.may_copy() {
             true => self.read(self.due[0].offsets.start).await?,
             false => (Bytes::new(), i64::MAX),
         };
@@ -105,7 +144,10 @@ impl Writer<'_> {
         let built = tokio::task::spawn_blocking(move || batch::build(&settings, due, &records, end)).await;
         let Letters { batch, count, rest } = built.map_err(|_| ResponseError::UnknownServerError)?;
         let sent = tokio::time::timeout(DEAD_LETTER_TIMEOUT, self.send(&target, index % target.partitions, batch));
-        sent.await.map_err(|_| ResponseError::RequestTimedOut)??;
+        sent.await.unwrap_or(Err(ResponseError::RequestTimedOut)).map_err(|code| match code {
+            ResponseError::InvalidRecord => WriteError::Invalid,
+            code => WriteError::Append(code),
+        })?;
         self.due = rest;
         services.metrics.count_share(self.group, source, ShareCounts { dead_letters: count, ..Default::default() });
         Ok(())

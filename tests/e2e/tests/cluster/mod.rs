@@ -3,6 +3,7 @@
 mod acknowledgement;
 mod balancing;
 mod bucket;
+mod dead_letters;
 mod failover;
 mod faults;
 mod joining;

@@ -1,10 +1,12 @@
 //! The requests of Kafka's admin tools in every version, with and without permission, and the records and errors of
 //! `lockgate produce` and `lockgate consume`.
 
+mod dead_letters;
 mod offsets;
 mod other_programs;
 mod records;
 mod share_groups;
+mod share_requests;
 
 use std::collections::BTreeMap;
 
@@ -35,7 +37,11 @@ struct Fixture {
 impl Fixture {
     /// Topics "open-a" (3 partitions), "open-b" (1) and "secret" (2), and a user who may describe the open ones.
     fn start() -> Result<Self> {
-        let broker = Broker::start(&Options::default())?;
+        Self::with_options(&Options::default())
+    }
+
+    fn with_options(options: &Options) -> Result<Self> {
+        let broker = Broker::start(options)?;
         let operator = Operator::of(&broker)?;
         for (name, partitions) in [("open-a", 3), ("open-b", 1), ("secret", 2)] {
             operator.topic(name, partitions, &[])?;
