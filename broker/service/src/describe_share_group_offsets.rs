@@ -103,23 +103,20 @@ fn partition_response(id: PartitionId, offset: Option<&ShareOffset>, ends: &EndO
     let response = without_offset(id.index).with_leader_epoch(offset.map_or(0, |offset| offset.leader_epoch));
     let Some(snapshot) = offset.and_then(|offset| offset.snapshot.as_ref()) else { return response };
     let response = response.with_start_offset(snapshot.start_offset());
-    match ends.get(&id).copied().unwrap_or(Err(ResponseError::LeaderNotAvailable)) {
-        // As in Kafka, deleted records count until the group has fetched again.
-        Ok(end) => response.with_lag(snapshot.lag(0..end)),
-        Err(error) => with_error(response, error),
-    }
+    // Clients drop a partition with an error, so without its leader only the lag is missing.
+    let Some(&end) = ends.get(&id) else { return response };
+    // As in Kafka, deleted records count until the group has fetched again.
+    response.with_lag(snapshot.lag(0..end))
 }
 
 fn without_offset(index: i32) -> ResponsePartition {
     ResponsePartition::default().with_partition_index(index).with_start_offset(NO_OFFSET)
 }
 
-fn with_error(partition: ResponsePartition, error: ResponseError) -> ResponsePartition {
-    partition.with_error_code(error.code()).with_error_message(Some(error_message(error)))
-}
-
 fn denied_topic(topic: DescribeShareGroupOffsetsRequestTopic) -> ResponseTopic {
-    let refused = |index| with_error(without_offset(index), ResponseError::TopicAuthorizationFailed);
+    let error = ResponseError::TopicAuthorizationFailed;
+    let refused =
+        |index| without_offset(index).with_error_code(error.code()).with_error_message(Some(error_message(error)));
     ResponseTopic::default()
         .with_topic_name(topic.topic_name)
         .with_partitions(topic.partitions.into_iter().map(refused).collect())
@@ -130,4 +127,21 @@ fn group_error(group: GroupId, error: ResponseError) -> ResponseGroup {
         .with_group_id(group)
         .with_error_code(error.code())
         .with_error_message(Some(error_message(error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_share::Snapshot;
+
+    use super::*;
+
+    #[test]
+    fn partition_without_leader_has_its_start_offset_and_no_lag() {
+        let id = PartitionId { topic: uuid::Uuid::from_u128(1), index: 0 };
+        let offset = ShareOffset { topic: id.topic, partition: 0, leader_epoch: 0, snapshot: Some(Snapshot::at(5)) };
+        for (ends, lag) in [(EndOffsets::new(), -1), ([(id, 7)].into(), 2), ([(id, 3)].into(), 0)] {
+            let response = partition_response(id, Some(&offset), &ends);
+            assert_eq!((response.error_code, response.start_offset, response.lag), (0, 5, lag));
+        }
+    }
 }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::BytesMut;
 use futures_util::future::join_all;
-use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{ApiKey, BrokerId, ListOffsetsRequest, ListOffsetsResponse};
 use kafka_protocol::protocol::{Decodable, Encodable};
@@ -21,8 +20,8 @@ use super::{ClusterServices, LeaderLocation, RelayedRequest};
 /// Of ListOffsets. All releases have it.
 const VERSION: i16 = 6;
 
-/// A partition whose leader is unknown or does not answer is missing.
-pub(super) type EndOffsets = HashMap<PartitionId, Result<i64, ResponseError>>;
+/// A partition whose leader is not available is missing.
+pub(super) type EndOffsets = HashMap<PartitionId, i64>;
 
 impl ClusterServices {
     /// Other brokers are asked with ListOffsets in the name of `session`, which needs Describe on the topics.
@@ -38,7 +37,7 @@ impl ClusterServices {
             let Some(topic) = image.topic_by_id(id.topic) else { continue };
             match self.leader_location(topic, id.index) {
                 LeaderLocation::ThisBroker => {
-                    found.insert(id, self.local_end_offset(topic, id.index).map_err(|error| error.code()));
+                    found.extend(self.local_end_offset(topic, id.index).map(|end| (id, end)));
                 }
                 LeaderLocation::Peer(address) => {
                     remote.entry(address).or_default().entry(topic.name.as_str()).or_default().push(id.index);
@@ -49,9 +48,8 @@ impl ClusterServices {
         let requests: Vec<_> = remote.into_iter().map(|(to, topics)| self.list_offsets(to, session, topics)).collect();
         for listed in join_all(requests).await.into_iter().flatten().flat_map(|response| response.topics) {
             let Some(topic) = image.topic(&listed.name) else { continue };
-            for partition in listed.partitions {
-                let end = ResponseError::try_from_code(partition.error_code).map_or(Ok(partition.offset), Err);
-                found.insert(PartitionId { topic: topic.id, index: partition.partition_index }, end);
+            for partition in listed.partitions.into_iter().filter(|partition| partition.error_code == 0) {
+                found.insert(PartitionId { topic: topic.id, index: partition.partition_index }, partition.offset);
             }
         }
         found
