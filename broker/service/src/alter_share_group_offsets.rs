@@ -45,7 +45,9 @@ impl RequestHandler for AlterShareGroupOffsetsRequest {
         }
         let group = owned_str(&request.group_id);
         let altered = async {
-            services.prepare_share_group(&group).await?;
+            if !offsets.is_empty() {
+                services.prepare_share_group(&group).await?;
+            }
             let altered = services.groups.alter_share_offsets(&group, &offsets);
             services.cluster.as_coordinator(CoordinatorKey::Group(&group), altered).await
         };

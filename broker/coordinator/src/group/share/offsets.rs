@@ -79,7 +79,7 @@ impl GroupCoordinator {
         durability.wait().await.map(|()| offsets)
     }
 
-    /// Sets start offsets, by topic id and partition, and forgets all deliveries there. Creates the group if necessary.
+    /// Sets start offsets, by topic id and partition, and forgets all deliveries there. An offset creates the group.
     pub async fn alter_share_offsets(
         self: &Arc<Self>,
         id: &Arc<str>,
@@ -98,7 +98,7 @@ impl GroupCoordinator {
             };
             Ok(offsets.iter().map(record).collect())
         };
-        self.change_share_states(&entry, true, &topics, plan).await
+        self.change_share_states(&entry, !offsets.is_empty(), &topics, plan).await
     }
 
     /// Deletes the states of topics. Returns those topics that had any.

@@ -13,6 +13,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
 use super::memory::{AppendOutcome, MemoryLog, catalog};
+use crate::group::limits::{MAX_GROUP_BYTES, MAX_OFFSETS_PER_GROUP};
 use crate::group::{
     ConsumerHeartbeatResponse, GroupCoordinator, GroupState, GroupType, LoadedShareState, MemberIdentity,
     MirroredOffset, ShareHeartbeatRequest, ShareStateLoad, ShareStateWrite,
@@ -164,6 +165,19 @@ async fn share_group_keeps_its_kind_until_it_is_deleted() {
     assert_eq!(fixture.groups.commit_offsets(&tool, Vec::new()).await, Err(ResponseError::GroupIdNotFound));
     assert_eq!(fixture.groups.heartbeat(&tool), Err(ResponseError::UnknownMemberId));
     assert_eq!(fixture.groups.delete_group(&"g".into()).await, Ok(()));
+    assert_eq!(fixture.restart().await.groups.list().0, []);
+}
+
+#[tokio::test]
+async fn request_beyond_the_limits_of_a_group_does_not_create_it() {
+    let fixture = Fixture::new().await;
+    let offsets: Vec<_> = (0..=MAX_OFFSETS_PER_GROUP as i32).map(|partition| (TOPIC, partition, 0)).collect();
+    let altered = fixture.groups.alter_share_offsets(&"g".into(), &offsets).await;
+    assert_eq!(altered.map_err(|error| error.code), Err(ResponseError::GroupMaxSizeReached));
+    let names = Some(vec!["t".repeat(MAX_GROUP_BYTES).into()]);
+    let request = ShareHeartbeatRequest { group: "g".into(), member: "a".into(), names, ..Default::default() };
+    let joined = fixture.groups.share_heartbeat(&request).await;
+    assert_eq!(joined.map_err(|error| error.code), Err(ResponseError::GroupMaxSizeReached));
     assert_eq!(fixture.restart().await.groups.list().0, []);
 }
 
