@@ -16,6 +16,9 @@ use super::Metrics;
 use super::limits::{MAX_SHARE_PAIRS, SHARE_SERIES_RETENTION};
 use super::observed::gauge;
 
+/// Series of one pair of group and topic.
+const SERIES_PER_PAIR: usize = 9;
+
 /// Numbers of records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShareCounts {
@@ -74,7 +77,12 @@ impl Metrics {
 
     /// What a scrape would report.
     pub fn shares(&self) -> Vec<ObservedShare> {
-        self.shares.observe(Instant::now())
+        self.shares.observe(Instant::now()).0
+    }
+
+    /// The series of groups and topics in use that a scrape would omit, because there are too many.
+    pub fn omitted_share_series(&self) -> usize {
+        self.shares.observe(Instant::now()).1 * SERIES_PER_PAIR
     }
 }
 
@@ -94,7 +102,8 @@ impl SharesCollector {
         totals.dead_letters += counts.dead_letters;
     }
 
-    fn observe(&self, now: Instant) -> Vec<ObservedShare> {
+    /// Also returns the number of pairs in use that have no room.
+    fn observe(&self, now: Instant) -> (Vec<ObservedShare>, usize) {
         let mut live = BTreeMap::<(String, String), OpenRecords>::new();
         if let Some(source) = self.0.source.get() {
             source(&mut |group, topic, open| {
@@ -104,7 +113,10 @@ impl SharesCollector {
                 sum.oldest = sum.oldest.max(open.oldest);
             });
         }
-        self.0.pairs.lock().retain(|pair, entry| live.contains_key(pair) || now < entry.used + SHARE_SERIES_RETENTION);
+        let mut pairs = self.0.pairs.lock();
+        let has_room = pairs.len() + live.keys().filter(|pair| !pairs.contains_key(*pair)).count() <= MAX_SHARE_PAIRS;
+        pairs.retain(|pair, entry| live.contains_key(pair) || has_room && now < entry.used + SHARE_SERIES_RETENTION);
+        drop(pairs);
         live.keys().for_each(|pair| self.add(pair.clone(), ShareCounts::default(), now));
         let observed = |(pair, entry): (&(String, String), &Entry)| ObservedShare {
             group: pair.0.clone(),
@@ -112,7 +124,8 @@ impl SharesCollector {
             open: live.get(pair).copied().unwrap_or_default(),
             totals: entry.totals,
         };
-        self.0.pairs.lock().iter().map(observed).collect()
+        let pairs = self.0.pairs.lock();
+        (pairs.iter().map(observed).collect(), live.keys().filter(|pair| !pairs.contains_key(*pair)).count())
     }
 }
 
@@ -125,7 +138,7 @@ impl fmt::Debug for SharesCollector {
 impl Collector for SharesCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         use MetricType::{Counter, Gauge};
-        let shares = self.observe(Instant::now());
+        let (shares, _) = self.observe(Instant::now());
         if shares.is_empty() {
             return Ok(());
         }
@@ -180,6 +193,18 @@ mod tests {
         }
         (0..MAX_SHARE_PAIRS).for_each(|group| metrics.count_share(&group.to_string(), "t", counts));
         assert_eq!(metrics.shares().len(), MAX_SHARE_PAIRS);
-        assert_eq!(metrics.shares.observe(Instant::now() + SHARE_SERIES_RETENTION).len(), 1);
+        assert_eq!(metrics.shares.observe(Instant::now() + SHARE_SERIES_RETENTION).0.len(), 1);
+    }
+
+    #[test]
+    fn pairs_in_use_replace_unused_ones_and_are_counted_if_they_have_no_room() {
+        let metrics = Metrics::new(0);
+        metrics.count_share("unused", "t", ShareCounts { accepted: 1, ..Default::default() });
+        let series = metrics.text(&ObservedState::default()).matches("\nlockgate_share_").count();
+        assert_eq!(metrics.omitted_share_series(), 0);
+        metrics.observe_shares(|visit| {
+            (0..MAX_SHARE_PAIRS + 2).for_each(|group| visit(&group.to_string(), "t", OpenRecords::default()));
+        });
+        assert_eq!((metrics.omitted_share_series(), metrics.shares().len()), (2 * series, MAX_SHARE_PAIRS));
     }
 }

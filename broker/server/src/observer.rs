@@ -163,7 +163,7 @@ impl ServerObserver {
             groups: counts.by_state.iter().map(|(state, count)| (state.name().to_owned(), *count)).collect(),
             group_members: counts.members,
             single_groups,
-            group_series_omitted,
+            group_series_omitted: group_series_omitted + self.services.metrics.omitted_share_series(),
             group_memory: self.services.groups.memory_bytes(),
             volume: (space.free, space.total),
             volume_reserve: if self.cluster.is_some() { 0 } else { self.services.config.reserve_bytes },
