@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 
 use lockgate_client::admin::{
     Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, Alteration, Cluster, ClusterStatus,
-    ConfigChange, ConfigEntry, ConfigResource, Group, Lag, MirrorRequest, MirrorStatus, NewPartitions, NewTopic, Quota,
-    QuotaAlteration, QuotaEntity, ScramCredential, ScramMechanism, ScramUpsert, Topic,
+    ConfigChange, ConfigEntry, ConfigResource, Group, GroupKind, Lag, MirrorRequest, MirrorStatus, NewPartitions,
+    NewTopic, Quota, QuotaAlteration, QuotaEntity, ScramCredential, ScramMechanism, ScramUpsert, Topic,
 };
 use lockgate_client::registry::Registry;
 use lockgate_client::{Admin, BrokerError, Error, ErrorCode, Result, SaslSettings, Secret};
@@ -182,8 +182,8 @@ pub trait ClusterAdmin: Send + Sync {
 
     async fn describe_group(&self, name: &str) -> Result<Option<Group>>;
 
-    /// The lag of a group in each partition for which it has committed an offset.
-    async fn group_lag(&self, name: &str) -> Result<Vec<Lag>>;
+    /// The lag of a group in each partition for which it has a committed offset or a start offset.
+    async fn group_lag(&self, name: &str, kind: GroupKind) -> Result<Vec<Lag>>;
 }
 
 pub(crate) async fn describe_topic_with_configs<A: ClusterAdmin + ?Sized>(
@@ -433,7 +433,10 @@ impl ClusterAdmin for BrokerAdmin {
         }
     }
 
-    async fn group_lag(&self, name: &str) -> Result<Vec<Lag>> {
-        self.client.group_lag(name).await
+    async fn group_lag(&self, name: &str, kind: GroupKind) -> Result<Vec<Lag>> {
+        match kind {
+            GroupKind::Consumer => self.client.group_lag(name).await,
+            GroupKind::Share => self.client.share_group_lag(name).await,
+        }
     }
 }

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use lockgate_client::admin::{
     Acl, AclFilter, AclOperation, Alteration, Broker, BrokerStatus, Cluster, ClusterStatus, ConfigChange, ConfigEntry,
-    ConfigResource, ConfigSource, Group, Lag, MirrorRequest, MirrorSecrets, MirrorState, MirrorStatus, NewTopic, Quota,
-    QuotaEntity, ScramCredential, ScramMechanism,
+    ConfigResource, ConfigSource, Group, GroupKind, Lag, MirrorRequest, MirrorSecrets, MirrorState, MirrorStatus,
+    NewTopic, Quota, QuotaEntity, ScramCredential, ScramMechanism,
 };
 use lockgate_client::registry::Registry;
 use lockgate_client::rollout::StartFailure;
@@ -420,7 +420,7 @@ impl ClusterAdmin for FakeCluster {
         Ok(contents.groups.get(name).map(|(group, _)| group.clone()))
     }
 
-    async fn group_lag(&self, name: &str) -> Result<Vec<Lag>> {
+    async fn group_lag(&self, name: &str, _: GroupKind) -> Result<Vec<Lag>> {
         let contents = self.contents_for("group_lag")?;
         Ok(contents.groups.get(name).map(|(_, lags)| lags.clone()).unwrap_or_default())
     }

@@ -1,4 +1,4 @@
-//! `lockgate_consumer_group`: a consumer group with its members, offsets and lag.
+//! `lockgate_consumer_group`: a consumer group or a share group with its members, offsets and lag.
 
 use lockgate_client::admin::{GroupMember, Lag, TopicPartitions};
 use lockgate_tfplugin::{Attribute, Field, Number, Schema, Type, model};
@@ -72,7 +72,7 @@ impl Query for ConsumerGroupQuery {
             Attribute::computed(
                 "offset",
                 Type::Number,
-                "The committed offset, which is that of the next record to read.",
+                "The committed offset, which is that of the next record to read. For a share group, the start offset.",
             ),
             Attribute::computed(
                 "end_offset",
@@ -82,20 +82,25 @@ impl Query for ConsumerGroupQuery {
             Attribute::computed(
                 "lag",
                 Type::Number,
-                "Records from the committed to the end offset. Null without an end offset.",
+                "Records from the committed to the end offset, without those that a share group has finished. Null \
+                 without an end offset.",
             ),
         ];
         Schema::new(
-            "The current state, members and offsets of a consumer group.",
+            "The current state, members and offsets of a consumer group or a share group.",
             vec![
                 Attribute::required("group_id", Type::String, "Name of the group."),
                 Attribute::computed("state", Type::String, "Such as `Stable`, or `Empty` without members."),
                 Attribute::computed(
                     "group_type",
                     Type::String,
-                    "`classic` or `consumer`: the protocol of its members.",
+                    "`classic`, `consumer` or `share`: the protocol of its members.",
                 ),
-                Attribute::computed("protocol_type", Type::String, "`consumer` for consumers."),
+                Attribute::computed(
+                    "protocol_type",
+                    Type::String,
+                    "`consumer` for consumers, `share` for a share group.",
+                ),
                 Attribute::computed("protocol", Type::String, "The assignor in use."),
                 Attribute::computed_list("members", member, "The members."),
                 Attribute::computed_list("offsets", offset, "The committed offsets, by topic and partition."),
@@ -113,7 +118,7 @@ impl Query for ConsumerGroupQuery {
     ) -> lockgate_client::Result<Option<ConsumerGroupModel>> {
         let name = config.group_id.text();
         let Some(group) = connection.admin.describe_group(name).await? else { return Ok(None) };
-        let offsets = connection.admin.group_lag(name).await?;
+        let offsets = connection.admin.group_lag(name, group.kind()).await?;
         let members: Vec<_> = group.members.into_iter().map(MemberModel::from).collect();
         let offsets: Vec<_> = offsets.into_iter().map(OffsetModel::from).collect();
         Ok(Some(ConsumerGroupModel {

@@ -4,7 +4,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use lockgate_client::admin::{AclOperation, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName};
+use lockgate_client::admin::{
+    AclOperation, AclResourceType, GroupKind, QuotaAlteration, QuotaEntity, QuotaName, TopicPartition,
+};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, binary};
 use lockgate_harness::operator::{Operator, admin_login};
@@ -50,6 +52,14 @@ data "lockgate_quotas" "exact" {
 
 data "lockgate_consumer_group" "app" {
   group_id = "app"
+}
+
+data "lockgate_consumer_group" "queue" {
+  group_id = "queue"
+}
+
+output "queue" {
+  value = data.lockgate_consumer_group.queue
 }
 
 output "topic" {
@@ -98,6 +108,8 @@ fn prepare(broker: &Broker, operator: &Operator) -> Result<()> {
     }
     let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(broker)?)?;
     produce(&mut connection, "orders", 0, Batch::of(["one", "two", "three"]).encode().freeze())?;
+    let start = [(TopicPartition { topic: "orders".to_owned(), partition: 0 }, 1)].into();
+    operator.wait(operator.admin().set_group_offsets("queue", GroupKind::Share, &start))?;
     Ok(())
 }
 
@@ -151,6 +163,9 @@ fn data_sources_return_existing_objects() -> Result<()> {
     let offset = json!({"topic": "orders", "partition": 0, "offset": 2, "end_offset": 3, "lag": 1});
     ensure!(group["state"] == "Empty" && group["members"] == json!([]), "{group}");
     ensure!(group["offsets"].as_array().is_some_and(|offsets| offsets.contains(&offset)), "{group}");
+    let (queue, start) =
+        (&outputs["queue"], json!({"topic": "orders", "partition": 0, "offset": 1, "end_offset": 3, "lag": 2}));
+    ensure!(queue["group_type"] == "share" && queue["offsets"] == json!([start]), "{queue}");
 
     let _member = consumer(fixture.broker(), None)?;
     until(TIMEOUT, "the group is stable", || {
