@@ -51,31 +51,44 @@ impl Admin {
         Ok(Cluster { cluster_id, controller_id: response.controller_id.0, brokers })
     }
 
-    /// The responses of all brokers, for APIs that each broker answers only for itself. `code` returns the error in a response. A
-    /// single broker is reached at its bootstrap address.
-    pub(super) async fn call_all_brokers<R: Request + Sync>(
-        &self,
-        api: Api,
-        request: &R,
-        code: impl Fn(&R::Response) -> i16,
-    ) -> Result<Vec<R::Response>> {
+    /// All brokers, for [`Self::call_one_of_all`]. A single broker is `None`, because it is reached at its bootstrap address.
+    pub(super) async fn all_brokers(&self) -> Result<Vec<Option<BrokerAddress>>> {
         let metadata = self.call(METADATA, &metadata_request(Some(&[]))).await?;
-        let brokers: Vec<Option<BrokerAddress>> = match metadata.brokers.as_slice() {
+        Ok(match metadata.brokers.as_slice() {
             [] | [_] => vec![None],
             several => {
                 let address =
                     several.iter().map(|broker| BrokerAddress::new(broker.node_id.0, &broker.host, broker.port));
                 address.map(Some).collect()
             }
-        };
+        })
+    }
+
+    pub(super) async fn call_one_of_all<R: Request + Sync>(
+        &self,
+        broker: Option<&BrokerAddress>,
+        api: Api,
+        request: &R,
+    ) -> Result<R::Response> {
+        match broker {
+            Some(broker) => self.call_broker(broker, api, request).await,
+            None => self.call(api, request).await,
+        }
+    }
+
+    /// The responses of all brokers, for APIs that each broker answers only for itself. `code` returns the error in a response.
+    pub(super) async fn call_all_brokers<R: Request + Sync>(
+        &self,
+        api: Api,
+        request: &R,
+        code: impl Fn(&R::Response) -> i16,
+    ) -> Result<Vec<R::Response>> {
+        let brokers = self.all_brokers().await?;
         let deadline = Instant::now() + self.profile().request_timeout;
         let mut responses = Vec::with_capacity(brokers.len());
         for broker in brokers {
             let response = loop {
-                let response = match &broker {
-                    Some(broker) => self.call_broker(broker, api, request).await?,
-                    None => self.call(api, request).await?,
-                };
+                let response = self.call_one_of_all(broker.as_ref(), api, request).await?;
                 // A coordinator that has just moved to a broker is still being loaded there.
                 let is_loading = ErrorCode::from_i16(code(&response)) == ErrorCode::CoordinatorLoadInProgress;
                 if !is_loading || Instant::now() >= deadline {

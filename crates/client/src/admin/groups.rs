@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes};
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerProtocolAssignment, DeleteGroupsRequest,
     DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, FindCoordinatorRequest, ListGroupsRequest,
-    consumer_group_describe_response, describe_groups_response,
+    ListGroupsResponse, consumer_group_describe_response, describe_groups_response,
 };
 use kafka_protocol::protocol::{Message, Request};
 use krafka::error::ErrorCode;
@@ -103,20 +103,24 @@ impl Admin {
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>> {
         let responses =
             self.call_all_brokers(LIST, &ListGroupsRequest::default(), |response| response.error_code).await?;
-        let mut groups: Vec<GroupListing> = responses
-            .into_iter()
-            .flat_map(|response| response.groups)
-            .map(|group| GroupListing {
-                group: group.group_id.to_string(),
-                protocol_type: group.protocol_type.to_string(),
-                state: non_empty(&group.group_state),
-                group_type: non_empty(&group.group_type),
-            })
-            .collect();
-        groups.sort_by(|a, b| a.group.cmp(&b.group));
-        // Two brokers may list a group that moves meanwhile.
-        groups.dedup_by(|a, b| a.group == b.group);
-        Ok(groups)
+        Ok(listings(responses))
+    }
+
+    /// The groups that can be listed at once, and the errors of the brokers whose groups are missing, in whole or in part. The id
+    /// of a single broker is `None`.
+    pub async fn list_available_groups(&self) -> Result<(Vec<GroupListing>, Vec<(Option<i32>, Error)>)> {
+        let (mut responses, mut errors) = (Vec::new(), Vec::new());
+        for broker in self.all_brokers().await? {
+            let response = self.call_one_of_all(broker.as_ref(), LIST, &ListGroupsRequest::default()).await;
+            let checked = response.and_then(|response| {
+                // A broker that loads some of its groups lists the others.
+                let code = response.error_code;
+                responses.push(response);
+                check_code(code, None)
+            });
+            errors.extend(checked.err().map(|error| (broker.map(|broker| broker.id), error)));
+        }
+        Ok((listings(responses), errors))
     }
 
     /// The named groups; one that does not exist is an error of its own ([`crate::Error::is_not_found`]).
@@ -238,6 +242,23 @@ impl Admin {
             tokio::time::sleep(COORDINATOR_PAUSE).await;
         }
     }
+}
+
+fn listings(responses: Vec<ListGroupsResponse>) -> Vec<GroupListing> {
+    let mut groups: Vec<GroupListing> = responses
+        .into_iter()
+        .flat_map(|response| response.groups)
+        .map(|group| GroupListing {
+            group: group.group_id.to_string(),
+            protocol_type: group.protocol_type.to_string(),
+            state: non_empty(&group.group_state),
+            group_type: non_empty(&group.group_type),
+        })
+        .collect();
+    groups.sort_by(|a, b| a.group.cmp(&b.group));
+    // Two brokers may list a group that moves meanwhile.
+    groups.dedup_by(|a, b| a.group == b.group);
+    groups
 }
 
 fn decode_group(group: describe_groups_response::DescribedGroup) -> Result<Group> {
