@@ -11,6 +11,9 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::{Address, BrokerId, BrokerView, CATALOG_SHARD, Feature, ShardId, View};
 
+/// An alert names at most this many.
+const REMEMBERED_LOST_BROKERS: usize = 32;
+
 /// A broker's address on one listener, as in Kafka's `Node`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
@@ -53,6 +56,15 @@ struct Departures {
     /// Those with shards that have no new owner yet. They stay in Metadata: librdkafka stops looking for the successor
     /// of a coordinator that is not listed there.
     listed: BTreeMap<BrokerId, (BrokerView, Vec<ShardId>)>,
+    /// The newest ones that have neither drained nor returned, oldest first.
+    lost: Vec<LostBroker>,
+}
+
+#[derive(Clone)]
+struct LostBroker {
+    id: BrokerId,
+    address: Address,
+    at: Instant,
 }
 
 impl Departures {
@@ -68,7 +80,13 @@ impl Departures {
             let is_replaced = view.brokers.iter().any(|(other, now)| other == id || now.address == broker.address);
             !shards.is_empty() && !is_replaced
         });
-        Self { last, listed }
+        let mut lost = self.lost.clone();
+        let undrained = before.brokers.iter().filter(|(_, broker)| !broker.draining);
+        let at = Instant::now();
+        lost.extend(undrained.map(|(id, broker)| LostBroker { id: *id, address: broker.address.clone(), at }));
+        lost.retain(|lost| view.brokers.values().all(|broker| broker.address != lost.address));
+        lost.drain(..lost.len().saturating_sub(REMEMBERED_LOST_BROKERS));
+        Self { last, listed, lost }
     }
 }
 
@@ -79,7 +97,8 @@ impl Membership {
 
     /// A broker in a cluster, without a view yet.
     pub fn in_cluster(may_read: LeaseCheck) -> Arc<Self> {
-        let departures = ArcSwap::from_pointee(Departures { last: Instant::now(), listed: BTreeMap::new() });
+        let departures =
+            ArcSwap::from_pointee(Departures { last: Instant::now(), listed: BTreeMap::new(), lost: Vec::new() });
         let cluster = ClusterView { view: ArcSwap::default(), departures, zones: ArcSwap::default(), may_read };
         Arc::new(Self { id: AtomicI32::new(-1), cluster: Some(cluster) })
     }
@@ -128,6 +147,14 @@ impl Membership {
     /// Whether a broker may have left the cluster within this time.
     pub fn had_departure_within(&self, time: Duration) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| cluster.departures.load().last.elapsed() < time)
+    }
+
+    /// The brokers that disappeared within this time without handing over their shards, and have not returned.
+    pub fn lost_within(&self, time: Duration) -> Vec<(BrokerId, Address)> {
+        let Some(cluster) = &self.cluster else { return Vec::new() };
+        let departures = cluster.departures.load();
+        let recent = departures.lost.iter().filter(|lost| lost.at.elapsed() < time);
+        recent.map(|lost| (lost.id, lost.address.clone())).collect()
     }
 
     /// Whether this broker hands its shards over, or has done so.

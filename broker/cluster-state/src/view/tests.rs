@@ -74,7 +74,10 @@ fn update_counts_brokers_lost_without_draining() {
     let two = without(3, &draining);
     assert_eq!(membership.update(Some(1), two.clone()), 0, "it had handed its shards over");
     assert_eq!(membership.update(Some(1), without(2, &two)), 1);
+    assert_eq!(membership.lost_within(Duration::MAX), [(2, Address::from("broker-2:9999"))]);
+    assert!(membership.lost_within(Duration::ZERO).is_empty());
     assert_eq!(membership.update(Some(1), view()), 0);
+    assert!(membership.lost_within(Duration::MAX).is_empty(), "it has returned");
 }
 
 #[test]
