@@ -6,9 +6,11 @@ const STYLE: &str = concat!(
     include_str!("assets/charts.css"),
     include_str!("assets/records.css"),
     include_str!("assets/schemas.css"),
+    include_str!("assets/topics.css"),
 );
 const SCRIPT: &str = concat!(
     include_str!("assets/console.js"),
+    include_str!("assets/charts.js"),
     include_str!("assets/records.js"),
     // Last, because browsers may refuse access to localStorage.
     include_str!("assets/session.js"),

@@ -25,6 +25,8 @@ pub(crate) struct Chart {
 
 struct Line {
     points: String,
+    /// Time and value of each point, separated by `|`. The script shows those under the pointer.
+    readings: String,
     peak: String,
     from: String,
     to: String,
@@ -40,8 +42,14 @@ pub(super) fn chart(title: &'static str, points: &[(i64, f64)], format: impl Fn(
     let place = |(at, value): &(i64, f64)| {
         format!("{:.1},{:.1} ", WIDTH * (at - first) as f64 / (last - first).max(1) as f64, y(*value))
     };
+    let clock = |at: i64| render::time(at).get(11..19).unwrap_or_default().to_owned();
+    let readings: Vec<_> = points.iter().map(|&(at, value)| format!("{} {}", clock(at), format(value))).collect();
     // A single value is a level line.
     let points = points.iter().map(place).collect::<String>() + &format!("{WIDTH},{:.1}", y(now));
-    let [from, to] = [first, last].map(|at| render::time(at).get(11..19).unwrap_or_default().to_owned());
-    Chart { title, now: format(now), line: Some(Line { points, peak: format(peak), from, to }) }
+    let [from, to] = [first, last].map(clock);
+    Chart {
+        title,
+        now: format(now),
+        line: Some(Line { points, readings: readings.join("|"), peak: format(peak), from, to }),
+    }
 }

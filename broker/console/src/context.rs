@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use lockgate_auth::{Access, Session};
 use lockgate_catalog::Topic;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
+use lockgate_catalog::topic_config::effective_configs;
 use lockgate_client::{Admin, Profile};
 use lockgate_connection as connection;
 use lockgate_connection::{ConnectionInfo, MemoryBudget};
@@ -68,6 +69,17 @@ impl PageContext {
 
     pub(super) fn may_on_topic(&self, operation: Operation, topic: &str) -> bool {
         self.access.allows_unaudited(operation, ResourceType::Topic, topic)
+    }
+
+    pub(super) fn may_on_group(&self, operation: Operation, group: &str) -> bool {
+        self.access.allows_unaudited(operation, ResourceType::Group, group)
+    }
+
+    /// The value of a config that applies to a topic. Rights are not checked.
+    pub(super) fn config_of(&self, topic: &Topic, name: &str) -> String {
+        let defaults = self.services.topic_defaults(self.access.image());
+        let found = effective_configs(&topic.configs, &defaults).find(|effective| effective.config.name == name);
+        found.map_or_else(String::new, |effective| effective.value.to_owned())
     }
 
     /// The topic in the field `topic`.

@@ -35,3 +35,7 @@ pub(crate) const SENT_RECORD_BYTES: usize = 4 << 20;
 /// A link that is kept through the login. With more, the cookie of a single sign-on or a proxy's
 /// buffer for headers could overflow (bytes).
 pub(crate) const MAX_DESTINATION_BYTES: usize = 2_000;
+/// The head of a topic's pages waits this long for the sizes of its partitions.
+pub(crate) const TOPIC_HEAD_TIMEOUT: Duration = Duration::from_secs(2);
+/// The page of a group waits this long for its coordinator.
+pub(crate) const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);

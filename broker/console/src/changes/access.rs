@@ -10,7 +10,7 @@ use lockgate_client::admin::{
 use lockgate_client::{FIRST_USERS, Secret};
 use lockgate_common::hcl::HclExpression;
 
-use super::{ChangeKind, Details, Plan, bare, command, required, resource, text};
+use super::{Apply, ChangeKind, Details, Plan, bare, command, required, resource, text};
 use crate::PageError;
 use crate::context::{PageContext, all};
 use crate::render::link;
@@ -139,7 +139,7 @@ async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
             ..Details::default()
         },
         next,
-        apply: apply.boxed(),
+        apply: Apply::Whole(apply.boxed()),
     })
 }
 
@@ -158,9 +158,9 @@ async fn delete_user(context: &PageContext) -> Result<Plan<'_>, PageError> {
         summary: format!("Delete the user {user}. Its ACLs and quotas stay."),
         command: command("user delete", &[], user),
         terraform: format!("# Remove this resource.\n{}", user_resource(user)),
-        details: Details { is_final: true, ..Details::default() },
+        details: Details { is_final: true, destroys: Some(user.to_owned()), ..Details::default() },
         next: link("users", []),
-        apply: apply.boxed(),
+        apply: Apply::Whole(apply.boxed()),
     })
 }
 
@@ -233,7 +233,14 @@ async fn create_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let details =
         Details { warnings: LiteralStar::in_acl(&acl).map(|star| star.to_string()).collect(), ..Details::default() };
     let apply = async move { all(context.admin.create_acls(&[acl]).await?.into_iter().enumerate()).map(drop) }.boxed();
-    Ok(Plan { summary: format!("Create the ACL: {words}."), command, terraform, details, next, apply })
+    Ok(Plan {
+        summary: format!("Create the ACL: {words}."),
+        command,
+        terraform,
+        details,
+        next,
+        apply: Apply::Whole(apply),
+    })
 }
 
 async fn delete_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
@@ -244,12 +251,14 @@ async fn delete_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
         summary: format!("Delete the ACL: {words}."),
         command,
         terraform: format!("# Remove this operation, or the resource.\n{terraform}"),
-        details: Details::default(),
+        details: Details { destroys: Some(acl.principal.clone()), ..Details::default() },
         next: link("acls", []),
-        apply: async move {
-            all(context.admin.delete_acls(&[AclFilter::exactly(&acl)]).await?.into_iter().enumerate()).map(drop)
-        }
-        .boxed(),
+        apply: Apply::Whole(
+            async move {
+                all(context.admin.delete_acls(&[AclFilter::exactly(&acl)]).await?.into_iter().enumerate()).map(drop)
+            }
+            .boxed(),
+        ),
     })
 }
 
@@ -305,6 +314,8 @@ async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform,
         details: Details::default(),
         next: link("quotas", []),
-        apply: async move { all(context.admin.alter_quotas(&alteration, false).await?).map(drop) }.boxed(),
+        apply: Apply::Whole(
+            async move { all(context.admin.alter_quotas(&alteration, false).await?).map(drop) }.boxed(),
+        ),
     })
 }

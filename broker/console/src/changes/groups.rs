@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use futures_util::FutureExt;
 use lockgate_catalog::acl::{Operation, ResourceType};
-use lockgate_client::admin::{OffsetSpec, TopicPartition};
-use serde_json::{Value, json};
+use lockgate_client::admin::{GroupKind, OffsetTarget, TopicPartition};
+use lockgate_client::time_argument::RecordTime;
 
-use super::{ChangeKind, Details, Plan, Reset, command, required};
+use super::offsets::{MovedOffsets, partitions_of, preview_field, previewed};
+use super::{Apply, ChangeKind, Details, Plan, command, required};
 use crate::PageError;
 use crate::context::{PageContext, all};
 use crate::queries::require;
-use crate::render::{link, parse_time};
+use crate::render::{link, parse_time, time};
 
 const NO_RESOURCE: &str =
     "# Terraform has no resource for this: consumers change their groups and offsets all the time.";
@@ -23,8 +24,9 @@ pub(super) const KINDS: &[ChangeKind] = &[
         fields: &[
             ("group", "Group", ""),
             ("topic", "Topic (empty: all with offsets)", ""),
-            ("to", "Reset to", "earliest latest offset time"),
-            ("at", "Offset, or time in UTC", ""),
+            ("partition", "Partition (empty: all)", ""),
+            ("to", "Reset to", "earliest latest offset time shift"),
+            ("at", "Offset, time in UTC, age such as 15m, or shift such as 1 or -10", ""),
         ],
         plan: |context| reset(context).boxed(),
     },
@@ -39,76 +41,97 @@ pub(super) const KINDS: &[ChangeKind] = &[
 async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let (group, topic) = (required(context, "group")?, context.request.field("topic"));
     require(&context.access, Operation::Read, ResourceType::Group, group)?;
-    if context.admin.describe_groups(&[group]).await?.into_values().flatten().any(|group| !group.members.is_empty()) {
+    // A group that reads a topic which the user may not see is not described. The broker refuses a reset of the wrong kind.
+    let described = context.admin.describe_groups(&[group]).await?.remove(group).and_then(Result::ok);
+    if described.as_ref().is_some_and(|group| !group.members.is_empty()) {
         return Err(PageError::invalid("The group has members. Stop its consumers first."));
     }
-    let before = BTreeMap::from_iter(all(context.admin.committed_offsets(group).await?)?);
-    let partitions: Vec<_> = match topic {
-        "" if before.is_empty() => return Err(PageError::invalid("The group has no offsets. Enter a topic.")),
-        "" => before.keys().cloned().collect(),
-        _ => (0..context.topic(Operation::Read)?.partitions)
-            .map(|partition| TopicPartition { topic: topic.to_owned(), partition })
-            .collect(),
+    let kind = described.as_ref().map_or(GroupKind::Consumer, |group| group.kind());
+    let before = BTreeMap::from_iter(all(context.admin.group_offsets(group, kind).await?)?);
+    let index = context.request.number::<i32>("partition")?;
+    let partitions = chosen_partitions(context, index, &before)?;
+    let (target, warning) = target(context)?;
+    let planned = all(context.admin.plan_offsets(&partitions, &before, target).await?)?;
+    let moves: Vec<_> = planned.into_iter().map(|(_, planned)| planned).collect();
+
+    let mut warnings = Vec::from_iter(warning.map(|warning| format!("Warning: {warning}.")));
+    if described.is_none() && before.is_empty() {
+        warnings.push(format!("The group {group} does not exist yet. A reset creates it as a consumer group."));
+    }
+    if kind == GroupKind::Share {
+        warnings.push("The share group forgets which records after the new offsets it has finished.".to_owned());
+    }
+    if let Some((planned, range)) = moves.iter().find_map(|planned| Some((planned, planned.out_of_range?))) {
+        warnings.push(format!("{} {range}. Such offsets become the nearest that exists.", planned.partition));
+    }
+    let (option, words) = describe_target(target);
+    let index = index.map_or_else(String::new, |index| index.to_string());
+    let mut options = vec![("topic", topic), ("partition", index.as_str())];
+    options.retain(|(_, value)| !value.is_empty());
+    let apply = async move {
+        let offsets = previewed(context)?;
+        let results = context.admin.set_group_offsets(group, kind, &offsets).await?.into_iter();
+        let results = results.filter_map(|(at, result)| offsets.get(&at).map(|after| (at, result.map(|()| *after))));
+        let results = results.collect();
+        Ok(MovedOffsets { action: "Reset the offsets", group: Some(group.to_owned()), before, results })
     };
-    let (option, after) = targets(context, &partitions).await?;
-    let rows = after.iter().map(|(partition, after)| Reset {
-        partition: partition.clone(),
-        before: before.get(partition).map(|before| before.offset),
-        after: *after,
-    });
-    let previewed: Value =
-        after.iter().map(|(partition, offset)| json!([partition.topic, partition.partition, offset])).collect();
     Ok(Plan {
-        summary: format!("Reset the offsets of the group {group} to {}.", option.replace('=', " ")),
-        command: command(
-            &format!("group reset-offsets --to-{option}"),
-            Some(("topic", topic)).filter(|_| !topic.is_empty()).as_slice(),
-            group,
-        ),
+        summary: format!("Reset the offsets of the group {group} {words}."),
+        command: command(&format!("group reset-offsets {option}"), &options, group),
         terraform: NO_RESOURCE.to_owned(),
-        details: Details {
-            resets: rows.collect(),
-            hidden: vec![("offsets", previewed.to_string())],
-            ..Details::default()
-        },
+        details: Details { warnings, hidden: vec![preview_field(&moves)], moves, ..Details::default() },
         next: link("group", [("group", group)]),
-        apply: commit_previewed(context, group).boxed(),
+        apply: Apply::ByPartition(apply.boxed()),
     })
 }
 
-/// The end of the command's option, and the new offsets.
-async fn targets(
+fn chosen_partitions(
     context: &PageContext,
-    partitions: &[TopicPartition],
-) -> Result<(String, Vec<(TopicPartition, i64)>), PageError> {
-    let offsets = |spec| async move { all(context.admin.list_offsets(partitions, spec).await?) };
-    let at = context.request.field("at").trim();
-    Ok(match context.request.field("to") {
-        "earliest" => ("earliest".to_owned(), offsets(OffsetSpec::Earliest).await?),
-        "latest" => ("latest".to_owned(), offsets(OffsetSpec::Latest).await?),
-        "time" => (format!("time={}", parse_time(at)?), offsets(OffsetSpec::AtTime(parse_time(at)?)).await?),
-        _ => {
-            let wanted = at
-                .parse::<i64>()
-                .ok()
-                .filter(|offset| *offset >= 0)
-                .ok_or_else(|| PageError::invalid("Enter the offset as a number."))?;
-            let bounds = offsets(OffsetSpec::Earliest).await?.into_iter().zip(offsets(OffsetSpec::Latest).await?);
-            (
-                format!("offset={wanted}"),
-                bounds.map(|((partition, first), (_, end))| (partition, wanted.max(first).min(end))).collect(),
-            )
+    index: Option<i32>,
+    before: &BTreeMap<TopicPartition, i64>,
+) -> Result<Vec<TopicPartition>, PageError> {
+    match (context.request.field("topic"), index) {
+        ("", Some(_)) => Err(PageError::invalid("Enter the topic of the partition.")),
+        ("", None) if before.is_empty() => Err(PageError::invalid("The group has no offsets. Enter a topic.")),
+        ("", None) => Ok(before.keys().cloned().collect()),
+        (_, None) => context.topic(Operation::Read).map(|topic| partitions_of(&topic)),
+        (name, Some(partition)) => {
+            let last = context.topic(Operation::Read)?.partitions - 1;
+            if !(0..=last).contains(&partition) {
+                return Err(PageError::invalid(format!("The topic {name} has the partitions 0 to {last}.")));
+            }
+            Ok(vec![TopicPartition { topic: name.to_owned(), partition }])
         }
-    })
+    }
 }
 
-/// The ends of partitions move, and the user has confirmed the offsets of the preview.
-async fn commit_previewed(context: &PageContext, group: &str) -> Result<(), PageError> {
-    let previewed: Vec<(String, i32, i64)> = serde_json::from_str(context.request.field("offsets"))
-        .map_err(|_| PageError::invalid("The preview is missing."))?;
-    let offsets =
-        previewed.into_iter().map(|(topic, partition, offset)| (TopicPartition { topic, partition }, offset)).collect();
-    all(context.admin.commit_offsets(group, &offsets).await?).map(drop)
+/// The target in the form, and a warning about it.
+fn target(context: &PageContext) -> Result<(OffsetTarget, Option<String>), PageError> {
+    let at = context.request.field("at").trim();
+    let target = match (context.request.field("to"), at.parse::<i64>()) {
+        ("earliest", _) => OffsetTarget::Earliest,
+        ("latest", _) => OffsetTarget::Latest,
+        ("time", _) => {
+            let time = at.parse::<RecordTime>().or_else(|_| parse_time(at).map(RecordTime::Millis))?;
+            return Ok((OffsetTarget::Time(time.time_ms(context.services.clock.now_ms())), time.warning()));
+        }
+        ("shift", Ok(by)) => OffsetTarget::Shift(by),
+        ("shift", Err(_)) => return Err(PageError::invalid("Enter the shift as a number, such as 1 or -10.")),
+        (_, Ok(offset @ 0..)) => OffsetTarget::Offset(offset),
+        _ => return Err(PageError::invalid("Enter the offset as a number.")),
+    };
+    Ok((target, None))
+}
+
+/// As an option of the command, and in words.
+fn describe_target(target: OffsetTarget) -> (String, String) {
+    match target {
+        OffsetTarget::Earliest => ("--to-earliest".to_owned(), "to earliest".to_owned()),
+        OffsetTarget::Latest => ("--to-latest".to_owned(), "to latest".to_owned()),
+        OffsetTarget::Offset(offset) => (format!("--to-offset={offset}"), format!("to offset {offset}")),
+        OffsetTarget::Time(ms) => (format!("--to-time={ms}"), format!("to {} UTC", time(ms))),
+        OffsetTarget::Shift(by) => (format!("--shift-by={by}"), format!("by {by:+}")),
+    }
 }
 
 async fn delete(context: &PageContext) -> Result<Plan<'_>, PageError> {
@@ -117,8 +140,8 @@ async fn delete(context: &PageContext) -> Result<Plan<'_>, PageError> {
         summary: format!("Delete the group {group} with its offsets."),
         command: command("group delete", &[], group),
         terraform: NO_RESOURCE.to_owned(),
-        details: Details { is_final: true, ..Details::default() },
+        details: Details { is_final: true, destroys: Some(group.to_owned()), ..Details::default() },
         next: link("groups", []),
-        apply: async move { all(context.admin.delete_groups(&[group]).await?).map(drop) }.boxed(),
+        apply: Apply::Whole(async move { all(context.admin.delete_groups(&[group]).await?).map(drop) }.boxed()),
     })
 }

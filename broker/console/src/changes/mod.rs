@@ -2,18 +2,25 @@
 
 mod access;
 mod groups;
+mod offsets;
 mod topics;
 
 use askama::Template;
 use futures_util::future::BoxFuture;
-use lockgate_client::admin::TopicPartition;
+use lockgate_client::admin::OffsetMove;
 use lockgate_common::hcl::{HclBlock, HclExpression, labels};
 
 use super::context::PageContext;
 use super::pages::Page;
+use super::render::link;
 use super::view::{Reply, View};
 use super::{PageError, PageRequest};
 pub(super) use access::{acl_removal_link, quota_link};
+use offsets::MovedOffsets;
+pub(super) use topics::may_lose_records;
+
+/// The field in which the user types the name of what is destroyed.
+const TYPED_NAME: &str = "typed_name";
 
 /// A kind of change, with its form.
 struct ChangeKind {
@@ -34,7 +41,14 @@ struct Plan<'a> {
     /// The page that shows the result.
     next: String,
     /// Only a POST awaits it.
-    apply: BoxFuture<'a, Result<(), PageError>>,
+    apply: Apply<'a>,
+}
+
+enum Apply<'a> {
+    /// The summary says what was done.
+    Whole(BoxFuture<'a, Result<(), PageError>>),
+    /// Each partition succeeds or fails by itself.
+    ByPartition(BoxFuture<'a, Result<MovedOffsets, PageError>>),
 }
 
 /// What only some previews have.
@@ -42,17 +56,13 @@ struct Plan<'a> {
 struct Details {
     /// The change cannot be undone.
     is_final: bool,
+    /// The name of what the change destroys. The user has to type it.
+    destroys: Option<String>,
     warnings: Vec<String>,
-    resets: Vec<Reset>,
+    moves: Vec<OffsetMove>,
     /// Fields that tell the POST what was previewed.
     hidden: Vec<(&'static str, String)>,
     needs_password: bool,
-}
-
-struct Reset {
-    partition: TopicPartition,
-    before: Option<i64>,
-    after: i64,
 }
 
 #[derive(Template)]
@@ -91,33 +101,49 @@ fn kind_of(request: &PageRequest) -> Result<&'static ChangeKind, PageError> {
         .ok_or_else(|| PageError::new(404, "The console has no such change."))
 }
 
-pub(super) async fn form(context: &PageContext) -> Page {
-    let (request, kind) = (&context.request, kind_of(&context.request)?);
+fn form_view(context: &PageContext, kind: &ChangeKind, plan: Option<Plan<'_>>) -> View {
+    let request = &context.request;
     let fields = kind.fields.iter().map(|&(name, label, choices)| {
         let value = request.field(name);
         let choices = choices.split_whitespace().map(|name| Choice { name, is_selected: name == value }).collect();
         Field { name, label, choices, value }
     });
-    let (mut form, mut problem) = (Form { kind: kind.name, fields: fields.collect(), plan: None }, None);
-    if !request.field("preview").is_empty() {
-        match (kind.plan)(context).await {
-            Ok(Plan { summary, command, terraform, details, .. }) => {
-                let command = command.iter().fold("lockgate".to_owned(), |line, word| line + " " + &shell_word(word));
-                form.plan =
-                    Some(Preview { summary, command, terraform, details, back: context.link_with("preview", "") });
-            }
-            Err(error) => problem = Some(error.message),
-        }
-    }
-    Ok(View::new(kind.title, &form).problem(problem).into())
+    let fields: Vec<_> = fields.collect();
+    let plan = plan.map(|Plan { summary, command, terraform, details, .. }| {
+        let command = command.iter().fold("lockgate".to_owned(), |line, word| line + " " + &shell_word(word));
+        let back = link("change", fields.iter().map(|field| (field.name, field.value)).chain([("kind", kind.name)]));
+        Preview { summary, command, terraform, details, back }
+    });
+    View::new(kind.title, &Form { kind: kind.name, fields, plan })
+}
+
+pub(super) async fn form(context: &PageContext) -> Page {
+    let kind = kind_of(&context.request)?;
+    let (plan, problem) = match context.request.field("preview") {
+        "" => (None, None),
+        _ => (kind.plan)(context).await.map_or_else(|error| (None, Some(error.message)), |plan| (Some(plan), None)),
+    };
+    Ok(form_view(context, kind, plan).problem(problem).into())
 }
 
 pub(super) async fn apply(context: &PageContext) -> Page {
     let kind = kind_of(&context.request)?;
     let plan = (kind.plan)(context).await?;
-    plan.apply.await?;
-    context.services.clients.authorizer.audit().log_change(context.access.session(), kind.name, &plan.summary);
-    Ok(Reply::redirect(format!("{}&done=1", plan.next)))
+    // The preview always sends the field. It guards against slips, so a script may leave it out.
+    if let (Some(name), Some(typed)) = (&plan.details.destroys, context.request.fields.get(TYPED_NAME))
+        && typed.trim() != name.trim()
+    {
+        let problem = format!("Nothing was changed, because the typed name is not {name}.");
+        return Ok(form_view(context, kind, Some(plan)).problem(Some(problem)).into());
+    }
+    let (entries, outcome) = match plan.apply {
+        Apply::Whole(change) => (change.await.map(|()| vec![plan.summary])?, Ok(())),
+        Apply::ByPartition(change) => change.await.map(|moved| (moved.audit_entries(), moved.into_result()))?,
+    };
+    for entry in entries {
+        context.services.clients.authorizer.audit().log_change(context.access.session(), kind.name, &entry);
+    }
+    outcome.map(|()| Reply::redirect(format!("{}&done=1", plan.next)))
 }
 
 fn required<'a>(context: &'a PageContext, name: &str) -> Result<&'a str, PageError> {

@@ -1,13 +1,17 @@
-//! Creating, configuring and deleting topics.
+//! Creating, configuring, enlarging, emptying and deleting topics.
 
 use std::collections::BTreeMap;
 
 use futures_util::FutureExt;
+use lockgate_catalog::Topic;
 use lockgate_catalog::acl::Operation;
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource, NewTopic};
+use lockgate_client::admin::{
+    Alteration, ConfigChange, ConfigResource, NewPartitions, NewTopic, OffsetSpec, OffsetTarget,
+};
 use lockgate_common::hcl::{HclExpression, quoted};
 
-use super::{ChangeKind, Details, Plan, bare, command, required, resource, text};
+use super::offsets::{MovedOffsets, partitions_of, preview_field, previewed};
+use super::{Apply, ChangeKind, Details, Plan, bare, command, required, resource, text};
 use crate::PageError;
 use crate::context::{PageContext, all};
 use crate::render::link;
@@ -24,6 +28,18 @@ pub(super) const KINDS: &[ChangeKind] = &[
         title: "Configure a topic",
         fields: &[("topic", "Topic", ""), ("config", "Config", ""), ("value", "Value (empty: the default)", "")],
         plan: |context| configure(context).boxed(),
+    },
+    ChangeKind {
+        name: "add-partitions",
+        title: "Add partitions",
+        fields: &[("topic", "Topic", ""), ("partitions", "New number of partitions in total", "")],
+        plan: |context| add_partitions(context).boxed(),
+    },
+    ChangeKind {
+        name: "empty-topic",
+        title: "Empty a topic",
+        fields: &[("topic", "Topic", "")],
+        plan: |context| empty(context).boxed(),
     },
     ChangeKind {
         name: "delete-topic",
@@ -61,7 +77,7 @@ async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform: topic_resource(name, partitions, None),
         details: Details::default(),
         next: link("topics", [("search", name)]),
-        apply: async move { all(context.admin.create_topics(&topic, false).await?).map(drop) }.boxed(),
+        apply: Apply::Whole(async move { all(context.admin.create_topics(&topic, false).await?).map(drop) }.boxed()),
     })
 }
 
@@ -93,7 +109,70 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform: topic_resource(name, topic.partitions, (!configs.is_empty()).then_some(("config", object))),
         details: Details::default(),
         next: link("topic", [("topic", name)]),
-        apply: async move { all(context.admin.alter_configs(&alteration, false).await?).map(drop) }.boxed(),
+        apply: Apply::Whole(
+            async move { all(context.admin.alter_configs(&alteration, false).await?).map(drop) }.boxed(),
+        ),
+    })
+}
+
+async fn add_partitions(context: &PageContext) -> Result<Plan<'_>, PageError> {
+    let (name, before) = (context.request.field("topic"), context.topic(Operation::Alter)?.partitions);
+    let total = context.request.number::<i32>("partitions")?.filter(|total| *total > before).ok_or_else(|| {
+        PageError::invalid(format!("Enter a number above {before}: partitions can be added, but not removed."))
+    })?;
+    let added = [NewPartitions { topic: name.to_owned(), total }];
+    all(context.admin.create_partitions(&added, true).await?)?;
+    let warning = "Producers choose a record's partition by its key and the number of partitions. New records of a key \
+                   can go to another partition, and be read before its older ones.";
+    Ok(Plan {
+        summary: format!("Raise the number of partitions of the topic {name} from {before} to {total}."),
+        command: command("topic alter", &[("partitions", &total.to_string())], name),
+        terraform: format!("# Change only partitions in the resource.\n{}", topic_resource(name, total, None)),
+        details: Details { is_final: true, warnings: vec![warning.to_owned()], ..Details::default() },
+        next: link("topic", [("topic", name)]),
+        apply: Apply::Whole(
+            async move { all(context.admin.create_partitions(&added, false).await?).map(drop) }.boxed(),
+        ),
+    })
+}
+
+/// As in Kafka, records cannot be deleted from a topic that is only compacted.
+pub(crate) fn may_lose_records(context: &PageContext, topic: &Topic) -> bool {
+    context.config_of(topic, "cleanup.policy") != "compact"
+}
+
+async fn empty(context: &PageContext) -> Result<Plan<'_>, PageError> {
+    let (name, topic) = (context.request.field("topic"), context.topic(Operation::Delete)?);
+    if !may_lose_records(context, &topic) {
+        return Err(PageError::invalid(format!(
+            "The topic {name} is compacted, so it cannot be emptied. Set its cleanup.policy to compact,delete first."
+        )));
+    }
+    let partitions = partitions_of(&topic);
+    let firsts = BTreeMap::from_iter(all(context.admin.list_offsets(&partitions, OffsetSpec::Earliest).await?)?);
+    let planned = all(context.admin.plan_offsets(&partitions, &firsts, OffsetTarget::Latest).await?)?;
+    let moves: Vec<_> = planned.into_iter().map(|(_, planned)| planned).collect();
+    let apply = async move {
+        let ends = previewed(context)?;
+        if ends.keys().any(|partition| partition.topic != name) {
+            return Err(PageError::invalid("The preview is of another topic."));
+        }
+        let results = context.admin.delete_records(&ends).await?;
+        Ok(MovedOffsets { action: "Delete records by moving the first offsets", group: None, before: firsts, results })
+    };
+    Ok(Plan {
+        summary: format!("Delete all records that the topic {name} has now. Its configs and later records stay."),
+        command: command("topic delete-records --all", &[], name),
+        terraform: "# Terraform does not manage records.".to_owned(),
+        details: Details {
+            is_final: true,
+            destroys: Some(name.to_owned()),
+            hidden: vec![preview_field(&moves)],
+            moves,
+            ..Details::default()
+        },
+        next: link("topic", [("topic", name)]),
+        apply: Apply::ByPartition(apply.boxed()),
     })
 }
 
@@ -106,8 +185,12 @@ async fn delete(context: &PageContext) -> Result<Plan<'_>, PageError> {
             "# Apply this, then remove the resource.\n{}",
             topic_resource(name, partitions, Some(("deletion_protection", bare(false))))
         ),
-        details: Details { is_final: context.services.config.topic_deletion_grace_ms == 0, ..Details::default() },
+        details: Details {
+            is_final: context.services.config.topic_deletion_grace_ms == 0,
+            destroys: Some(name.to_owned()),
+            ..Details::default()
+        },
         next: link("topics", []),
-        apply: async move { all(context.admin.delete_topics(&[name]).await?).map(drop) }.boxed(),
+        apply: Apply::Whole(async move { all(context.admin.delete_topics(&[name]).await?).map(drop) }.boxed()),
     })
 }

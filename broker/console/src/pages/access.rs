@@ -12,7 +12,7 @@ use lockgate_client::FIRST_USERS;
 use lockgate_client::admin::{Acl, AclFilter, AclPatternType, QuotaEntity};
 
 use super::Page;
-use super::topics::TopicHead;
+use super::topic_head::TopicHead;
 use crate::changes::{acl_removal_link, quota_link};
 use crate::context::{PageContext, all};
 use crate::queries::require;
@@ -152,10 +152,10 @@ struct AccessRow<'a> {
 }
 
 /// The authorizer decides for each principal and host that the topic's ACLs name.
-pub(super) fn of_topic(context: &PageContext) -> Page {
+pub(super) async fn of_topic(context: &PageContext) -> Page {
     let topic = context.topic(Operation::Describe)?;
     require(&context.access, Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
-    let name = topic.name.as_str();
+    let (name, head) = (topic.name.as_str(), TopicHead::new(context, &topic).await);
     let acls: Vec<_> = context
         .access
         .image()
@@ -202,7 +202,6 @@ pub(super) fn of_topic(context: &PageContext) -> Page {
         .map(|group| &**group)
         .filter(|group| acls.iter().any(|acl| acl.principal == *group))
         .collect();
-    let head = TopicHead::new(context, name);
     let view = View::new(name, &TopicAccess { head, operations, rows: rows.collect(), paging, has_groups, own_groups });
     let grant = Action::new("Create an ACL", link("change", [("kind", "create-acl"), ("name", name)]));
     Ok(view.action_if(context.may_on_cluster(Operation::Alter), grant).into())

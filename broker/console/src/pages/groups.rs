@@ -1,17 +1,21 @@
-//! The list of consumer groups, and a group's members and lag.
+//! The list of groups, the consumers of a topic, and a group's members, lag and deliveries.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
 use askama::Template;
-use lockgate_catalog::acl::{Operation, ResourceType};
-use lockgate_client::admin::GroupMember;
+use lockgate_catalog::acl::Operation;
+use lockgate_client::admin::{Group, GroupKind, GroupMember, Lag};
 
 use super::Page;
+use super::topic_head::TopicHead;
+use super::topics::missing_partitions;
 use crate::PageError;
 use crate::chart::{Charts, chart};
-use crate::context::{PageContext, all};
-use crate::queries::Query;
-use crate::render::{count, link};
+use crate::context::PageContext;
+use crate::limits::COORDINATOR_TIMEOUT;
+use crate::queries::{Consumer, Deliveries, Query};
+use crate::render::{count, duration, link};
 use crate::view::{Action, Paging, Search, View};
 
 const MAX_MEMBERS: usize = 500;
@@ -20,6 +24,7 @@ const MAX_MEMBERS: usize = 500;
 #[template(path = "groups.html")]
 struct Groups<'a> {
     search: Search,
+    is_by_name: bool,
     groups: Vec<GroupRow<'a>>,
     paging: Paging,
 }
@@ -32,20 +37,54 @@ struct GroupRow<'a> {
 }
 
 pub(super) async fn list(context: &PageContext) -> Page {
-    let mut groups = context.admin.list_groups().await?;
+    let query = Query::Lags;
+    let (listed, (answers, lag_notes)) =
+        tokio::join!(context.admin.list_available_groups(), context.ask_all::<HashMap<String, i64>>(&query));
+    let (mut groups, errors) = listed?;
+    let note = |(broker, error): (Option<i32>, lockgate_client::Error)| match broker {
+        Some(id) => format!("Groups of broker {id} are missing: {error}"),
+        None => format!("Groups are missing: {error}"),
+    };
+    // A broker that is down needs only one note.
+    let notes = if errors.is_empty() { lag_notes } else { errors.into_iter().map(note).collect() };
+    let lags: HashMap<_, _> = answers.into_iter().flat_map(|(_, lags)| lags).collect();
     groups.retain(|listing| context.matches(&listing.group));
-    let (answers, notes) = context.ask_all::<HashMap<String, i64>>(&Query::Lags).await;
+    let is_by_name = context.request.field("sort") == "name";
+    if !is_by_name {
+        groups.sort_by_cached_key(|listing| Reverse(lags.get(&listing.group).copied()));
+    }
     let (groups, paging) = context.page_of(&groups)?;
     let rows = groups.iter().map(|listing| {
-        let lag = answers
-            .iter()
-            .find_map(|(_, lags)| lags.get(&listing.group))
-            .map_or_else(|| "–".to_owned(), |lag| count(*lag));
+        let lag = lags.get(&listing.group).map_or_else(|| "–".to_owned(), |lag| count(*lag));
         let [state, kind] = [&listing.state, &listing.group_type].map(|text| text.as_deref().unwrap_or_default());
         GroupRow { name: &listing.group, state, kind, lag }
     });
-    let content = Groups { search: context.search(), groups: rows.collect(), paging };
+    let content = Groups { search: context.search(), is_by_name, groups: rows.collect(), paging };
     Ok(View::new("Groups", &content).live().notes(notes).into())
+}
+
+#[derive(Template)]
+#[template(path = "consumers.html")]
+struct Consumers<'a> {
+    head: TopicHead,
+    /// With the lag as text.
+    consumers: Vec<(&'a Consumer, String)>,
+    paging: Paging,
+}
+
+pub(super) async fn of_topic(context: &PageContext) -> Page {
+    let topic = context.topic(Operation::Describe)?;
+    let query = Query::Consumers { topic: topic.name.to_string() };
+    let (head, (answers, notes)) =
+        tokio::join!(TopicHead::new(context, &topic), context.ask_all::<Vec<Consumer>>(&query));
+    // Two brokers may list a group that moves meanwhile.
+    let by_name: BTreeMap<_, _> =
+        answers.iter().flat_map(|(_, consumers)| consumers).map(|consumer| (&consumer.group, consumer)).collect();
+    let mut consumers = Vec::from_iter(by_name.into_values());
+    consumers.sort_by_key(|consumer| Reverse(consumer.lag));
+    let (consumers, paging) = context.page_of(&consumers)?;
+    let consumers = consumers.iter().map(|consumer| (*consumer, count(consumer.lag))).collect();
+    Ok(View::new(topic.name.as_str(), &Consumers { head, consumers, paging }).live().notes(notes).into())
 }
 
 #[derive(Template)]
@@ -54,8 +93,11 @@ struct GroupDetails<'a> {
     state: &'a str,
     kind: &'a str,
     member_count: String,
+    lag: String,
+    share: Option<ShareDetails>,
     charts: Charts,
     lags: Vec<LagRow<'a>>,
+    may_reset: bool,
     paging: Paging,
     members: &'a [GroupMember],
     has_more_members: bool,
@@ -66,38 +108,127 @@ struct LagRow<'a> {
     partition: i32,
     committed: i64,
     end_and_lag: Option<(i64, String)>,
+    move_link: String,
+}
+
+struct ShareDetails {
+    total: DeliveryCells,
+    topics: Vec<(String, DeliveryCells)>,
+}
+
+struct DeliveryCells {
+    in_flight: String,
+    oldest: String,
+    redelivered: String,
+    accepted: String,
+    rejected: String,
+    dead_letters: String,
+}
+
+impl From<Deliveries> for DeliveryCells {
+    fn from(deliveries: Deliveries) -> Self {
+        Self {
+            in_flight: count(deliveries.in_flight as i64),
+            oldest: deliveries.oldest_seconds.map_or_else(|| "none".to_owned(), duration),
+            redelivered: count(deliveries.redelivered as i64),
+            accepted: count(deliveries.accepted as i64),
+            rejected: count(deliveries.rejected as i64),
+            dead_letters: count(deliveries.dead_letters as i64),
+        }
+    }
+}
+
+async fn describe(context: &PageContext, name: &str) -> Result<Group, PageError> {
+    let unavailable = |reason: &str| {
+        PageError::unavailable(format!(
+            "The coordinator of the group {name} is not available. If its broker is down, another one takes over; load the \
+             page again. {reason}"
+        ))
+    };
+    let described = tokio::time::timeout(COORDINATOR_TIMEOUT, context.admin.describe_groups(&[name])).await;
+    let described = described.map_err(|_| unavailable("The request timed out."))?;
+    match described.and_then(|mut groups| groups.remove(name).transpose()) {
+        Ok(Some(group)) if group.state != "Dead" => Ok(group),
+        Ok(_) => Err(PageError::new(404, format!("There is no group {name}."))),
+        Err(error) if error.is_denied() || error.is_not_found() => Err(error.into()),
+        Err(error) => Err(unavailable(&error.to_string())),
+    }
+}
+
+async fn lags(context: &PageContext, group: &Group) -> lockgate_client::Result<Vec<Lag>> {
+    match group.kind() {
+        GroupKind::Consumer => context.admin.group_lag(&group.group).await,
+        GroupKind::Share => context.admin.share_group_lag(&group.group).await,
+    }
+}
+
+/// The sums of all brokers, and notes about missing ones. A consumer group has none.
+async fn share_details(context: &PageContext, group: &Group) -> (Option<ShareDetails>, Vec<String>) {
+    if group.kind() != GroupKind::Share {
+        return (None, Vec::new());
+    }
+    let query = Query::Deliveries { group: group.group.clone() };
+    let (answers, notes) = context.ask_all::<BTreeMap<String, Deliveries>>(&query).await;
+    let mut sums: BTreeMap<String, Deliveries> = BTreeMap::new();
+    for (topic, deliveries) in answers.into_iter().flat_map(|(_, topics)| topics) {
+        let sum = sums.entry(topic).or_default();
+        *sum = sum.merged(deliveries);
+    }
+    let total = sums.values().copied().fold(Deliveries::default(), Deliveries::merged).into();
+    (Some(ShareDetails { total, topics: sums.into_iter().map(|(topic, sum)| (topic, sum.into())).collect() }), notes)
+}
+
+fn lag_row<'a>(group: &str, lag: &'a Lag) -> LagRow<'a> {
+    let (topic, partition) = (lag.partition.topic.as_str(), lag.partition.partition);
+    let index = partition.to_string();
+    let fields = [("kind", "reset-offsets"), ("group", group), ("topic", topic), ("partition", index.as_str())];
+    // Most often a record that the consumer fails on is to be skipped.
+    let move_link = link("change", fields.into_iter().chain([("to", "shift"), ("at", "1")]));
+    LagRow { topic, partition, committed: lag.committed, end_and_lag: lag.end.zip(lag.lag.map(count)), move_link }
 }
 
 pub(super) async fn details(context: &PageContext) -> Page {
     let name = context.request.field("group");
-    let described =
-        all(context.admin.describe_groups(&[name]).await?)?.pop().filter(|(_, group)| group.state != "Dead");
-    let (_, group) = described.ok_or_else(|| PageError::new(404, format!("There is no group {name}.")))?;
-    let lags = context.admin.group_lag(name).await?;
-    let (histories, notes) = context.ask_all::<Vec<(i64, i64)>>(&Query::LagHistory { group: name.to_owned() }).await;
-    let now = (context.services.clock.now_ms(), lags.iter().filter_map(|lag| lag.lag).sum());
-    let points: BTreeMap<_, _> =
-        histories.into_iter().flat_map(|(_, points)| points).chain([now]).map(|(at, lag)| (at, lag as f64)).collect();
-    let (lags, paging) = context.page_of(&lags)?;
-    let may = |operation| context.access.allows_unaudited(operation, ResourceType::Group, name);
-    let rows = lags.iter().map(|lag| LagRow {
-        topic: &lag.partition.topic,
-        partition: lag.partition.partition,
-        committed: lag.committed,
-        end_and_lag: lag.end.zip(lag.lag.map(count)),
+    let group = describe(context, name).await?;
+    let history = Query::LagHistory { group: name.to_owned() };
+    let (lags, (histories, mut notes), (share, share_notes)) = tokio::join!(
+        lags(context, &group),
+        context.ask_all::<Vec<(i64, i64)>>(&history),
+        share_details(context, &group),
+    );
+    notes.extend(share_notes);
+    notes.sort();
+    notes.dedup();
+    let is_listed = lags.is_ok();
+    let lags = lags.unwrap_or_else(|error| {
+        notes.push(format!("The offsets are missing: {error}"));
+        Vec::new()
     });
+    let unknown = lags.iter().filter(|lag| lag.lag.is_none()).count();
+    notes.extend((unknown > 0).then(|| missing_partitions(unknown)));
+    let (total, is_complete) = (lags.iter().filter_map(|lag| lag.lag).sum::<i64>(), is_listed && unknown == 0);
+    // A part of the lag would look like a drop.
+    let now = is_complete.then(|| (context.services.clock.now_ms(), total));
+    let points: BTreeMap<_, _> =
+        histories.into_iter().flat_map(|(_, points)| points).chain(now).map(|(at, lag)| (at, lag as f64)).collect();
+    let (lags, paging) = context.page_of(&lags)?;
+    let may_reset = context.may_on_group(Operation::Read, name);
     let content = GroupDetails {
         state: &group.state,
         kind: group.group_type,
         member_count: count(group.members.len() as i64),
+        lag: format!("{}{}", if is_complete { "" } else { "at least " }, count(total)),
+        share,
         charts: Charts { charts: vec![chart("Lag in records", &Vec::from_iter(points), |value| count(value as i64))] },
-        lags: rows.collect(),
+        lags: lags.iter().map(|lag| lag_row(name, lag)).collect(),
+        may_reset,
         paging,
         members: &group.members[..group.members.len().min(MAX_MEMBERS)],
         has_more_members: group.members.len() > MAX_MEMBERS,
     };
     let reset = Action::new("Reset offsets", link("change", [("kind", "reset-offsets"), ("group", name)]));
     let delete = link("change", [("kind", "delete-group"), ("preview", "1"), ("group", name)]);
-    let view = View::new(name, &content).live().notes(notes).action_if(may(Operation::Read), reset);
-    Ok(view.action_if(may(Operation::Delete), Action::destructive("Delete the group", delete)).into())
+    let view = View::new(name, &content).live().notes(notes).action_if(may_reset, reset);
+    let may_delete = context.may_on_group(Operation::Delete, name);
+    Ok(view.action_if(may_delete, Action::destructive("Delete the group", delete)).into())
 }

@@ -7,13 +7,14 @@ mod mirrors;
 mod overview;
 mod records;
 mod schemas;
+mod topic_head;
 mod topics;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, ready};
+use futures_util::future::BoxFuture;
 use lockgate_auth::Session;
 use lockgate_service::Services;
 
@@ -69,7 +70,8 @@ const PAGES: &[Route] = &[
     Route::post("produce", Navigation::Under("Topics"), |context| records::send::produce(context).boxed()),
     Route::get("resend", Navigation::Under("Topics"), |context| records::send::resend(context).boxed()),
     Route::post("resend", Navigation::Under("Topics"), |context| records::send::resend(context).boxed()),
-    Route::get("topic-access", Navigation::Under("Topics"), |context| ready(access::of_topic(context)).boxed()),
+    Route::get("topic-access", Navigation::Under("Topics"), |context| access::of_topic(context).boxed()),
+    Route::get("consumers", Navigation::Under("Topics"), |context| groups::of_topic(context).boxed()),
     Route::get("groups", Navigation::Link("Groups"), |context| groups::list(context).boxed()),
     Route::get("group", Navigation::Under("Groups"), |context| groups::details(context).boxed()),
     Route::get("schemas", Navigation::Link("Schemas"), |context| schemas::list(context).boxed()),

@@ -1,6 +1,6 @@
 //! Alerts, charts of the whole cluster, brokers, shards and moves of partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use lockgate_catalog::acl::Operation;
@@ -9,7 +9,7 @@ use lockgate_client::admin::{BalancerStatus, BrokerStatus, MirrorStatus, MoveSta
 use super::{Page, mirrors};
 use crate::chart::{Chart, Charts, chart};
 use crate::context::PageContext;
-use crate::queries::{BrokerLoad, Query, SAMPLE_MS, Sample, runbook};
+use crate::queries::{BROKER_GONE, BrokerLoad, Query, SAMPLE_MS, Sample, runbook};
 use crate::render::{bytes, count, duration};
 use crate::view::View;
 
@@ -87,27 +87,33 @@ pub(super) async fn overview(context: &PageContext) -> Page {
     let query = Query::Load { samples: usize::from(minutes) * 60_000 / SAMPLE_MS as usize };
     let (status, (loads, mut notes), mirrors) =
         tokio::join!(context.admin.cluster_status(), context.ask_all::<BrokerLoad>(&query), mirrors::all(context));
-    let status = status?;
+    let (statuses, shards, controller, balancer) = match &status {
+        Ok(status) => (&status.brokers[..], &status.shards[..], status.controller, status.balancer.as_ref()),
+        Err(error) => {
+            notes.push(format!("The status of brokers and shards is missing: {error}"));
+            (&[][..], &[][..], None, None)
+        }
+    };
     let mirrors = mirrors.unwrap_or_else(|error| {
         notes.push(format!("The status of mirrors is missing: {error}"));
         Vec::new()
     });
-    let brokers = status.brokers.iter().map(|broker| BrokerRow {
+    let brokers = statuses.iter().map(|broker| BrokerRow {
         status: broker,
-        is_controller: status.controller == Some(broker.id),
+        is_controller: controller == Some(broker.id),
         up: duration(broker.up_seconds),
         load: loads.iter().find(|(id, _)| *id == broker.id).map(|(_, load)| load_cells(load)),
     });
     let alerts = alerts(&loads, &mirrors);
     let content = Overview {
-        cluster: &status.cluster_id,
+        cluster: &context.services.cluster.id,
         is_healthy: alerts.is_empty() && notes.is_empty(),
         alerts,
         spans: SPANS.map(|(span, label)| Span { minutes: span, label, is_current: span == minutes }).into(),
         charts: Charts { charts: charts(&loads).into() },
         brokers: brokers.collect(),
-        shards: status.shards.iter().map(shard_row).collect(),
-        balancer: status.balancer.as_ref().map(balancing),
+        shards: shards.iter().map(shard_row).collect(),
+        balancer: balancer.map(balancing),
     };
     Ok(View::new("Overview", &content).live().notes(notes).into())
 }
@@ -140,24 +146,30 @@ fn balancing(balancer: &BalancerStatus) -> Balancing<'_> {
 }
 
 fn alerts<'a>(loads: &'a [(i32, BrokerLoad)], statuses: &[MirrorStatus]) -> Vec<AlertRow<'a>> {
-    let mut places: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut places: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for (id, load) in loads {
         for alert in &load.alerts {
-            places
-                .entry(&alert.name)
-                .or_default()
-                .push(alert.group.as_ref().map_or_else(|| format!("broker {id}"), |group| format!("group {group}")));
+            places.entry(&alert.name).or_default().extend(match (&alert.group, &alert.broker) {
+                (Some(group), _) => Some(format!("group {group}")),
+                (None, Some((other, address))) => Some(format!("broker {other} at {address}")),
+                // The broker that reports it is not the lost one.
+                (None, None) => (alert.name != BROKER_GONE).then(|| format!("broker {id}")),
+            });
         }
     }
     for mirror in statuses {
         for name in mirrors::alerts(mirror) {
-            places.entry(name).or_default().push(format!("mirror {}", mirror.name));
+            places.entry(name).or_default().insert(format!("mirror {}", mirror.name));
         }
     }
-    places
-        .into_iter()
-        .map(|(name, places)| AlertRow { name, places: places.join(", "), runbook: runbook(name) })
-        .collect()
+    let row = |(name, places): (&'a str, BTreeSet<String>)| {
+        let places = match places.is_empty() {
+            true => "the brokers' logs name it, as \"broker lost\"".to_owned(),
+            false => Vec::from_iter(places).join(", "),
+        };
+        AlertRow { name, places, runbook: runbook(name) }
+    };
+    places.into_iter().map(row).collect()
 }
 
 fn charts(loads: &[(i32, BrokerLoad)]) -> [Chart; 6] {
@@ -202,6 +214,22 @@ mod tests {
         let found: Vec<_> = alerts.iter().map(|alert| (alert.name, alert.places.as_str())).collect();
         assert_eq!(found, [("LockgateMirrorLagging", "mirror slow"), ("LockgateMirrorStopped", "mirror broken")]);
         assert!(alerts.iter().all(|alert| alert.runbook.concat().concat().contains("lockgate mirror status")));
+    }
+
+    #[test]
+    fn the_lost_broker_is_named_once_and_not_those_that_report_it() {
+        let places = |reports: &[(i32, serde_json::Value)]| {
+            let load = |(id, alert): &(i32, serde_json::Value)| {
+                let load = json!({"samples": [], "alerts": [alert], "partitions": 0, "resident_bytes": 0});
+                (*id, serde_json::from_value::<BrokerLoad>(load).expect("a load"))
+            };
+            alerts(&reports.iter().map(load).collect::<Vec<_>>(), &[]).remove(0).places
+        };
+        let named = json!({"name": BROKER_GONE, "group": null, "broker": [2, "10.0.0.3:9094"]});
+        let of_earlier_release = json!({"name": BROKER_GONE, "group": null});
+        let reports = [(0, named.clone()), (1, named), (3, of_earlier_release)];
+        assert_eq!(places(&reports), "broker 2 at 10.0.0.3:9094");
+        assert!(!places(&reports[2..]).contains('3'));
     }
 
     #[test]

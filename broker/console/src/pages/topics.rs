@@ -3,12 +3,13 @@
 use std::collections::{BTreeSet, HashMap};
 
 use askama::Template;
-use askama::filters::HtmlSafe;
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_client::admin::{ConfigEntry, ConfigResource, ConfigSource, OffsetSpec, TopicPartition};
 use lockgate_service::advice::Advice;
 
 use super::Page;
+use super::topic_head::TopicHead;
+use crate::changes::may_lose_records;
 use crate::context::{PageContext, all};
 use crate::queries::{Query, TopicLoad, may_see_load};
 use crate::render::{bytes, count, link};
@@ -115,30 +116,6 @@ pub(super) async fn list(context: &PageContext) -> Page {
     Ok(View::new("Topics", &content).live().notes(notes).action_if(may_create, create).into())
 }
 
-/// The tabs of a topic's pages.
-#[derive(Template)]
-#[template(path = "topic_head.html")]
-pub(super) struct TopicHead {
-    topic: String,
-    /// The page that is shown.
-    path: String,
-    may_read: bool,
-    may_see_acls: bool,
-}
-
-impl HtmlSafe for TopicHead {}
-
-impl TopicHead {
-    pub(super) fn new(context: &PageContext, topic: &str) -> Self {
-        Self {
-            topic: topic.to_owned(),
-            path: context.request.path.clone(),
-            may_read: context.may_on_topic(Operation::Read, topic),
-            may_see_acls: context.may_on_cluster(Operation::Describe),
-        }
-    }
-}
-
 #[derive(Template)]
 #[template(path = "topic.html")]
 struct TopicDetails<'a> {
@@ -163,27 +140,47 @@ struct ConfigRow<'a> {
     differs: bool,
 }
 
+/// First and end offset by partition, of those whose leaders answer.
+async fn offsets(context: &PageContext, partitions: &[TopicPartition]) -> HashMap<i32, (i64, i64)> {
+    let firsts = context.admin.list_offsets(partitions, OffsetSpec::Earliest).await.unwrap_or_default();
+    // A leader that has not answered is not waited for a second time.
+    let answered: Vec<_> = firsts.iter().filter(|(_, first)| first.is_ok()).map(|(at, _)| at.clone()).collect();
+    let ends = context.admin.list_offsets(&answered, OffsetSpec::Latest).await.unwrap_or_default();
+    let both =
+        ends.into_iter().filter_map(|(at, end)| Some((at.partition, (firsts.get(&at)?.clone().ok()?, end.ok()?))));
+    both.collect()
+}
+
+pub(super) fn missing_partitions(number: usize) -> String {
+    let partitions = if number == 1 { "1 partition".to_owned() } else { format!("{number} partitions") };
+    format!(
+        "The offsets of {partitions} are not available. If a broker is down, another one takes over its partitions."
+    )
+}
+
 pub(super) async fn details(context: &PageContext) -> Page {
     let topic = context.topic(Operation::Describe)?;
     let name = topic.name.as_str();
-    let ((loads, mut notes), advice) = tokio::join!(loads(context, Some(name.to_owned())), advice(context, name));
-    notes.extend(advice);
     let partitions: Vec<_> =
         (0..topic.partitions).map(|partition| TopicPartition { topic: name.to_owned(), partition }).collect();
     let (partitions, paging) = context.page_of(&partitions)?;
-    let bounds = [
-        context.admin.list_offsets(partitions, OffsetSpec::Earliest).await?,
-        context.admin.list_offsets(partitions, OffsetSpec::Latest).await?,
-    ];
+    let ((loads, mut notes), advice, head, offsets) = tokio::join!(
+        loads(context, Some(name.to_owned())),
+        advice(context, name),
+        TopicHead::new(context, &topic),
+        offsets(context, partitions),
+    );
+    if offsets.len() < partitions.len() {
+        notes.push(missing_partitions(partitions.len() - offsets.len()));
+    }
+    notes.extend(advice);
     let rows = partitions.iter().map(|partition| {
-        let [start, end] =
-            bounds.each_ref().map(|offsets| offsets.get(partition).and_then(|offset| offset.as_ref().ok()).copied());
         let leader = context
             .services
             .cluster
             .leader_of(&topic, partition.partition)
             .map_or_else(|| "none".to_owned(), |leader| leader.id.to_string());
-        PartitionRow { index: partition.partition, leader, offsets: start.zip(end) }
+        PartitionRow { index: partition.partition, leader, offsets: offsets.get(&partition.partition).copied() }
     });
     let rows: Vec<_> = rows.collect();
     let mut configs = Vec::new();
@@ -196,18 +193,24 @@ pub(super) async fn details(context: &PageContext) -> Page {
         configs.sort_by_key(|entry| entry.source != ConfigSource::Topic);
     }
     let content = TopicDetails {
-        head: TopicHead::new(context, name),
+        head,
         load: may_see_load(&context.access, name).then(|| loads.get(name).copied().unwrap_or_default().into()),
         partitions: rows,
         paging,
         configs: configs.iter().map(config_row).collect(),
         may_configure: context.may_on_topic(Operation::AlterConfigs, name),
     };
-    let delete = link("change", [("kind", "delete-topic"), ("preview", "1"), ("topic", name)]);
-    let view = View::new(name, &content).live().notes(notes);
-    Ok(view
-        .action_if(context.may_on_topic(Operation::Delete, name), Action::destructive("Delete the topic", delete))
-        .into())
+    let preview = |kind| link("change", [("kind", kind), ("preview", "1"), ("topic", name)]);
+    let add = link("change", [("kind", "add-partitions"), ("topic", name)]);
+    let may_delete = context.may_on_topic(Operation::Delete, name);
+    let may_empty = may_delete && may_lose_records(context, &topic);
+    let view = View::new(name, &content)
+        .live()
+        .notes(notes)
+        .action_if(context.may_on_topic(Operation::Alter, name), Action::new("Add partitions", add))
+        .action_if(may_empty, Action::destructive("Empty the topic", preview("empty-topic")))
+        .action_if(may_delete, Action::destructive("Delete the topic", preview("delete-topic")));
+    Ok(view.into())
 }
 
 fn config_row(entry: &ConfigEntry) -> ConfigRow<'_> {

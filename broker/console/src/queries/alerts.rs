@@ -1,6 +1,9 @@
 //! The alerts of the monitoring role that a broker can decide on by itself, with their runbooks.
 
-use lockgate_metrics::ObservedState;
+use std::time::Duration;
+
+use lockgate_metrics::{ObservedShare, ObservedState};
+use lockgate_service::Services;
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, SAMPLE_MS, Sample};
@@ -8,16 +11,32 @@ use super::history::{History, SAMPLE_MS, Sample};
 /// `make docs` copies it to `docs/alerts.md`, so its links are relative to that folder.
 const RUNBOOKS: &str = include_str!("../../runbooks.md");
 const DAY_SECONDS: i64 = 86_400;
+pub(crate) const BROKER_GONE: &str = "LockgateBrokerGone";
+const BROKER_GONE_FOR: Duration = Duration::from_secs(600);
+const RECORD_STUCK_AFTER: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Alert {
     pub(crate) name: String,
     /// The group that it is about, if not the broker.
     pub(crate) group: Option<String>,
+    /// Id and address of the other broker that it is about. Brokers of earlier releases do not say.
+    #[serde(default)]
+    pub(crate) broker: Option<(i32, String)>,
+}
+
+impl Alert {
+    fn new(name: &str) -> Self {
+        Self { name: name.to_owned(), group: None, broker: None }
+    }
+
+    fn of_group(name: &str, group: &str) -> Self {
+        Self { group: Some(group.to_owned()), ..Self::new(name) }
+    }
 }
 
 /// The thresholds are those of `lockgate.rules.yml`.
-fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool); 16] {
+fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool); 15] {
     let mean = |minutes: usize, of: fn(&Sample) -> f64| {
         let count = minutes * 60_000 / SAMPLE_MS as usize;
         history.newest(count).iter().map(of).sum::<f64>() / count as f64
@@ -25,7 +44,6 @@ fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool)
     let (now, cluster, (free, total)) = (state.clock_ms / 1_000, &state.cluster, state.volume);
     let (authority_start, authority_end) = state.authority_validity;
     [
-        ("LockgateBrokerGone", mean(10, |sample| sample.lost_brokers) > 0.0),
         ("LockgateCatalogUntrusted", !cluster.catalog_trusted),
         ("LockgateShardUnserved", cluster.unserved_shards > 0),
         ("LockgateBucketSlow", cluster.shards.iter().any(|shard| shard.undurable_ms > 5_000)),
@@ -45,10 +63,7 @@ fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool)
 }
 
 pub(super) fn firing(state: &ObservedState, history: &History, is_visible: impl Fn(&str) -> bool) -> Vec<Alert> {
-    let own = conditions(state, history)
-        .into_iter()
-        .filter(|(_, holds)| *holds)
-        .map(|(name, _)| Alert { name: name.to_owned(), group: None });
+    let own = conditions(state, history).into_iter().filter(|(_, holds)| *holds).map(|(name, _)| Alert::new(name));
     let falls_behind = |group: &str| {
         history
             .lags_of(group)
@@ -56,8 +71,17 @@ pub(super) fn firing(state: &ObservedState, history: &History, is_visible: impl 
             .is_some_and(|[(_, first), .., (_, last)]| *first > 1_000 && last > first)
     };
     let groups = state.single_groups.iter().filter(|group| falls_behind(&group.group) && is_visible(&group.group));
-    own.chain(groups.map(|group| Alert { name: "LockgateGroupLags".to_owned(), group: Some(group.group.to_string()) }))
-        .collect()
+    own.chain(groups.map(|group| Alert::of_group("LockgateGroupLags", &group.group))).collect()
+}
+
+pub(super) fn of_lost_brokers(services: &Services) -> Vec<Alert> {
+    let lost = services.cluster.membership.lost_within(BROKER_GONE_FOR).into_iter();
+    lost.map(|(id, address)| Alert { broker: Some((id, address.to_string())), ..Alert::new(BROKER_GONE) }).collect()
+}
+
+pub(super) fn of_shares(shares: Vec<ObservedShare>, is_visible: impl Fn(&str) -> bool) -> Vec<Alert> {
+    let stuck = shares.iter().filter(|share| share.open.oldest > RECORD_STUCK_AFTER && is_visible(&share.group));
+    stuck.map(|share| Alert::of_group("LockgateShareRecordStuck", &share.group)).collect()
 }
 
 /// Paragraphs, each with text and code in turns. Links become the names of their pages.
@@ -71,9 +95,23 @@ pub(crate) fn runbook(alert: &str) -> Vec<Vec<String>> {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_metrics::ObservedGroup;
+    use lockgate_metrics::{ObservedGroup, OpenRecords};
 
     use super::*;
+
+    #[test]
+    fn an_old_open_record_is_an_alert_with_a_runbook() {
+        let share = |(group, seconds): (&str, u64)| ObservedShare {
+            group: group.to_owned(),
+            topic: "jobs".to_owned(),
+            open: OpenRecords { oldest: Duration::from_secs(seconds), ..OpenRecords::default() },
+            totals: Default::default(),
+        };
+        let shares = [("stuck", 601), ("slow", 600), ("hidden", 601)].map(share);
+        let alerts = of_shares(shares.into(), |group| group != "hidden");
+        assert_eq!(alerts.iter().map(|alert| alert.group.as_deref()).collect::<Vec<_>>(), [Some("stuck")]);
+        assert!(runbook(&alerts[0].name).concat().concat().contains("dead letter"));
+    }
 
     #[test]
     fn growing_lag_is_an_alert_and_all_alerts_have_a_runbook() {
@@ -93,7 +131,9 @@ mod tests {
         });
         let alerts = firing(&state, &history, |group| group != "hidden");
         assert_eq!(alerts.iter().map(|alert| alert.group.as_deref()).collect::<Vec<_>>(), [Some("growing")]);
-        for name in conditions(&state, &history).map(|(name, _)| name).into_iter().chain([alerts[0].name.as_str()]) {
+        for name in
+            conditions(&state, &history).map(|(name, _)| name).into_iter().chain([alerts[0].name.as_str(), BROKER_GONE])
+        {
             assert!(runbook(name).concat().concat().len() > 50, "{name}");
         }
     }

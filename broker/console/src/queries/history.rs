@@ -38,7 +38,8 @@ pub(crate) struct Sample {
     pub(super) authentication_failures: f64,
     pub(super) refused_connections: f64,
     pub(super) timed_out_transactions: f64,
-    pub(super) lost_brokers: f64,
+    /// Consoles of earlier releases refuse a sample without it.
+    lost_brokers: f64,
 }
 
 #[derive(Default)]

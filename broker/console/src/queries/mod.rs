@@ -1,9 +1,11 @@
 //! What pages ask single brokers: load, alerts, sizes, lag and records. The broker that answers checks the ACLs.
 
 mod alerts;
+mod groups;
 mod history;
 mod rates;
 pub(crate) mod records;
+mod size;
 
 use std::sync::Arc;
 
@@ -20,13 +22,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{Console, PageError};
-pub(super) use alerts::{Alert, runbook};
+pub(super) use alerts::{Alert, BROKER_GONE, runbook};
+pub(super) use groups::{Consumer, Deliveries};
 pub use history::record_history;
 pub(super) use history::{History, SAMPLE_MS, Sample};
 pub(super) use rates::{TopicLoad, TopicRates, may_see_load};
 #[cfg(fuzzing)]
 pub use records::fuzz_record_text;
 use records::{Lookup, Produce, Scan};
+pub(super) use size::TopicSize;
 
 /// The refusal of a query that a broker does not know. All releases have this text.
 pub(super) const OTHER_RELEASE: &str = "it runs another release";
@@ -50,6 +54,18 @@ pub(super) enum Query {
     /// Times and the total lag of a group.
     LagHistory {
         group: String,
+    },
+    /// The [`Deliveries`] of a share group by topic.
+    Deliveries {
+        group: String,
+    },
+    /// The list of a topic's [`Consumer`]s.
+    Consumers {
+        topic: String,
+    },
+    /// A [`TopicSize`].
+    TopicSize {
+        topic: String,
     },
     Records(Scan),
     Record(Lookup),
@@ -123,9 +139,12 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
         Query::Load { samples } => {
             require(access, Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
             let state = tokio::task::spawn_blocking(move || source.state()).await.map_err(PageError::unavailable)?;
+            let mut alerts = alerts::firing(&state, &console.history, is_visible);
+            alerts.extend(alerts::of_lost_brokers(services));
+            alerts.extend(alerts::of_shares(services.metrics.shares(), is_visible));
             json!(BrokerLoad {
                 samples: console.history.newest(samples),
-                alerts: alerts::firing(&state, &console.history, is_visible),
+                alerts,
                 partitions: state.partitions,
                 resident_bytes: lockgate_metrics::ProcessUsage::read().resident_bytes,
             })
@@ -145,6 +164,18 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
             let own = source.groups().into_iter().find(|other| *other.group == group);
             let sees_all = own.is_some_and(|own| own.lags.iter().all(|(topic, ..)| sees_topic(topic)));
             json!(if sees_all { console.history.lags_of(&group) } else { Vec::new() })
+        }
+        Query::Deliveries { group } => {
+            require(access, Operation::Describe, ResourceType::Group, &group)?;
+            json!(groups::deliveries(services.metrics.shares(), &group, sees_topic))
+        }
+        Query::Consumers { topic } => {
+            require(access, Operation::Describe, ResourceType::Topic, &topic)?;
+            json!(groups::consumers(services, source.groups(), &topic, is_visible))
+        }
+        Query::TopicSize { topic: name } => {
+            let topic = topic(access, Operation::Describe, &name)?;
+            json!(TopicSize::read(services, access, &topic))
         }
         Query::Records(scan) => json!(scan.run(console, services, access).await?),
         Query::Record(lookup) => json!(lookup.run(console, services, access).await?),

@@ -12,7 +12,7 @@ use lockgate_catalog::Topic;
 use lockgate_catalog::acl::Operation;
 
 use super::Page;
-use super::topics::TopicHead;
+use super::topic_head::TopicHead;
 use crate::context::PageContext;
 use crate::limits::LINE_BYTES;
 use crate::queries::Query;
@@ -117,7 +117,8 @@ pub(super) async fn records(context: &PageContext) -> Page {
         return problem.map_or_else(|| Ok(Reply::fragment(&list)), |problem| Err(PageError::invalid(problem)));
     }
     let name = topic.name.as_str();
-    let page = RecordsPage { head: TopicHead::new(context, name), request, is_backwards: is_backwards(request), list };
+    let page =
+        RecordsPage { head: TopicHead::new(context, &topic).await, request, is_backwards: is_backwards(request), list };
     let produce = Action::new("Produce a record", link("produce", [("topic", name)]));
     Ok(View::new(name, &page).problem(problem).action_if(context.may_on_topic(Operation::Write, name), produce).into())
 }

@@ -12,7 +12,7 @@ use super::{leader, partition_field, record_link};
 use crate::context::PageContext;
 use crate::limits::SENT_RECORD_BYTES;
 use crate::pages::Page;
-use crate::pages::topics::TopicHead;
+use crate::pages::topic_head::TopicHead;
 use crate::queries::records::{Produce, ProduceResult, Side, with_schemas};
 use crate::queries::{self, OTHER_RELEASE, Query};
 use crate::render::link;
@@ -72,7 +72,7 @@ pub(in crate::pages) async fn produce(context: &PageContext) -> Page {
         };
         subjects.push((side.name(), subject));
     }
-    let form = ProduceForm { head: TopicHead::new(context, name), request, subjects, has_warning };
+    let form = ProduceForm { head: TopicHead::new(context, &topic).await, request, subjects, has_warning };
     Ok(View::new(name, &form).problem(problem).into())
 }
 

@@ -1,0 +1,110 @@
+//! The head of a topic's pages: tabs, records, size and retention.
+
+use std::collections::BTreeSet;
+
+use askama::Template;
+use askama::filters::HtmlSafe;
+use futures_util::future::join_all;
+use lockgate_catalog::Topic;
+use lockgate_catalog::acl::Operation;
+
+use crate::context::PageContext;
+use crate::limits::TOPIC_HEAD_TIMEOUT;
+use crate::queries::{Query, TopicSize, may_see_load};
+use crate::render::{bytes, count};
+
+#[derive(Template)]
+#[template(path = "topic_head.html")]
+pub(super) struct TopicHead {
+    pub(super) topic: String,
+    tabs: Vec<Tab>,
+    records: String,
+    size: Option<String>,
+    retention: Option<String>,
+}
+
+impl HtmlSafe for TopicHead {}
+
+struct Tab {
+    path: &'static str,
+    label: &'static str,
+    is_current: bool,
+}
+
+impl TopicHead {
+    pub(super) async fn new(context: &PageContext, topic: &Topic) -> Self {
+        let size = size(context, topic).await;
+        let name = topic.name.as_str();
+        let may = |operation| context.may_on_topic(operation, name);
+        let tabs = [
+            ("records", "Records", may(Operation::Read)),
+            ("produce", "Produce", may(Operation::Write)),
+            ("consumers", "Consumers", true),
+            ("topic", "Details", true),
+            ("topic-access", "Access", context.may_on_cluster(Operation::Describe)),
+        ];
+        let tabs = tabs.into_iter().filter(|(.., is_allowed)| *is_allowed);
+        let bound = if size.partitions < topic.partitions { "at least " } else { "" };
+        let config = |name| context.config_of(topic, name);
+        let limit = |name| config(name).parse::<u64>().ok();
+        Self {
+            topic: name.to_owned(),
+            tabs: tabs.map(|(path, label, _)| Tab { path, label, is_current: path == context.request.path }).collect(),
+            records: format!("{bound}{}", count(size.offsets)),
+            size: may_see_load(&context.access, name).then(|| format!("{bound}{}", bytes(size.bytes as f64))),
+            retention: may(Operation::DescribeConfigs)
+                .then(|| retention(&config("cleanup.policy"), limit("retention.ms"), limit("retention.bytes"))),
+        }
+    }
+}
+
+/// The sum of the leaders that answer in time.
+async fn size(context: &PageContext, topic: &Topic) -> TopicSize {
+    let leaders: BTreeSet<i32> =
+        (0..topic.partitions).filter_map(|index| Some(context.services.cluster.leader_of(topic, index)?.id)).collect();
+    let query = Query::TopicSize { topic: topic.name.to_string() };
+    let ask = |leader: i32| tokio::time::timeout(TOPIC_HEAD_TIMEOUT, context.ask::<TopicSize>(leader, &query));
+    let answers = join_all(leaders.into_iter().map(ask)).await;
+    answers.into_iter().flatten().flatten().fold(TopicSize::default(), |sum, size| TopicSize {
+        partitions: sum.partitions + size.partitions,
+        offsets: sum.offsets.saturating_add(size.offsets),
+        bytes: sum.bytes + size.bytes,
+    })
+}
+
+fn retention(policy: &str, time_ms: Option<u64>, size: Option<u64>) -> String {
+    let limits = [time_ms.map(period), size.map(|size| format!("{} per partition", bytes(size as f64)))];
+    let limits: Vec<_> = limits.into_iter().flatten().filter(|_| policy.contains("delete")).collect();
+    match (policy.contains("compact"), limits.join(" or ").as_str()) {
+        (false, "") => "unlimited".to_owned(),
+        (false, limits) => limits.to_owned(),
+        (true, "") => "compacted".to_owned(),
+        (true, limits) => format!("compacted, {limits}"),
+    }
+}
+
+/// In the largest unit that gives it exactly.
+fn period(ms: u64) -> String {
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")];
+    let (size, unit) = units.into_iter().find(|(size, _)| ms >= *size && ms.is_multiple_of(*size)).unwrap_or((1, "ms"));
+    format!("{} {unit}", ms / size)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_names_only_the_limits_that_apply() {
+        for (policy, time_ms, size, expected) in [
+            ("delete", Some(604_800_000), None, "7 d"),
+            ("delete", Some(5_400_000), Some(1 << 30), "90 min or 1.0 GiB per partition"),
+            ("delete", None, None, "unlimited"),
+            ("", Some(1_000), None, "unlimited"),
+            ("compact", Some(1_000), None, "compacted"),
+            ("compact,delete", Some(1_500), None, "compacted, 1500 ms"),
+        ] {
+            assert_eq!(retention(policy, time_ms, size), expected);
+        }
+    }
+}

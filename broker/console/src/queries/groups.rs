@@ -1,0 +1,107 @@
+//! What a broker knows of groups: those that it coordinates, and the deliveries from the partitions that it leads.
+
+use std::collections::{BTreeMap, HashMap};
+
+use lockgate_metrics::{ObservedGroup, ObservedShare};
+use lockgate_service::Services;
+use serde::{Deserialize, Serialize};
+
+/// A group that has offsets in a topic.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Consumer {
+    pub(crate) group: String,
+    pub(crate) state: String,
+    pub(crate) kind: String,
+    pub(crate) members: usize,
+    /// In this topic.
+    pub(crate) lag: i64,
+}
+
+pub(super) fn consumers(
+    services: &Services,
+    groups: Vec<ObservedGroup>,
+    topic: &str,
+    is_visible: impl Fn(&str) -> bool,
+) -> Vec<Consumer> {
+    let (listings, _) = services.groups.list();
+    let kinds: HashMap<_, _> = listings.into_iter().map(|listing| (listing.group, listing.kind.name())).collect();
+    let consumer = |group: ObservedGroup| {
+        let lags = group.lags.iter().filter(|(name, ..)| &**name == topic).map(|(.., lag)| *lag);
+        Some(Consumer {
+            lag: lags.reduce(i64::saturating_add)?,
+            group: group.group.to_string(),
+            state: group.state.to_owned(),
+            kind: (*kinds.get(&group.group)?).to_owned(),
+            members: group.members,
+        })
+    };
+    groups.into_iter().filter_map(consumer).filter(|consumer| is_visible(&consumer.group)).collect()
+}
+
+/// Numbers of a share group's records.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Deliveries {
+    pub(crate) in_flight: u64,
+    /// The time since the first delivery of the oldest record that is not finished. `None` without one.
+    pub(crate) oldest_seconds: Option<u64>,
+    pub(crate) redelivered: u64,
+    pub(crate) accepted: u64,
+    pub(crate) rejected: u64,
+    pub(crate) dead_letters: u64,
+}
+
+impl Deliveries {
+    pub(crate) fn merged(self, other: Self) -> Self {
+        Self {
+            in_flight: self.in_flight + other.in_flight,
+            oldest_seconds: self.oldest_seconds.max(other.oldest_seconds),
+            redelivered: self.redelivered + other.redelivered,
+            accepted: self.accepted + other.accepted,
+            rejected: self.rejected + other.rejected,
+            dead_letters: self.dead_letters + other.dead_letters,
+        }
+    }
+}
+
+pub(super) fn deliveries(
+    shares: Vec<ObservedShare>,
+    group: &str,
+    sees_topic: impl Fn(&str) -> bool,
+) -> BTreeMap<String, Deliveries> {
+    let of_topic = |ObservedShare { topic, open, totals, .. }| {
+        let deliveries = Deliveries {
+            in_flight: open.in_flight,
+            oldest_seconds: (open.in_flight > 0 || !open.oldest.is_zero()).then_some(open.oldest.as_secs()),
+            redelivered: totals.redelivered,
+            accepted: totals.accepted,
+            rejected: totals.rejected,
+            dead_letters: totals.dead_letters,
+        };
+        (topic, deliveries)
+    };
+    shares.into_iter().filter(|share| share.group == group && sees_topic(&share.topic)).map(of_topic).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use lockgate_metrics::{OpenRecords, ShareCounts};
+
+    use super::*;
+
+    #[test]
+    fn deliveries_of_visible_topics_add_up_with_the_oldest_age() {
+        let share = |(group, topic, number): (&str, &str, u64)| ObservedShare {
+            group: group.to_owned(),
+            topic: topic.to_owned(),
+            open: OpenRecords { in_flight: number, awaiting_dead_letter: 0, oldest: Duration::from_secs(number) },
+            totals: ShareCounts { redelivered: 1, ..ShareCounts::default() },
+        };
+        let shares = [("g", "a", 2), ("g", "b", 5), ("g", "idle", 0), ("g", "hidden", 9), ("other", "c", 9)];
+        let found = deliveries(shares.map(share).into(), "g", |topic| topic != "hidden");
+        assert_eq!(found["idle"].oldest_seconds, None);
+        let total = found.into_values().fold(Deliveries::default(), Deliveries::merged);
+        assert_eq!((total.in_flight, total.oldest_seconds, total.redelivered), (7, Some(5), 3));
+    }
+}

@@ -1,0 +1,33 @@
+//! The size of a topic at this broker. Unlike its rates, it is known at once.
+
+use lockgate_auth::Access;
+use lockgate_catalog::Topic;
+use lockgate_service::Services;
+use serde::{Deserialize, Serialize};
+
+use super::may_see_load;
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct TopicSize {
+    /// Those that are counted.
+    pub(crate) partitions: i32,
+    /// From the first offsets to the ends.
+    pub(crate) offsets: i64,
+    /// 0 for a user who may not see it.
+    pub(crate) bytes: u64,
+}
+
+impl TopicSize {
+    pub(super) fn read(services: &Services, access: &Access, topic: &Topic) -> Self {
+        let mut size = Self::default();
+        let sees_bytes = may_see_load(access, topic.name.as_str());
+        let sizes = if sees_bytes { services.cluster.logs.sizes() } else { Default::default() };
+        for partition in (0..topic.partitions).filter_map(|index| services.cluster.partition(topic, index).ok()) {
+            let readable = partition.bounds().readable();
+            size.partitions += 1;
+            size.offsets = size.offsets.saturating_add(readable.end - readable.start);
+            size.bytes += sizes.get(&partition.id()).copied().unwrap_or(0);
+        }
+        size
+    }
+}
