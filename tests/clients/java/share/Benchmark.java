@@ -4,8 +4,11 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.CyclicBarrier;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
+import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
@@ -24,13 +27,14 @@ public final class Benchmark {
     private final long records;
     private final AtomicLong received = new AtomicLong();
     private final AtomicLong confirmed = new AtomicLong();
-    private final CyclicBarrier joined;
+    private final int workerCount;
+    private final CountDownLatch joined = new CountDownLatch(1);
 
     private Benchmark(String[] line) {
         bootstrap = line[0];
         group = line[1];
         topic = line[2];
-        joined = new CyclicBarrier(Integer.parseInt(line[3]), () -> System.out.println(received));
+        workerCount = Integer.parseInt(line[3]);
         records = Long.parseLong(line[4]);
     }
 
@@ -44,10 +48,13 @@ public final class Benchmark {
 
     private void run() throws InterruptedException {
         List<Thread> workers = new ArrayList<>();
-        while (workers.size() < joined.getParties()) {
+        while (workers.size() < workerCount) {
             workers.add(new Thread(this::work));
         }
         workers.forEach(Thread::start);
+        awaitAssignments();
+        System.out.println(received);
+        joined.countDown();
         for (Thread worker : workers) {
             worker.join(TIMEOUT.toMillis());
             if (worker.isAlive()) {
@@ -55,6 +62,27 @@ public final class Benchmark {
             }
         }
         System.out.println(confirmed);
+    }
+
+    private void awaitAssignments() throws InterruptedException {
+        long deadline = System.nanoTime() + TIMEOUT.toNanos();
+        try (var admin = Admin.create(Map.<String, Object>of("bootstrap.servers", bootstrap))) {
+            while (assignedWorkers(admin) < workerCount) {
+                if (System.nanoTime() > deadline) {
+                    exit("timed out waiting until all workers have the partition");
+                }
+                Thread.sleep(POLL.toMillis());
+            }
+        }
+    }
+
+    private long assignedWorkers(Admin admin) throws InterruptedException {
+        try {
+            var members = admin.describeShareGroups(List.of(group)).all().get().get(group).members();
+            return members.stream().filter(member -> !member.assignment().topicPartitions().isEmpty()).count();
+        } catch (ExecutionException groupIsMissing) {
+            return 0;
+        }
     }
 
     private void work() {
@@ -68,16 +96,17 @@ public final class Benchmark {
                 offsets.values().forEach(own -> confirmed.addAndGet(own.size()));
             });
             consumer.subscribe(List.of(topic));
-            boolean hasJoined = false;
             while (received.get() < records) {
                 int count = consumer.poll(POLL).count();
                 if (count > 0 && received.addAndGet(count) >= records) {
+                    if (joined.getCount() > 0) {
+                        exit("all records were read before the measurement began; increase --mib");
+                    }
                     System.out.println(received);
                 }
-                if (count > 0 && !hasJoined) {
-                    hasJoined = true;
-                    consumer.commitSync();
-                    joined.await();
+                // Slows down until all have joined. Stopping would let the locks of its records time out.
+                if (count > 0) {
+                    joined.await(1, TimeUnit.SECONDS);
                 }
             }
             consumer.commitSync();

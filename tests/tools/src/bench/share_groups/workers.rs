@@ -26,8 +26,6 @@ const BATCH_RECORDS: usize = 15;
 /// Rounds that do not count, for the compilers of the JVMs.
 const WARM_UP_ROUNDS: usize = 2;
 const ROUNDS: usize = 3;
-/// Each worker gets up to 510 records before the measurement begins.
-const MIN_MIB: u64 = 16;
 
 /// A broker or a cluster that has the topic.
 struct Side<'a> {
@@ -96,7 +94,6 @@ pub(super) fn on_three_brokers(size: &Size) -> Result<()> {
 /// The first side is Apache Kafka.
 fn compare(size: &Size, sides: &[Side]) -> Result<()> {
     let bytes = size.bytes(MIB);
-    ensure!(bytes >> 20 >= MIN_MIB, "--mib must be at least {MIN_MIB}");
     size.fill_page_cache(bytes)?;
     let fill = |side: &Side| -> Result<i64> {
         let topic = Topic::when_open(side.address, TOPIC, 1)?;
