@@ -240,6 +240,11 @@ faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load
 	$(BUILD)
 	target/debug/suite faults $(SEEDS) $(JOBS) $(if $(JOURNAL),--journal) $(if $(WRITE),--write)
 
+.PHONY: test-share-faults
+test-share-faults: $(NEXTEST_BIN) $(TEST_CACHE)/venv.done ## Kill workers of a share group and brokers at random, on one broker and on three with a journal; LONGER=1 for a short run
+	$(BUILD)
+	LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) --run-ignored all share_workers::faults::
+
 # The commit of the release before this one, and its program.
 LAST_RELEASE := b01b40cf
 LAST_RELEASE_FOLDER := $(TEST_CACHE)/releases/$(LAST_RELEASE)

@@ -19,3 +19,4 @@ mod released;
 mod saved_files;
 mod schema_registry;
 mod security;
+mod share_workers;

@@ -1,0 +1,56 @@
+//! Follows `docs/share-groups.md` with each of its workers.
+
+use std::fs::File;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use lockgate_harness::broker::{Broker, Options};
+use lockgate_harness::command::Process;
+use lockgate_harness::guide::{Guide, shell};
+use lockgate_harness::operator::Operator;
+use lockgate_harness::program::{QUICK_JVM, installed};
+use lockgate_harness::until;
+
+use super::{GROUP, TIMEOUT};
+
+#[test]
+fn java_worker_of_the_page_finishes_all_jobs() -> Result<()> {
+    let mut java = Command::new("java");
+    java.args(QUICK_JVM).arg("-cp").arg(installed("java/4.4.0/lib")?.join("*"));
+    follow("### Java", "java", "Worker.java", java)
+}
+
+#[test]
+fn python_worker_of_the_page_finishes_all_jobs() -> Result<()> {
+    let mut python = Command::new(installed("venv/bin/python")?);
+    python.arg("-u");
+    follow("### Python", "python", "worker.py", python)
+}
+
+fn follow(heading: &str, language: &str, file: &str, mut interpreter: Command) -> Result<()> {
+    let page = Guide::read("docs/share-groups.md")?;
+    let (broker, folder) = (Broker::start(&Options::default())?, tempfile::tempdir()?);
+    let folder = folder.path();
+    let run = |commands: &str| {
+        shell(folder, &format!("export LOCKGATE_CLUSTER=file://{}\n{commands}", broker.data().display()))
+    };
+    let (queue, worker) = (page.section("## A first queue")?, page.section("## Workers")?.section(heading)?);
+    std::fs::write(folder.join("worker.password"), "correct horse battery staple")?;
+    run(&queue.block("sh")?)?;
+    run(&worker.block("sh")?)?;
+    std::fs::write(folder.join(file), worker.block(language)?)?;
+    let (output, errors) = (folder.join("output"), folder.join("errors"));
+    interpreter.arg(file).current_dir(folder).stdout(File::create(&output)?).stderr(File::create(&errors)?);
+    let _process = Process(interpreter.spawn()?);
+
+    let operator = Operator::of(&broker)?;
+    let finished = until(TIMEOUT, "all jobs are finished", || {
+        let offsets = operator.wait(operator.admin().share_group_offsets(GROUP)).ok()?;
+        (offsets.into_values().flatten().next()?.lag == Some(0)).then_some(())
+    });
+    finished.with_context(|| std::fs::read_to_string(&errors).unwrap_or_default())?;
+    assert_eq!(std::fs::read_to_string(output)?, "letter.txt: 6 bytes\n");
+    let dead_letters = page.section("## Dead letters")?;
+    assert_eq!(run(&dead_letters.block("sh")?)?, dead_letters.block("text")?);
+    Ok(())
+}
