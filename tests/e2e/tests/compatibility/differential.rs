@@ -16,7 +16,7 @@ fn responses_equal_apache_kafkas_except_listed_differences() -> Result<()> {
     ensure!(scenarios.len() == SHORT.len(), "unknown scenario in SHORT");
     let pair = Pair::start()?;
     let report = compare(&pair, &scenarios).with_context(|| pair.log_tails())?;
-    report.check()?;
+    report.check().with_context(|| pair.log_tails())?;
     ensure!(report.fields > 1000, "only {} fields were compared", report.fields);
     users_get_both_mechanisms(&Operator::plain(pair.kafka_address())?)
 }

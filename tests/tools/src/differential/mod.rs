@@ -62,6 +62,8 @@ pub struct Report {
     pub unused: Vec<String>,
     /// Versions that Lockgate supports and no scenario uses. Only if all scenarios ran.
     pub untested_apis: Vec<String>,
+    /// Why scenarios did not reach their end.
+    pub failures: Vec<String>,
 }
 
 impl Report {
@@ -69,8 +71,8 @@ impl Report {
     pub fn check(&self) -> Result<()> {
         let unused = self.unused.iter().map(|place| format!("listed, and no difference any more: {place}"));
         let untested_apis = self.untested_apis.iter().map(|version| format!("served, and not asked: {version}"));
-        let lines: Vec<_> =
-            self.unlisted.iter().map(Difference::to_string).chain(unused).chain(untested_apis).collect();
+        let unlisted = self.unlisted.iter().map(Difference::to_string);
+        let lines: Vec<_> = self.failures.iter().cloned().chain(unlisted).chain(unused).chain(untested_apis).collect();
         ensure!(lines.is_empty(), "{} differences are not as listed:\n{}", lines.len(), lines.join("\n"));
         Ok(())
     }
@@ -96,7 +98,14 @@ pub fn compare(pair: &Pair, scenarios: &[&Scenario]) -> Result<Report> {
             (scenario.play)(&mut peer).with_context(|| format!("{} with {}", scenario.name, peer.name()))?;
             Ok::<_, anyhow::Error>(peer.into_steps())
         };
-        let ((kafka, _), (lockgate, now)) = (play(pair.kafka(scenario.name))?, play(pair.lockgate(scenario.name))?);
+        let both = play(pair.kafka(scenario.name)).and_then(|kafka| Ok((kafka, play(pair.lockgate(scenario.name))?)));
+        let ((kafka, _), (lockgate, now)) = match both {
+            Ok(both) => both,
+            Err(error) => {
+                report.failures.push(format!("{error:#}"));
+                continue;
+            }
+        };
         asked.extend(now);
         report.steps += kafka.len();
         report.fields += kafka.iter().map(|step| flatten::count(&step.fields)).sum::<usize>();

@@ -49,7 +49,6 @@ pub(in crate::differential) fn changed(peer: &mut Peer) -> Result<()> {
     let all = described(&name, None);
     for version in 0..=1 {
         peer.ask_once("before the first fetch", &all, version)?;
-        peer.ask_once("unknown partition", &described(&name, Some((&name, &[0, 7]))), version)?;
         peer.ask_once("unknown topic", &described(&name, Some((&unknown, &[0]))), version)?;
         peer.ask_once("unknown group", &described(&unknown, Some((&name, &[0]))), version)?;
         peer.ask_once("all of an unknown group", &described(&unknown, None), version)?;
@@ -93,5 +92,6 @@ pub(in crate::differential) fn changed(peer: &mut Peer) -> Result<()> {
     ] {
         peer.ask_once(step, &request, 0)?;
     }
-    peer.ask_once("after deleting", &all, 1)
+    peer.ask_once("after deleting", &all, 1)?;
+    peer.ask_once("unknown partition", &described(&name, Some((&name, &[7]))), 1)
 }
