@@ -1,6 +1,6 @@
 //! Single records with their headers, for readers that must not hold a whole decompressed batch in memory.
 
-use std::io::{BufReader, Read};
+use std::io::{self, BufReader, Read};
 
 use super::codec::Decoder;
 use super::header::{BatchHeader, HEADER_LEN};
@@ -54,18 +54,28 @@ pub fn read_batch<'a>(
     header: &BatchHeader,
     batch: &'a [u8],
 ) -> Result<impl Iterator<Item = Result<OwnedRecord, RecordError>> + use<'a>, RecordError> {
+    read_small_records(header, batch, usize::MAX)
+}
+
+/// Like [`read_batch`], without the records of more than `max_bytes`. They take no memory.
+pub fn read_small_records<'a>(
+    header: &BatchHeader,
+    batch: &'a [u8],
+    max_bytes: usize,
+) -> Result<impl Iterator<Item = Result<OwnedRecord, RecordError>> + use<'a>, RecordError> {
     let codec = header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
     let body = batch.get(HEADER_LEN..).unwrap_or_default();
     // A batch that compaction has emptied keeps its codec, but has no compressed stream.
     let mut input = (header.count > 0).then(|| Decoder::new(codec, body)).transpose()?.map(BufReader::new);
-    Ok((0..header.count).map_while(move |_| {
-        let record = read_record(input.as_mut()?);
+    let records = (0..header.count).map_while(move |_| {
+        let record = read_record(input.as_mut()?, max_bytes);
         input.take_if(|_| record.is_err());
         Some(record)
-    }))
+    });
+    Ok(records.filter_map(Result::transpose))
 }
 
-fn read_record(input: &mut impl Read) -> Result<OwnedRecord, RecordError> {
+fn read_record(input: &mut impl Read, max_bytes: usize) -> Result<Option<OwnedRecord>, RecordError> {
     let mut encoded = Vec::new();
     let length = records::varint(|| {
         let mut byte = [0];
@@ -74,9 +84,14 @@ fn read_record(input: &mut impl Read) -> Result<OwnedRecord, RecordError> {
         Ok(byte[0])
     })?;
     let length = usize::try_from(length).map_err(|_| RecordError::Malformed)?;
+    let mut rest = input.take(length as u64);
+    if length > max_bytes {
+        io::copy(&mut rest, &mut io::sink())?;
+        return if rest.limit() == 0 { Ok(None) } else { Err(RecordError::Malformed) };
+    }
     encoded.reserve_exact(length.min(RESERVED_BYTES));
-    input.take(length as u64).read_to_end(&mut encoded)?;
-    OwnedRecord::parse(encoded)
+    rest.read_to_end(&mut encoded)?;
+    OwnedRecord::parse(encoded).map(Some)
 }
 
 #[cfg(test)]
@@ -112,6 +127,19 @@ mod tests {
             let cut = read(&plain[..random.random_range(1..plain.len())]);
             assert_eq!(cut.iter().position(Option::is_none), Some(cut.len() - 1), "{codec:?}");
         }
+    }
+
+    #[test]
+    fn large_records_are_skipped_unless_they_are_cut() {
+        let record = |len| NewRecord { key: None, value: Some(vec![7; len].into()), timestamp: 1 };
+        let (header, body) = records::build_batch(&[record(1), record(500), record(2), record(500)]);
+        let batch = [&header.encode()[..], &body].concat();
+        let offsets = |batch: &[u8]| {
+            let records = read_small_records(&header, batch, 100).expect("a stream");
+            records.map(|record| record.ok().map(|record| record.view().offset_delta)).collect::<Vec<_>>()
+        };
+        assert_eq!(offsets(&batch), [Some(0), Some(2)]);
+        assert_eq!(offsets(&batch[..batch.len() - 1]), [Some(0), Some(2), None]);
     }
 
     #[test]
