@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use lockgate_catalog::Topic;
 use lockgate_catalog::acl::Operation;
+use lockgate_storage::log::records::RecordView;
 use serde_json::{Value, json};
 
 use super::{leader, mark, partition_field, record_link, scan};
@@ -269,20 +270,34 @@ pub(in crate::pages) async fn record(context: &PageContext) -> Page {
 pub(in crate::pages) async fn download(context: &PageContext) -> Page {
     let source = Source::of(context)?;
     let stored = source.whole(context).await?;
-    let (view, part) = (stored.record.view(), context.request.field("part"));
+    let part = context.request.field("part");
     let name = format!("{}-{}-{}-{part}", source.topic.name.as_str(), source.partition, source.offset);
     let bytes = match part {
-        "key" => view.key,
-        "value" => view.value,
+        "key" => stored.record.view().key,
+        "value" => stored.record.view().value,
         "headers" => {
-            let lines: String =
-                view.each_header().map(|(name, value)| format!("{}\n", header_json(name, value))).collect();
-            return Ok(Reply::file(name + ".jsonl", lines));
+            let lines = tokio::task::spawn_blocking(move || header_lines(&stored.record.view(), WHOLE_RECORD_BYTES));
+            return Ok(Reply::file(name + ".jsonl", lines.await.map_err(PageError::unavailable)??));
         }
         _ => return Err(PageError::invalid("The part must be key, value or headers.")),
     };
     let bytes = bytes.ok_or_else(|| PageError::new(404, format!("The record's {part} is null.")))?;
     Ok(Reply::file(name + ".bin", bytes))
+}
+
+/// A header of two bytes becomes a line of over twenty, so the record's size does not limit the text enough.
+fn header_lines(record: &RecordView<'_>, max_bytes: usize) -> Result<String, PageError> {
+    let mut lines = String::new();
+    for (name, value) in record.each_header() {
+        lines += &format!("{}\n", header_json(name, value));
+        if lines.len() > max_bytes {
+            let limit = max_bytes >> 20;
+            return Err(PageError::invalid(format!(
+                "The headers have more than {limit} MiB as JSON. Read them with lockgate consume."
+            )));
+        }
+    }
+    Ok(lines)
 }
 
 fn header_json(name: &[u8], value: Option<&[u8]>) -> Value {
@@ -291,4 +306,19 @@ fn header_json(name: &[u8], value: Option<&[u8]>) -> Value {
         Err(_) => (format!("{field}_base64"), json!(BASE64_STANDARD.encode(bytes.unwrap_or_default()))),
     };
     [("name", Some(name)), ("value", value)].into_iter().map(entry).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_storage::log::owned_record::OwnedRecord;
+
+    use super::*;
+
+    #[test]
+    fn download_of_headers_is_limited_by_its_text() {
+        let record = OwnedRecord::new(None, None, &[(&b""[..], None); 100]);
+        assert!(record.as_bytes().len() < 1_000);
+        assert!(header_lines(&record.view(), 1_000).is_err());
+        assert_eq!(header_lines(&record.view(), 10_000).ok(), Some("{\"name\":\"\",\"value\":null}\n".repeat(100)));
+    }
 }

@@ -6,6 +6,7 @@ use lockgate_catalog::acl::Operation;
 use lockgate_schema::Notation;
 use lockgate_schema::framing::{self, SchemaId};
 use lockgate_storage::log::owned_record::OwnedRecord;
+use lockgate_storage::log::records::RecordView;
 
 use super::detail::{RecordDetail, Source};
 use super::{leader, partition_field, record_link};
@@ -16,7 +17,7 @@ use crate::pages::topic_head::TopicHead;
 use crate::queries::records::{Produce, ProduceResult, Side, with_schemas};
 use crate::queries::{self, OTHER_RELEASE, Query};
 use crate::render::link;
-use crate::view::{Reply, View};
+use crate::view::{Action, Reply, View};
 use crate::{PageError, PageRequest};
 
 /// Where share groups, Kafka Connect and Spring name the topic that a dead letter comes from.
@@ -138,9 +139,33 @@ pub(in crate::pages) async fn resend(context: &PageContext) -> Page {
             Err(error) => problem = Some(error.message),
         }
     }
+    let original = Original::of(&stored.record.view());
     let record = source.show(context, stored).await?;
     let title = format!("Send again: {name}, partition {}, offset {}", source.partition, source.offset);
-    Ok(View::new(title, &ResendForm { request, target, record }).problem(problem).into())
+    let view = View::new(title, &ResendForm { request, target, record }).problem(problem);
+    let Some(Original { topic, link, note }) = original else { return Ok(view.into()) };
+    let may_read = context.may_on_topic(Operation::Read, &topic);
+    Ok(view.notes(vec![note.to_owned()]).action_if(may_read, Action::new("Send the original record", link)).into())
+}
+
+/// The record that a dead letter of a share group stands for. Sending the letter does not repeat all of it.
+struct Original {
+    topic: String,
+    link: String,
+    note: &'static str,
+}
+
+impl Original {
+    fn of(letter: &RecordView<'_>) -> Option<Self> {
+        let text = |name: &str| str::from_utf8(letter.header(&format!("__dlq.errors.{name}"))?).ok();
+        let topic = text("topic")?;
+        let link = record_link("resend", topic, text("partition")?.parse().ok()?, text("offset")?.parse().ok()?);
+        let note = match letter.key.or(letter.value) {
+            Some(_) => "This dead letter does not have the headers of its original record.",
+            None => "This dead letter has no key and no value, so sending it does not repeat its original record.",
+        };
+        Some(Self { topic: topic.to_owned(), link, note })
+    }
 }
 
 /// As Kafka's Java client chooses it.
@@ -185,5 +210,25 @@ async fn send(context: &PageContext, topic: &Topic, record: OwnedRecord, operati
             let advice = format!("Check partition {partition} before sending the record again.");
             Err(PageError::unavailable(format!("Outcome unknown: {}. {advice}", reason.trim_end_matches('.'))))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dead_letter_leads_to_its_original_and_says_what_it_lacks() {
+        let original = |value: Option<&[u8]>, offset: &str| {
+            let headers =
+                [("__dlq.errors.topic", "jobs"), ("__dlq.errors.partition", "2"), ("__dlq.errors.offset", offset)];
+            let headers = headers.map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())));
+            Original::of(&OwnedRecord::new(None, value, &headers).view())
+        };
+        let empty = original(None, "7").expect("a dead letter");
+        assert_eq!(empty.link, "/console/resend?topic=jobs&partition=2&offset=7");
+        assert!(empty.note.contains("no key and no value"));
+        assert!(original(Some(b"job"), "7").is_some_and(|copy| copy.note.contains("headers")));
+        assert!(original(None, "seven").is_none());
     }
 }
