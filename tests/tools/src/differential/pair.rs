@@ -61,7 +61,6 @@ impl Pair {
         let lockgate = Broker::start(&Options {
             plaintext: true,
             groups: vec!["initial_rebalance_delay_ms = 0".to_owned()],
-            top: vec!["maintenance_interval_ms = 1000".to_owned()],
             listener: vec![format!(
                 "\n[[listeners]]\nname = \"sasl\"\nbind = \"127.0.0.1:{sasl}\"\nadvertised = \"localhost:{sasl}\"\n\
                  protocol = \"SASL_PLAINTEXT\""

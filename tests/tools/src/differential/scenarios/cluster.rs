@@ -2,6 +2,8 @@
 
 use anyhow::Result;
 use bytes::{BufMut, BytesMut};
+use kafka_protocol::messages::AlterPartitionReassignmentsRequest;
+use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
@@ -139,7 +141,24 @@ pub(super) fn partitions(peer: &mut Peer) -> Result<()> {
     peer.ask_once("reassignments", &ListPartitionReassignmentsRequest::default(), 0)?;
     peer.ask_once("reassignments of a topic", &reassignments_of(&topic, &[0, 9]), 0)?;
     peer.ask_once("reassignments of no topic", &reassignments_of("nothing", &[0]), 0)?;
+    reassigned(peer, &topic)?;
     log_dirs(peer, &topic)
+}
+
+fn reassigned(peer: &mut Peer, topic: &str) -> Result<()> {
+    for version in 0..=1 {
+        for (step, partition, broker) in
+            [("reassigned", 0, 1), ("reassigned: unknown partition", 9, 1), ("reassigned: unknown broker", 0, 9)]
+        {
+            let partition = ReassignablePartition::default()
+                .with_partition_index(partition)
+                .with_replicas(Some(vec![broker.into()]));
+            let topic = ReassignableTopic::default().with_name(topic_name(topic)).with_partitions(vec![partition]);
+            let request = AlterPartitionReassignmentsRequest::default().with_timeout_ms(5000).with_topics(vec![topic]);
+            peer.ask_once(step, &request, version)?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn reassignments_of(topic: &str, partitions: &[i32]) -> ListPartitionReassignmentsRequest {

@@ -1,7 +1,7 @@
 //! Heartbeats and descriptions, and share groups in the APIs of other kinds of groups.
 
 use anyhow::Result;
-use lockgate_harness::requests::{self, topic_name};
+use lockgate_harness::requests::{self, topic_name, when_loaded};
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check};
 use lockgate_messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
@@ -33,7 +33,8 @@ pub(super) fn subscribe(group: &str, member: &str, epoch: i32, topic: &str) -> S
 pub(crate) fn join(connection: &mut Connection, group: &str, member: &str, topic: &str) -> Result<i32> {
     let mut epoch = 0;
     let mut assigned = || -> Result<Option<i32>> {
-        let answer = connection.call(&subscribe(group, member, epoch, topic), 1)?;
+        let answer =
+            when_loaded(|| connection.call(&subscribe(group, member, epoch, topic), 1), |answer| answer.error_code)?;
         check(answer.error_code, "ShareGroupHeartbeat")?;
         epoch = answer.member_epoch;
         Ok(answer.assignment.is_some_and(|assignment| !assignment.topic_partitions.is_empty()).then_some(epoch))

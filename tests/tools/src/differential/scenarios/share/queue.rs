@@ -17,7 +17,7 @@ use crate::differential::Peer;
 use crate::differential::scenarios::configs::{GROUP, SET, change};
 use crate::differential::scenarios::topics::make;
 
-/// Apache Kafka compacts every 15 s.
+/// Both brokers compact every 15 s.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct Queue {
