@@ -64,6 +64,14 @@ impl GroupProtocol {
         }
     }
 
+    /// For the suite's own timeouts. A test of share groups waits for 1,000 writes to the bucket, one after the other.
+    fn timeout_factor(self) -> u32 {
+        match self {
+            Self::Classic | Self::Consumer => 2,
+            Self::Share => 5,
+        }
+    }
+
     /// Time limit of one test: twice the time of the slowest passing test on two busy cores.
     fn limit(self) -> Duration {
         match self {
@@ -231,7 +239,7 @@ impl Suite for Librdkafka {
 
     fn run(&self, test: &str, fixture: &ConformanceFixture) -> Result<TestOutcome> {
         let conf = output_folder(self.name())?.join(format!("{test}.conf"));
-        std::fs::write(&conf, properties(test, fixture)?)?;
+        std::fs::write(&conf, properties(test, self.protocol, fixture)?)?;
         if self.protocol == GroupProtocol::Share {
             // Quick mode omits nearly all of their subtests, and the tests still pass.
             return self.once(test, Length::Full, &conf, fixture);
@@ -267,10 +275,10 @@ fn subtests(source: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The suite's configuration file.
-fn properties(test: &str, fixture: &ConformanceFixture) -> Result<String> {
+fn properties(test: &str, protocol: GroupProtocol, fixture: &ConformanceFixture) -> Result<String> {
     let mut lines = vec![
         "broker.address.family=v4".to_owned(),
-        "test.timeout.multiplier=2".to_owned(),
+        format!("test.timeout.multiplier={}", protocol.timeout_factor()),
         "test.topic.random=true".to_owned(),
     ];
     let authority = format!("ssl.ca.location={}", fixture.cluster.brokers[0].ca_path().display());
