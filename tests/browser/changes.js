@@ -12,8 +12,10 @@ const QUOTA = { user: "<default>", client_id: NAME };
 const CHANGES = [
   ["create-topic", { topic: "invoices", partitions: "6" }, "topic list"],
   ["configure-topic", { topic: "invoices", config: "cleanup.policy", value: "compact" }, "config describe --topic invoices"],
+  ["add-partitions", { topic: "invoices", partitions: "7" }, "topic list"],
   ["delete-topic", { topic: "invoices" }, "topic list"],
   ["reset-offsets", { group: NAME, topic: "numbers", to: "offset", at: "100" }, 'group describe -- "$HOSTILE changed" | grep numbers || true'],
+  ["reset-offsets", { group: NAME, topic: "numbers", partition: "0", to: "shift", at: "-3" }, 'group describe -- "$HOSTILE changed" | grep numbers'],
   ["delete-group", { group: NAME }, "group list"],
   ["set-password", { user: NAME }, "user list"],
   ["delete-user", { user: NAME }, "user list"],
@@ -39,6 +41,7 @@ module.exports = {
       const command = await admin.page.textContent("#command");
       appendFileSync("shown.tf", `${(await admin.page.textContent("#terraform")).replace(/" \{/, `_${index}" {`)}\n`);
       assert.equal(state(probe), before, `the preview of ${kind}`);
+      if (kind.startsWith("delete-")) await admin.fill({ typed_name: await admin.page.textContent(".typed-name strong") });
       if (kind === "set-password") await admin.fill({ password: PASSWORD });
       assert.match(await admin.follow("Confirm"), /The change is done/);
       const after = state(probe);

@@ -7,6 +7,7 @@ mod clients;
 mod cluster;
 mod compatibility;
 mod console;
+mod console_pages;
 mod console_records;
 mod console_schemas;
 mod console_sessions;

@@ -1,0 +1,80 @@
+//! What the console audits, and what it shows while a broker is down. Its pages are tested in `tests/browser`.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use lockgate_harness::broker::{Broker, Options};
+use lockgate_harness::cluster::Cluster;
+use lockgate_harness::operator::{Operator, admin_login};
+use lockgate_harness::until;
+use lockgate_harness::wire::{Connection, tls_config};
+use serde_json::{Value, json};
+
+use crate::console_sessions::ask;
+
+fn page(broker: &Broker, is_post: bool, path: &str, fields: Value) -> Result<String> {
+    let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(broker)?)?;
+    let request = json!({"Page": {"is_post": is_post, "path": path, "fields": fields}});
+    Ok(ask(&mut connection, &request)?.to_string())
+}
+
+#[test]
+fn a_reset_is_audited_as_it_was_done() -> Result<()> {
+    let broker = Broker::start(&Options::default())?;
+    let operator = Operator::of(&broker)?;
+    operator.topic("named", 1, &[])?;
+    operator.topic("moved", 2, &[])?;
+    let reset = |offsets: Value| {
+        let offsets = offsets.to_string();
+        let form =
+            json!({"kind": "reset-offsets", "group": "g", "topic": "named", "to": "earliest", "offsets": offsets});
+        page(&broker, true, "change", form)
+    };
+    let done = reset(json!([["moved", 1, 7]]))?;
+    ensure!(done.contains("done=1"), "{done}");
+    let partly = reset(json!([["missing", 0, 1], ["moved", 0, 3], ["moved", 1, 8]]))?;
+    ensure!(partly.contains("2 of 3 partitions were changed. missing-0 failed"), "{partly}");
+
+    let entries = until(Duration::from_secs(60), "the audit entries", || {
+        let log = broker.log_text();
+        let entries: Vec<_> = log.lines().filter(|line| line.contains("reset-offsets")).map(str::to_owned).collect();
+        (entries.len() >= 2).then_some(entries)
+    })?;
+    let expected = ["(partition 1 from none to 7)", "(partition 0 from none to 3, partition 1 from 7 to 8)"];
+    ensure!(entries.len() == expected.len(), "{entries:?}");
+    for (entry, offsets) in entries.iter().zip(expected) {
+        ensure!(entry.contains(&format!("Reset the offsets of the topic moved {offsets} for the group g.")), "{entry}");
+    }
+    Ok(())
+}
+
+#[test]
+fn groups_and_details_show_what_is_left_while_a_broker_hangs() -> Result<()> {
+    let cluster = Cluster::start(3, &Options::default())?;
+    cluster.settled()?;
+    let controller = cluster.controller()?;
+    let (healthy, lost) = (&cluster.brokers[controller], &cluster.brokers[(controller + 1) % 3]);
+    Operator::of(healthy)?.topic("orders", 12, &[])?;
+    for number in 0..12 {
+        let (group, offsets) = (format!("billing-{number}"), json!([["orders", number, 0]]).to_string());
+        let form =
+            json!({"kind": "reset-offsets", "group": group, "topic": "orders", "to": "latest", "offsets": offsets});
+        let reset = || page(healthy, true, "change", form.clone()).ok().filter(|response| response.contains("done=1"));
+        until(Duration::from_secs(120), "the group has an offset", reset)?;
+    }
+
+    lost.pause()?;
+    let (groups, details) = std::thread::scope(|scope| {
+        let groups = scope.spawn(|| page(healthy, false, "groups", json!({})));
+        let details = page(healthy, false, "topic", json!({"topic": "orders"}));
+        (groups.join().expect("no panic"), details)
+    });
+    let (groups, details) = (groups?, details?);
+    // On a slow machine the others may have taken over already.
+    let shown = groups.matches("group=billing-").count();
+    ensure!(shown == 12 || shown > 0 && groups.contains("Groups of broker"), "{groups}");
+    let missing = details.matches(">not available<").count();
+    ensure!(details.contains("retention.ms") && missing < 12, "{details}");
+    ensure!((missing > 0) == details.contains("are not available. If a broker is down"), "{details}");
+    Ok(())
+}
