@@ -302,3 +302,18 @@ impl From<PageResponse> for HttpResponse {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_end_with_their_lifetime_and_are_then_forgotten() {
+        for (lifetime, user, kept) in [(SESSION_LIFETIME, Some("alice"), 2), (Duration::ZERO, None, 1)] {
+            let secrets = Secrets { lifetime, entries: Mutex::default() };
+            assert_eq!(secrets.get(&secrets.issue("alice")), user);
+            secrets.issue("bob");
+            assert_eq!(secrets.entries.lock().len(), kept);
+        }
+    }
+}

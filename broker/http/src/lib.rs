@@ -57,9 +57,17 @@ pub struct ConsoleRoute {
 }
 
 impl ConsoleRoute {
-    fn takes(&self, path: &str) -> bool {
-        path.split('/').nth(1) == Some("console")
-            || (self.is_behind_proxy && !["/healthz", "/readyz", "/metrics", "/sd"].contains(&path))
+    fn takes(&self, request: &Request<Incoming>, token: &MetricsToken) -> bool {
+        match request.uri().path() {
+            "/healthz" | "/readyz" => false,
+            // Loopback needs no token, but a proxy on loopback passes on requests from anywhere.
+            "/metrics" | "/sd" => {
+                let is_forwarded =
+                    ["x-forwarded-for", "forwarded"].iter().any(|name| request.headers().contains_key(*name));
+                self.is_behind_proxy && is_forwarded && matches!(token, MetricsToken::None)
+            }
+            path => self.is_behind_proxy || path.split('/').nth(1) == Some("console"),
+        }
     }
 }
 
@@ -244,7 +252,7 @@ async fn respond(
     request: Request<Incoming>,
     host: IpAddr,
 ) -> Response<Full<Bytes>> {
-    if let Some(console) = operations.console.as_ref().filter(|console| console.takes(request.uri().path())) {
+    if let Some(console) = operations.console.as_ref().filter(|console| console.takes(&request, &operations.token)) {
         return (console.respond)(request, host).await;
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
