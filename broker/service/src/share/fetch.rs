@@ -394,6 +394,11 @@ impl<'a> ShareFetch<'a> {
         let count: i64 = acquired.iter().map(|range| range.last_offset - range.first_offset + 1).sum();
         self.limits.max_records = max_records.saturating_sub(count.try_into().unwrap_or(i32::MAX));
         self.limits.max_bytes = self.limits.max_bytes.saturating_sub(records.len());
+        // A session's first records come from one partition. Kafka answers when it has loaded the first, and librdkafka's
+        // tests rely on that.
+        if !std::mem::replace(&mut self.session.state.lock().has_delivered, true) {
+            self.limits.max_records = 0;
+        }
         live.log.partition.count_sent(records.len());
         self.services.metrics.count_fetched(live.log.topic.name.as_str(), records.len() as u64);
         let outcome = self.outcomes.of(live.id());

@@ -99,6 +99,7 @@ pub(super) struct ShareSession {
 #[derive(Default)]
 pub(super) struct SessionState {
     next_epoch: i32,
+    pub(super) has_delivered: bool,
     /// Of the catalog by which all partitions were last visited.
     pub(super) catalog_version: u64,
     pub(super) slots: HashMap<PartitionId, Slot>,
