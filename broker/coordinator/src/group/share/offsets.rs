@@ -96,7 +96,9 @@ impl GroupCoordinator {
             let record = |&(topic, partition, offset): &(Uuid, i32, i64)| {
                 ShareRecord::State((topic, partition), Some(reset_state(offset, now.wall_ms)))
             };
-            Ok(offsets.iter().map(record).collect())
+            // Of a partition that is named twice, the last offset counts.
+            let mut seen = BTreeSet::new();
+            Ok(offsets.iter().rev().filter(|(topic, index, _)| seen.insert((*topic, *index))).map(record).collect())
         };
         self.change_share_states(&entry, !offsets.is_empty(), &topics, plan).await
     }

@@ -124,8 +124,13 @@ async fn late_writes_are_fenced_also_after_restart() {
     assert_eq!(fixture.write(first.state_epoch, 3, 30).await, Err(ResponseError::FencedStateEpoch));
     assert_eq!(fixture.load(1).await, Err(ResponseError::FencedLeaderEpoch));
 
-    let reset =
-        async || fixture.groups.alter_share_offsets(&"g".into(), &[(TOPIC, 0, 5)]).await.map_err(|error| error.code);
+    let reset = async || {
+        fixture
+            .groups
+            .alter_share_offsets(&"g".into(), &[(TOPIC, 0, 9), (TOPIC, 0, 5)])
+            .await
+            .map_err(|error| error.code)
+    };
     assert_eq!(reset().await, Err(ResponseError::NonEmptyGroup));
     fixture.heartbeat("a", -1).await.expect("left");
     assert_eq!(reset().await, Ok(()));

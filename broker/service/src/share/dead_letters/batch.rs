@@ -5,8 +5,10 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use lockgate_share::{DeadLetterCause, DeadLetterRange};
 use lockgate_storage::log::header::{HEADER_LEN, RecordBatches};
-use lockgate_storage::log::owned_record::{OwnedRecord, read_batch};
+use lockgate_storage::log::owned_record::{OwnedRecord, read_small_records};
 use lockgate_storage::log::records::{self, NewRecord, RecordView};
+
+use crate::limits::DEAD_LETTER_BATCH_BYTES;
 
 pub(super) struct BatchSettings {
     pub group: String,
@@ -55,11 +57,12 @@ pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>
     Letters { batch: [&header.encode()[..], &body].concat().into(), count: count as u64, rest: due }
 }
 
-/// The readable records with their offsets, decompressed one by one.
+/// The readable records that may fit into a letter, with their offsets, decompressed one by one.
 fn originals(source: &[u8]) -> impl Iterator<Item = (i64, OwnedRecord)> {
     let batches = RecordBatches::new(source).map_while(Result::ok).filter(|(header, _)| !header.attributes.control());
     batches.flat_map(|(header, batch)| {
-        let records = read_batch(&header, batch).into_iter().flatten().map_while(Result::ok);
+        let records = read_small_records(&header, batch, DEAD_LETTER_BATCH_BYTES);
+        let records = records.into_iter().flatten().map_while(Result::ok);
         records.map(move |record| {
             let offset = header.offset(record.view().offset_delta);
             (offset, record)
