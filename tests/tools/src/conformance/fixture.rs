@@ -26,6 +26,8 @@ pub enum BrokerSetup {
     AnonymousByAcl,
     /// Like `TopicsOnDemand`, and clients must reauthenticate every ten seconds.
     Reauthentication,
+    /// Like `TopicsOnDemand`, and a cluster acknowledges with its journal.
+    Journal,
 }
 
 /// Two additional listeners of a broker for anonymous clients.
@@ -111,7 +113,9 @@ fn options(setting: BrokerSetup, index: usize, ports: Anonymous, certificate: &C
     let groups = ["initial_rebalance_delay_ms = 500", "min_session_timeout_ms = 1000"].map(str::to_owned).to_vec();
     // librdkafka's tests wait for locks of 3 s to end.
     let tables = vec!["[share_groups]\nmin_record_lock_duration_ms = 1000".to_owned()];
-    Options { top: vec![top], groups, tables, ..Options::default() }
+    let cluster =
+        if setting == BrokerSetup::Journal { vec!["acknowledge = \"journal\"".to_owned()] } else { Vec::new() };
+    Options { top: vec![top], groups, tables, cluster, ..Options::default() }
 }
 
 fn listener(name: &str, protocol: &str, port: u16) -> String {

@@ -76,7 +76,7 @@ impl GroupProtocol {
     fn limit(self) -> Duration {
         match self {
             Self::Classic | Self::Consumer => Duration::from_secs(180),
-            Self::Share => Duration::from_secs(1200),
+            Self::Share => Duration::from_secs(3000),
         }
     }
 }
@@ -255,6 +255,8 @@ impl Suite for Librdkafka {
             test if NO_AUTO_CREATE_TESTS.contains(&test) => BrokerSetup::TopicsMadeFirst,
             test if PLAINTEXT.contains(&test) => BrokerSetup::AnonymousByAcl,
             "0142_reauthentication" => BrokerSetup::Reauthentication,
+            // It waits for each of its records, which would take hours with a bucket.
+            "0174_share_consumer_concurrency" => BrokerSetup::Journal,
             _ => BrokerSetup::TopicsOnDemand,
         }
     }
