@@ -47,6 +47,7 @@ pub(in crate::differential) fn changed(peer: &mut Peer) -> Result<()> {
     let mut queue = Queue::new(peer, "g", &[10], &[])?;
     let (name, unknown, new) = (queue.name.clone(), peer.own("nothing"), peer.own("new"));
     let all = described(&name, None);
+    // No unknown partition: Apache Kafka does not always answer that request.
     for version in 0..=1 {
         peer.ask_once("before the first fetch", &all, version)?;
         peer.ask_once("unknown topic", &described(&name, Some((&unknown, &[0]))), version)?;
@@ -92,6 +93,5 @@ pub(in crate::differential) fn changed(peer: &mut Peer) -> Result<()> {
     ] {
         peer.ask_once(step, &request, 0)?;
     }
-    peer.ask_once("after deleting", &all, 1)?;
-    peer.ask_once("unknown partition", &described(&name, Some((&name, &[7]))), 1)
+    peer.ask_once("after deleting", &all, 1)
 }
