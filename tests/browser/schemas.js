@@ -9,8 +9,8 @@ const record = (name, fields, more = {}) => ({ type: "record", name, ...more, fi
 const MONEY = record("Money", [{ name: "cents", type: "long" }]);
 const FIELDS = [{ name: "id", type: "long" }, { name: "customer", type: "string" }, { name: "lines", type: "int" }];
 const DUE = { name: "due", type: ["null", "string"], default: null };
-const SECOND = record("Invoice", [...FIELDS, DUE]);
-const THIRD = record("Invoice", [...FIELDS.slice(0, 2), { name: "lines", type: "long" }, DUE, { name: "total", type: ["null", "Money"], default: null }]);
+const SECOND = record("Bill", [...FIELDS, DUE]);
+const THIRD = record("Bill", [...FIELDS.slice(0, 2), { name: "lines", type: "long" }, DUE, { name: "total", type: ["null", "Money"], default: null }]);
 
 const lines = async (tab, selector) => (await tab.page.locator(`.listing ${selector}`).allTextContents()).map((line) => line.trim());
 const subjects = async (tab) => (await tab.rows("Subjects")).map((row) => row[0]);
@@ -22,13 +22,13 @@ async function check(tab, fields) {
 
 function register() {
   const hostile = (doc) => record("Note", [{ name: "text", type: "string", doc }], { doc: HOSTILE });
-  const schemas = { money: MONEY, first: record("Invoice", FIELDS), second: SECOND, third: THIRD, tame: hostile(""), wild: hostile(HOSTILE) };
+  const schemas = { money: MONEY, first: record("Bill", FIELDS), second: SECOND, third: THIRD, tame: hostile(""), wild: hostile(HOSTILE) };
   for (const [name, schema] of Object.entries(schemas)) writeFileSync(`${name}.avsc`, JSON.stringify(schema));
   writeFileSync("click.proto", `syntax = "proto3";\nmessage Click { string page = 1; }\n`);
   shell(`
     lockgate schema register money money.avsc
-    for file in first second; do lockgate schema register invoices-value $file.avsc; done
-    lockgate schema register invoices-value third.avsc --reference Money=money
+    for file in first second; do lockgate schema register bills-value $file.avsc; done
+    lockgate schema register bills-value third.avsc --reference Money=money
     lockgate schema register clicks-value click.proto --compatibility FULL
     for file in tame wild; do lockgate schema register -- "$HOSTILE" $file.avsc; done`);
 }
@@ -38,10 +38,10 @@ module.exports = {
     register();
     await admin.visit("schemas");
     const rows = (await admin.rows("Subjects")).map(([name, type, version, , level]) => [name, type, version, level].join(" "));
-    for (const row of ["clicks-value PROTOBUF 1 FULL", "invoices-value AVRO 3 BACKWARD"]) assert.ok(rows.includes(row), rows.join());
+    for (const row of ["clicks-value PROTOBUF 1 FULL", "bills-value AVRO 3 BACKWARD"]) assert.ok(rows.includes(row), rows.join());
     await admin.inspect("schemas");
-    await admin.visit("schemas", { search: "INV" });
-    assert.deepEqual(await subjects(admin), ["invoices-value"]);
+    await admin.visit("schemas", { search: "BILLS" });
+    assert.deepEqual(await subjects(admin), ["bills-value"]);
     const id = (await admin.rows("Subjects"))[0][3];
     await admin.fill({ id });
     await admin.follow("Open");
@@ -71,13 +71,13 @@ module.exports = {
     await admin.follow("Topic");
     assert.equal(await admin.page.innerText("h1"), "clicks");
     for (const query of [{ subject: "missing" }, { subject: "money", version: 9 }, { id: 999_999 }]) await admin.visit("schema", query, 404);
-    await admin.visit("schema-diff", { subject: "invoices-value", from: "first" }, 400);
+    await admin.visit("schema-diff", { subject: "bills-value", from: "first" }, 400);
   },
 
   async "a new schema is checked, and not stored"({ admin }) {
-    await admin.visit("schema-check", { subject: "invoices-value" });
+    await admin.visit("schema-check", { subject: "bills-value" });
     assert.match(await check(admin, {}), /already version 3/);
-    const schema = JSON.stringify(record("Invoice", [...THIRD.fields, { name: "payer", type: "string" }]), null, 2);
+    const schema = JSON.stringify(record("Bill", [...THIRD.fields, { name: "payer", type: "string" }]), null, 2);
     assert.match(await check(admin, { schema }), /not compatible:[^]*payer[^]*Differences from version 3/);
     assert.ok((await lines(admin, "ins")).includes('"name": "payer",'));
     await admin.inspect("schema-check");
@@ -91,7 +91,7 @@ module.exports = {
     await admin.follow("Check a schema");
     assert.match(await check(admin, { subject: "fresh", type: "JSON", schema: '{"type": "object"}' }), /The schema is valid/);
     assert.match(await check(admin, { schema: "{" }), /Invalid schema/);
-    assert.deepEqual(JSON.parse(shell("lockgate --json schema list invoices-value")).length, 3);
+    assert.deepEqual(JSON.parse(shell("lockgate --json schema list bills-value")).length, 3);
     await admin.visit("schema", { subject: "fresh" }, 404);
   },
 
@@ -112,15 +112,15 @@ module.exports = {
 
   async "a user sees only the subjects that ACLs allow"({ admin, open }) {
     const idOf = async (subject) => (await admin.visit("schemas", { search: subject }), (await admin.rows("Subjects"))[0][3]);
-    const acl = "--principal User:billing --operation Describe --subject invoices-value";
+    const acl = "--principal User:billing --operation Describe --subject bills-value";
     shell(`lockgate acl create ${acl}`);
     const tab = await open();
     await tab.logIn("billing", PASSWORD);
     // The ACL may reach the console's broker a moment later.
     do await tab.visit("schemas");
-    while (!(await subjects(tab)).includes("invoices-value"));
-    assert.deepEqual(await subjects(tab), ["invoices-value", "orders-value"]);
-    await tab.follow("invoices-value");
+    while (!(await subjects(tab)).includes("bills-value"));
+    assert.deepEqual(await subjects(tab), ["bills-value", "orders-value"]);
+    await tab.follow("bills-value");
     const referenced = await tab.follow("money");
     assert.match(referenced, /a schema that you may read refers to it[^]*"cents"/);
     assert.doesNotMatch(referenced, /Compatibility|Differences/);
@@ -132,7 +132,7 @@ module.exports = {
     await tab.visit("schema-diff", { subject: "money" }, 403);
     const id = await idOf("clicks-value");
     for (const path of ["schema", "schema-download"]) assert.doesNotMatch(await tab.visit(path, { id }, 403), /clicks/);
-    await tab.visit("schema-check", { subject: "invoices-value" });
+    await tab.visit("schema-check", { subject: "bills-value" });
     assert.match(await check(tab, { references: "Click=clicks-value" }), /needs Describe on Subject 'clicks-value'/);
 
     shell(`lockgate acl delete --yes ${acl}; lockgate schema delete --yes clicks-value`);
