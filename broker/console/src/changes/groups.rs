@@ -130,7 +130,7 @@ fn describe_target(target: OffsetTarget) -> (String, String) {
         OffsetTarget::Latest => ("--to-latest".to_owned(), "to latest".to_owned()),
         OffsetTarget::Offset(offset) => (format!("--to-offset={offset}"), format!("to offset {offset}")),
         OffsetTarget::Time(ms) => (format!("--to-time={ms}"), format!("to {} UTC", time(ms))),
-        OffsetTarget::Shift(by) => (format!("--shift-by={by}"), format!("by {by:+}")),
+        OffsetTarget::Shift(by) => (format!("--shift-by={by}"), format!("to the current ones {by:+}")),
     }
 }
 

@@ -161,7 +161,9 @@ async fn empty(context: &PageContext) -> Result<Plan<'_>, PageError> {
         Ok(MovedOffsets { action: "Delete records by moving the first offsets", group: None, before: firsts, results })
     };
     Ok(Plan {
-        summary: format!("Delete all records that the topic {name} has now. Its configs and later records stay."),
+        summary: format!(
+            "Delete all records that the topic {name} has now, by moving its first offsets. Later records stay."
+        ),
         command: command("topic delete-records --all", &[], name),
         terraform: "# Terraform does not manage records.".to_owned(),
         details: Details {
