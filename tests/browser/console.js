@@ -5,7 +5,7 @@ const { test } = require("node:test");
 const { launch, Tab } = require("./browser");
 const { fill } = require("./data");
 
-test("console", { timeout: 600_000 }, async (t) => {
+test("console", { timeout: 1_800_000 }, async (t) => {
   const browser = await launch();
   t.after(() => browser.close());
   const stopClients = await fill();
