@@ -185,7 +185,7 @@ fn other_protocols_do_not_take_over_a_share_group() -> Result<()> {
             .with_protocols(vec![JoinGroupRequestProtocol::default().with_name("range".into())]);
         is(other.call(&join, 9)?.error_code, InconsistentGroupProtocol)?;
         let sync = SyncGroupRequest::default().with_group_id(id.clone()).with_member_id("a".into());
-        is(other.call(&sync, 3)?.error_code, InconsistentGroupProtocol)?;
+        is(other.call(&sync, 3)?.error_code, UnknownMemberId)?;
         let heartbeat = HeartbeatRequest::default().with_group_id(id.clone()).with_member_id("a".into());
         is(other.call(&heartbeat, 3)?.error_code, UnknownMemberId)?;
         let enter = ConsumerGroupHeartbeatRequest::default()
