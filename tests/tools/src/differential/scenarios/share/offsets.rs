@@ -15,7 +15,7 @@ use lockgate_messages::{
 
 use super::members;
 use super::queue::Queue;
-use super::worker::{ACCEPT, RELEASE};
+use super::worker::{ACCEPT, RELEASE, Worker};
 use crate::differential::Peer;
 use crate::differential::scenarios::groups::group_id;
 
@@ -71,18 +71,19 @@ pub(in crate::differential) fn changed(peer: &mut Peer) -> Result<()> {
         ("altered: unknown partition", altered(&name, &name, 7, 2)),
         ("altered: unknown topic", altered(&name, &unknown, 0, 2)),
         ("altered: no name", altered("", &name, 0, 2)),
-        ("altered: new group", altered(&new, &name, 1, 0)),
+        ("altered: new group", altered(&new, &name, 0, 2)),
     ] {
         peer.ask_once(step, &request, 0)?;
     }
     peer.ask_once("after altering", &all, 1)?;
     peer.ask_once("of the new group", &described(&new, None), 1)?;
     peer.ask_once("the new group", &members::described(&new), 1)?;
-    members::join(&mut queue.admin, &name, "a", &name)?;
+    // The new group, because Apache Kafka's leader may still have the earlier state of the other.
+    members::join(&mut queue.admin, &new, "a", &name)?;
+    let mut worker = Worker::new(peer.admin()?, &new, "a", queue.topic_id);
     peer.note("fetched after altering", worker.poll()?.acquired_records);
     worker.acknowledge(peer, "accepted after altering", &[(2, 9, &[ACCEPT])])?;
     worker.close(peer, "closed again")?;
-    queue.leave()?;
 
     for (step, request) in [
         ("deleted: unknown topic", deleted(&name, &unknown)),
