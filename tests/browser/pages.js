@@ -39,7 +39,7 @@ module.exports = {
       await admin.inspect(`hostile-${path}`);
     }
     await admin.follow(HOSTILE);
-    assert.equal(await admin.page.title(), `${HOSTILE} · production · production · Lockgate`);
+    assert.equal(await admin.page.title(), `${HOSTILE} · production · Lockgate`);
     const [[clientId, , assignment]] = await admin.rows("Members");
     assert.deepEqual([clientId, assignment], [HOSTILE, "unusual: 0"]);
     await admin.inspect("hostile-group");
