@@ -241,7 +241,7 @@ faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load
 	target/debug/suite faults $(SEEDS) $(JOBS) $(if $(JOURNAL),--journal) $(if $(WRITE),--write)
 
 .PHONY: test-share-faults
-test-share-faults: $(NEXTEST_BIN) $(TEST_CACHE)/venv.done ## Kill workers of a share group and brokers at random, on one broker and on three with a journal; LONGER=1 for a short run
+test-share-faults: $(NEXTEST_BIN) ## Kill workers of a share group and brokers at random, on one broker and on three with a journal; LONGER=1 for a short run
 	$(BUILD)
 	LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) --run-ignored all share_workers::faults::
 

@@ -25,7 +25,8 @@ fn delivery_state_survives_moves_and_a_failover() -> Result<()> {
     let settings = ["acknowledge = \"journal\"", "shards = 3", "balance = false"].map(str::to_owned).to_vec();
     let options =
         Options { plaintext: true, cluster: settings, tables: vec![SETTINGS.to_owned()], ..Options::default() };
-    let mut cluster = Cluster::start(3, &options)?;
+    // With shorter leases, a busy machine could cause a failover that ends the locks.
+    let mut cluster = Cluster::start(3, &Options { real_timing: true, ..options })?;
     cluster.settled()?;
     move_and_kill(&mut cluster).with_context(|| cluster.log_tails())
 }

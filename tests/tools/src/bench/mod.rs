@@ -29,7 +29,7 @@ pub mod zones;
 use anyhow::{Context, Result, bail};
 pub(crate) use measure::{decimal, fill_page_cache, mib};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-pub use store::{Counts, ObjectKind, Traffic};
+pub use store::{Counts, DataObjects, Delays, MeteredStore, ObjectKind, Traffic};
 
 /// MiB of records per workload of the first table.
 const MIB: usize = 1024;

@@ -18,6 +18,7 @@ use lockgate_harness::operator::Operator;
 use lockgate_harness::records::{Record, decode};
 use lockgate_harness::wire::Connection;
 use lockgate_harness::{longer, until};
+use lockgate_tools::bench::{DataObjects, Delays, MeteredStore};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
@@ -63,9 +64,11 @@ fn single_broker_loses_no_record_when_it_and_workers_are_killed() -> Result<()> 
 #[test]
 #[ignore = "make test-share-faults"]
 fn cluster_with_journal_loses_no_record_when_brokers_and_workers_are_killed() -> Result<()> {
-    // With a slow bucket, a killed broker's last writes are only in the journal.
     let options = options(&["acknowledge = \"journal\"", "balance = false"]);
-    let cluster = Cluster::start_with_latency(3, Duration::from_millis(100), &options)?;
+    let options = Options { environment: MeteredStore::environment(), real_timing: true, ..options };
+    // With a slow bucket, a killed broker's last writes are only in the journal.
+    let store = MeteredStore::start(Delays::S3, DataObjects::Keep)?;
+    let cluster = Cluster::of_store_at(store.address(), 3, |_| options.clone())?;
     cluster.settled()?;
     let targets = [Target::Records, Target::DeliveryState, Target::DeadLetters];
     run(cluster, &[targets.map(Fault::KillLeaderOf), targets.map(Fault::Move)].concat())

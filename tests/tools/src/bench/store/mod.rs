@@ -28,25 +28,25 @@ pub(super) const PREFIX: &str = "cluster";
 
 /// Time of a request without its body. Listings take as long as reads, deletions as long as writes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Delays {
+pub struct Delays {
     pub(crate) write: Duration,
     pub(crate) read: Duration,
 }
 
 impl Delays {
-    pub(super) const S3: Self = Self { write: Duration::from_millis(50), read: Duration::from_millis(30) };
+    pub const S3: Self = Self { write: Duration::from_millis(50), read: Duration::from_millis(30) };
 }
 
 /// What the store does with the content of data objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DataObjects {
+pub enum DataObjects {
     Keep,
     /// For runs that are larger than the disk. Reading one is an error.
     Discard,
 }
 
 /// Deletes its files when dropped.
-pub(crate) struct MeteredStore {
+pub struct MeteredStore {
     address: SocketAddr,
     state: Arc<State>,
     _folder: tempfile::TempDir,
@@ -62,7 +62,7 @@ struct State {
 }
 
 impl MeteredStore {
-    pub(crate) fn start(delays: Delays, data_objects: DataObjects) -> Result<Self> {
+    pub fn start(delays: Delays, data_objects: DataObjects) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("lockgate-store-").tempdir()?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         // The default backlog drops connections when hundreds of reads begin at once.
@@ -92,7 +92,7 @@ impl MeteredStore {
         Ok(store)
     }
 
-    pub(crate) fn address(&self) -> SocketAddr {
+    pub fn address(&self) -> SocketAddr {
         self.address
     }
 
@@ -102,7 +102,7 @@ impl MeteredStore {
     }
 
     /// The environment of a program that uses the store. As over HTTPS, payloads get a checksum and no signature.
-    pub(crate) fn environment() -> Vec<(&'static str, String)> {
+    pub fn environment() -> Vec<(&'static str, String)> {
         let variables = [
             ("AWS_ACCESS_KEY_ID", "test"),
             ("AWS_SECRET_ACCESS_KEY", "test"),
