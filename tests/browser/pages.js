@@ -86,6 +86,8 @@ module.exports = {
     await admin.page.getByText("LockgateBrokerGone").first().click({ timeout: 120_000 });
     assert.match(await admin.page.innerText("details[open] summary"), new RegExp(`^LockgateBrokerGone: broker ${lost} at [\\d.:]+$`));
     assert.match(await admin.page.innerText("details[open] p"), /broker/);
+    // The alert can come before the next sample.
+    await admin.page.locator(`figure:first-child polyline[points="${points}"]`).waitFor({ state: "detached", timeout: 120_000 });
     assert.notEqual(await admin.page.locator("polyline").first().getAttribute("points"), points);
     await admin.inspect("alert");
   },
