@@ -25,7 +25,8 @@ const NO_AUTO_CREATE_TESTS: [&str; 4] = [
 
 /// Tests that the suite omits when its clients authenticate, and that then rely on `allow.everyone.if.no.acl.found`,
 /// which Lockgate does not have: without an ACL nothing is allowed.
-const PLAINTEXT: [&str; 10] = [
+const PLAINTEXT: [&str; 11] = [
+    "0018_cgrp_term",
     "0049_consume_conn_close",
     "0052_msg_timestamps",
     "0075_retry",
