@@ -8,6 +8,7 @@ use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::produce;
 use lockgate_harness::share::{AcknowledgeType, ShareMember, ShareSession, VERSION, partitions_of};
+use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check};
 use lockgate_messages::ShareFetchRequest;
 
@@ -45,7 +46,7 @@ pub(super) fn measure(broker: &Broker, groups: usize, duration: Duration) -> Res
     let mut sessions = in_parallel(members.chunks(groups.div_ceil(THREADS)), |members| {
         let open = |member: &ShareMember| {
             let mut session = member.session(connect()?, 0..PARTITIONS);
-            member.join(&mut session.connection)?;
+            until(TIMEOUT, "the member joins", || member.join(&mut session.connection).ok())?;
             ensure!(session.poll(0)?.is_empty(), "a new group got earlier records");
             Ok(session)
         };
