@@ -16,6 +16,9 @@ use super::records::{OffsetCommitValue, OffsetsTopicKey};
 use super::state::{CurrentTime, Group, GroupChange, GroupKind};
 use crate::runtime::{AppendFuture, append_error_code};
 
+/// Fewer records of a share group are not worth the time of compressing them.
+const MIN_COMPRESSED_RECORDS: usize = 16;
+
 /// Receives the result of a change when it is durable.
 type ChangeReceiver = oneshot::Receiver<Result<(), ResponseError>>;
 
@@ -140,7 +143,9 @@ impl GroupCoordinator {
         change: GroupChange,
         now: CurrentTime,
     ) -> Result<ChangeReceiver, ResponseError> {
-        let durable = self.append(entry, records, now);
+        // The states of a share group's partitions differ in a few bytes, and a bucket's buffers would keep them for a minute.
+        let is_repetitive = matches!(group.kind, GroupKind::Share(_)) && records.len() >= MIN_COMPRESSED_RECORDS;
+        let durable = self.append(entry, records, is_repetitive, now);
         self.apply_when_durable(entry, group, durable, change, now)
     }
 
@@ -213,6 +218,7 @@ impl GroupCoordinator {
         &self,
         entry: &GroupEntry,
         records: Vec<EncodedRecord>,
+        is_repetitive: bool,
         now: CurrentTime,
     ) -> Result<AppendFuture, ResponseError> {
         let mut durable: Option<AppendFuture> = None;
@@ -224,7 +230,11 @@ impl GroupCoordinator {
             if bytes < BATCH_BYTES && records.peek().is_some() {
                 continue;
             }
-            match self.runtime.log.append(entry.partition, &batch) {
+            let appended = match is_repetitive {
+                true => self.runtime.log.append_compressed(entry.partition, &batch),
+                false => self.runtime.log.append(entry.partition, &batch),
+            };
+            match appended {
                 // The last batch is durable after all others.
                 Ok(appended) => durable = Some(appended),
                 Err(error) => {

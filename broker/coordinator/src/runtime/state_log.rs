@@ -30,6 +30,10 @@ pub trait StateLog: Send + Sync + 'static {
     fn open(&self) -> BoxFuture<'_, Result<i32, LogError>>;
     /// Appends one batch. Batches are in the order of the calls.
     fn append(&self, partition: i32, records: &[NewRecord]) -> Result<AppendFuture, LogError>;
+    /// Like [`Self::append`], for records that repeat each other.
+    fn append_compressed(&self, partition: i32, records: &[NewRecord]) -> Result<AppendFuture, LogError> {
+        self.append(partition, records)
+    }
     /// See [`Partition::begin_verification`].
     fn begin_verification(
         &self,
@@ -141,6 +145,10 @@ impl StateLog for StateTopicLog {
 
     fn append(&self, partition: i32, records: &[NewRecord]) -> Result<AppendFuture, LogError> {
         Ok(append_future(self.partition(partition)?.append_records(records)?))
+    }
+
+    fn append_compressed(&self, partition: i32, records: &[NewRecord]) -> Result<AppendFuture, LogError> {
+        Ok(append_future(self.partition(partition)?.append_compressed_records(records)?))
     }
 
     fn begin_verification(

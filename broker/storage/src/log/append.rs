@@ -9,9 +9,10 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 
+use super::codec::{self, Codec};
 use super::config::{TimestampType, WriteMode};
 use super::handle::{LogTail, PartitionHandle};
-use super::header::{BatchHeader, NO_TIMESTAMP};
+use super::header::{Attributes, BatchHeader, NO_TIMESTAMP};
 use super::marker::EndMarker;
 use super::partition::Partition;
 use super::producer_state::{ProducerAppendInfo, SequenceCheck, has_gap_before};
@@ -67,6 +68,19 @@ impl Partition {
     pub fn append_records(&self, records: &[records::NewRecord]) -> Result<LogAppendInfo, LogError> {
         let handle = self.handle()?;
         let (header, body) = validate::build_broker_batch(records, &self.config.load())?;
+        self.append_batch(&handle, header, &body, FlushTiming::Now, None, None)
+    }
+
+    /// Like [`Self::append_records`], compressed with zstd.
+    pub fn append_compressed_records(&self, records: &[records::NewRecord]) -> Result<LogAppendInfo, LogError> {
+        let handle = self.handle()?;
+        let (mut header, mut body) = validate::build_broker_batch(records, &self.config.load())?;
+        let compressed = codec::compress_at(Codec::Zstd, Some(1), &body);
+        if let Some(compressed) = compressed.ok().filter(|compressed| compressed.len() < body.len()) {
+            body = compressed;
+            header.attributes = Attributes::new(Codec::Zstd, false);
+            header.seal(&body);
+        }
         self.append_batch(&handle, header, &body, FlushTiming::Now, None, None)
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::guide::Guide;
+use lockgate_harness::moves::{OFFSETS_TOPIC, coordinator_partition};
 use lockgate_harness::until;
 use serde_json::json;
 
@@ -65,4 +66,21 @@ fn group_commands_find_the_kind_of_group() -> Result<()> {
     ensure!(end(member)?.stdout == b"last\n");
     fixture.run("group delete idle workers")?;
     fixture.refuses("group describe idle", "GROUP_ID_NOT_FOUND")
+}
+
+#[test]
+fn states_of_many_partitions_are_compressed_and_survive_a_kill() -> Result<()> {
+    let mut fixture = Fixture::start()?;
+    fixture.operator.topic("wide", 40, &[])?;
+    succeeds(as_admin(&fixture.broker, &words("produce wide --partition 39"))?, b"a\nb\n")?;
+    fixture.run("group reset-offsets queue --share -t wide --to-latest")?;
+    let partition = coordinator_partition(OFFSETS_TOPIC, "queue").1;
+    let described = fixture.json(&format!("topic describe {OFFSETS_TOPIC}"))?;
+    let bytes = described[0]["partitions"][partition as usize]["bytes"].as_u64();
+    ensure!(bytes.is_some_and(|bytes| (1..40 * 40).contains(&bytes)), "{described}");
+    fixture.broker.kill()?;
+    fixture.broker.start_again()?;
+    let starts = column(&fixture.json("group describe queue")?[0]["offsets"], "committed");
+    ensure!(starts == json!([vec![0; 39], vec![2]].concat()), "{starts}");
+    Ok(())
 }
