@@ -85,12 +85,12 @@ impl SharePartition {
         self.window.change(&changes, |span, kind| match kind {
             AcknowledgeType::Gap => span.delivery = Delivery::FINISHED,
             AcknowledgeType::Accept => {
-                self.counters.accepted += len(&span.offsets) as u64;
+                self.counters.get_or_insert_default().accepted += len(&span.offsets) as u64;
                 span.delivery = Delivery::FINISHED;
             }
-            AcknowledgeType::Release => release(span, config, &mut self.counters),
+            AcknowledgeType::Release => release(span, config, self.counters.get_or_insert_default()),
             AcknowledgeType::Reject => {
-                self.counters.rejected += len(&span.offsets) as u64;
+                self.counters.get_or_insert_default().rejected += len(&span.offsets) as u64;
                 give_up(span, DeadLetterCause::Rejected, config);
             }
             AcknowledgeType::Renew => {
@@ -99,7 +99,7 @@ impl SharePartition {
                 }
             }
         });
-        self.version += u64::from(changes.iter().any(|(_, kind)| *kind != AcknowledgeType::Renew));
+        self.is_changed |= changes.iter().any(|(_, kind)| *kind != AcknowledgeType::Renew);
         Ok(())
     }
 

@@ -90,12 +90,13 @@ impl SharePartition {
         for (offsets, step) in steps {
             let delivery = match step {
                 Step::Skip => {
-                    self.version += 1;
+                    self.is_changed = true;
                     Delivery::FINISHED
                 }
                 Step::Deliver { earlier, first } => {
                     let count = earlier.saturating_add(1);
-                    self.counters.redelivered += if earlier > 0 { len(&offsets) as u64 } else { 0 };
+                    self.counters.get_or_insert_default().redelivered +=
+                        if earlier > 0 { len(&offsets) as u64 } else { 0 };
                     let (first_offset, last_offset) = (offsets.start, offsets.end - 1);
                     acquired.push(AcquiredRange { first_offset, last_offset, delivery_count: count });
                     Delivery {

@@ -55,8 +55,9 @@ pub struct DeadLetterRange {
 #[derive(Debug)]
 pub struct SharePartition {
     pub(crate) window: Window,
-    pub(crate) version: u64,
-    pub(crate) counters: Counters,
+    pub(crate) is_changed: bool,
+    /// Boxed, because idle partitions have none.
+    pub(crate) counters: Option<Box<Counters>>,
 }
 
 impl SharePartition {
@@ -80,7 +81,7 @@ impl SharePartition {
         });
         let is_cut = snapshot.ranges().last().is_some_and(|range| range.offsets.end > log.end);
         let window = Window::new(snapshot.start_offset(), spans);
-        let mut partition = Self { window, version: u64::from(is_cut), counters: Counters::default() };
+        let mut partition = Self { window, is_changed: is_cut, counters: None };
         partition.advance_log_start(log.start);
         partition
     }
@@ -99,9 +100,9 @@ impl SharePartition {
         Snapshot::new(self.window.start(), ranges)
     }
 
-    /// Grows with each change of the [`snapshot`](Self::snapshot). 0 is the version of the one that was loaded.
-    pub fn version(&self) -> u64 {
-        self.version
+    /// Whether the snapshot may have changed since the last call.
+    pub fn take_change(&mut self) -> bool {
+        std::mem::take(&mut self.is_changed)
     }
 
     pub fn start_offset(&self) -> i64 {
@@ -115,7 +116,7 @@ impl SharePartition {
         }
         self.window.extend_to(log_start);
         self.window.change(&[(i64::MIN..log_start, ())], |span, ()| span.delivery = Delivery::FINISHED);
-        self.version += 1;
+        self.is_changed = true;
     }
 
     /// When the next lock times out.
@@ -131,7 +132,7 @@ impl SharePartition {
     pub fn expire_locks(&mut self, config: &DeliveryConfig, now: Instant) -> u64 {
         let expired =
             self.release_if(config, |delivery| matches!(delivery.state, State::Acquired { until, .. } if until <= now));
-        self.counters.lock_timeouts += expired;
+        self.counters.get_or_insert_default().lock_timeouts += expired;
         expired
     }
 
@@ -144,8 +145,8 @@ impl SharePartition {
         let spans = self.window.spans().iter().filter(|span| applies(&span.delivery));
         let changes: Vec<_> = spans.map(|span| (span.offsets.clone(), ())).collect();
         if !changes.is_empty() {
-            self.window.change(&changes, |span, ()| release(span, config, &mut self.counters));
-            self.version += 1;
+            self.window.change(&changes, |span, ()| release(span, config, self.counters.get_or_insert_default()));
+            self.is_changed = true;
         }
         changes.iter().map(|(offsets, ())| len(offsets) as u64).sum()
     }
@@ -169,7 +170,7 @@ impl SharePartition {
                 changed = true;
             }
         });
-        self.version += u64::from(changed);
+        self.is_changed |= changed;
     }
 
     /// Whether no record is locked or waits for a dead letter, so that nothing happens without a request.
@@ -193,7 +194,7 @@ impl SharePartition {
     }
 
     pub fn take_counters(&mut self) -> Counters {
-        std::mem::take(&mut self.counters)
+        self.counters.take().map(|counters| *counters).unwrap_or_default()
     }
 }
 

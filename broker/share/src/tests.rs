@@ -50,7 +50,8 @@ fn run(seed: u64) {
         // At the end one member accepts all that is left.
         let drains = step >= 400;
         let member: Arc<str> = if drains || random.random() { "a".into() } else { "b".into() };
-        let (before, version) = (partition.snapshot(), partition.version());
+        let before = partition.snapshot();
+        partition.take_change();
         match if drains { [0, 3, 3, 3, 6, 7][step % 6] } else { random.random_range(0..10) } {
             0..=2 => {
                 let Some(from) = partition.next_offset(&config) else { continue };
@@ -130,7 +131,7 @@ fn run(seed: u64) {
                 held.for_each(|entry| *entry = (Model::Available, entry.1 - 1));
             }
         }
-        assert!(partition.snapshot() == before || partition.version() > version, "seed {seed}");
+        assert!(partition.snapshot() == before || partition.take_change(), "seed {seed}");
         assert!(
             model[..partition.start_offset() as usize].iter().all(|entry| entry.0 == Model::Finished),
             "seed {seed}"

@@ -3,7 +3,6 @@
 //! Each change and each check against the coordinator gets a sequence number. A write confirms all numbers up to its own,
 //! because it has the whole state.
 
-use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -29,7 +28,7 @@ pub(super) struct LivePartition {
 struct Inner {
     phase: Phase,
     /// The one that has waited longest comes first.
-    subscribers: VecDeque<Subscriber>,
+    subscribers: Vec<Subscriber>,
     /// It is on the group's agenda.
     is_due: bool,
 }
@@ -44,8 +43,6 @@ enum Phase {
 struct Loaded {
     state: SharePartition,
     state_epoch: u64,
-    /// The state's version at `changed`.
-    version: u64,
     /// Sequence numbers: of the last change, the last change or check, the last write that began, and the last that succeeded.
     changed: u64,
     wanted: u64,
@@ -105,8 +102,8 @@ impl Inner {
     }
 
     fn add_waiter(&mut self, queue: &Arc<ReadyQueue>) {
-        if let Some(subscriber) = self.position(queue).and_then(|at| self.subscribers.remove(at)) {
-            self.subscribers.push_back(Subscriber { is_waiting: true, ..subscriber });
+        if let Some(subscriber) = self.position(queue).map(|at| self.subscribers.remove(at)) {
+            self.subscribers.push(Subscriber { is_waiting: true, ..subscriber });
         }
     }
 
@@ -122,9 +119,8 @@ impl Inner {
 }
 
 impl Loaded {
-    fn note_version(&mut self) {
-        if self.version != self.state.version() {
-            self.version = self.state.version();
+    fn note_change(&mut self) {
+        if self.state.take_change() {
             self.wanted += 1;
             self.changed = self.wanted;
         }
@@ -146,7 +142,7 @@ impl Loaded {
 
 impl LivePartition {
     pub(super) fn new(group: Arc<LiveGroup>, log: Arc<WatchedLog>) -> Arc<Self> {
-        let inner = Inner { phase: Phase::NotLoaded, subscribers: VecDeque::with_capacity(1), is_due: false };
+        let inner = Inner { phase: Phase::NotLoaded, subscribers: Vec::with_capacity(1), is_due: false };
         Arc::new(Self { group, log, inner: Mutex::new(inner) })
     }
 
@@ -155,7 +151,7 @@ impl LivePartition {
     }
 
     pub(super) fn subscribe(self: &Arc<Self>, queue: &Arc<ReadyQueue>) -> Subscription {
-        self.inner.lock().subscribers.push_back(Subscriber { queue: queue.clone(), is_waiting: false });
+        self.inner.lock().subscribers.push(Subscriber { queue: queue.clone(), is_waiting: false });
         Subscription { live: self.clone(), queue: queue.clone() }
     }
 
@@ -174,7 +170,6 @@ impl LivePartition {
         let mut loaded = Loaded {
             state,
             state_epoch,
-            version: 0,
             changed,
             wanted: changed,
             sent: 0,
@@ -184,7 +179,7 @@ impl LivePartition {
         };
         let mut inner = self.inner.lock();
         if matches!(inner.phase, Phase::NotLoaded) {
-            loaded.note_version();
+            loaded.note_change();
             inner.phase = Phase::Loaded(loaded);
             self.schedule_if_due(&mut inner);
         }
@@ -220,7 +215,7 @@ impl LivePartition {
         let Phase::Loaded(loaded) = &mut inner.phase else { return None };
         let result = change(&mut loaded.state, &rules.delivery);
         super::metrics::count(&self.group.metrics, &self.group.name, self.log.topic.name.as_str(), &mut loaded.state);
-        loaded.note_version();
+        loaded.note_change();
         if let Some(timeout) = loaded.state.next_lock_timeout() {
             self.group.note_lock_timeout(timeout.into());
         }
@@ -236,7 +231,7 @@ impl LivePartition {
         // Read under the lock, so that records which arrive later find the waiter.
         let bounds = self.log.partition.bounds();
         loaded.state.advance_log_start(bounds.log_start);
-        loaded.note_version();
+        loaded.note_change();
         let (state, config) = (&loaded.state, &rules.delivery);
         let wanted = state.acquirable(bounds.visible_end(rules.isolation), config).min(max_records);
         let offsets = state.next_offset(config).filter(|_| wanted > 0).map(|from| {

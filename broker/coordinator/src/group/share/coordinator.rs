@@ -185,6 +185,10 @@ impl GroupCoordinator {
         }
         let share = group.as_share()?;
         records.into_iter().for_each(|record| share.apply(record));
+        if states > share.states.len() / 4 {
+            // Keys that are inserted in order leave the tree's nodes half empty, and collecting fills them.
+            share.states = std::mem::take(&mut share.states).into_iter().collect();
+        }
         Ok(())
     }
 

@@ -32,7 +32,8 @@ pub fn on_single_broker(groups: usize, duration: Duration) -> Result<()> {
 
 pub(super) fn measure(broker: &Broker, groups: usize, duration: Duration) -> Result<()> {
     let connect = || Connection::plain(broker.plaintext_address());
-    let topic_id = Operator::plain(broker.plaintext_address())?.topic(TOPIC, PARTITIONS, &[])?;
+    let operator = Operator::plain(broker.plaintext_address())?;
+    let topic_id = operator.topic(TOPIC, PARTITIONS, &[])?;
     Topic::when_open(broker.plaintext_address(), TOPIC, PARTITIONS as usize)?;
     let produce_to_each = || {
         in_parallel(0..PARTITIONS, |index| produce(&mut connect()?, TOPIC, index, Batch::of(["job"]).encode().freeze()))
@@ -47,7 +48,15 @@ pub(super) fn measure(broker: &Broker, groups: usize, duration: Duration) -> Res
         let open = |member: &ShareMember| {
             let mut session = member.session(connect()?, 0..PARTITIONS);
             until(TIMEOUT, "the member joins", || member.join(&mut session.connection).ok())?;
-            ensure!(session.poll(0)?.is_empty(), "a new group got earlier records");
+            // A fetch while the coordinator loads gets no start offsets, and a later one would skip the records.
+            let (began, admin) = (Instant::now(), operator.admin());
+            loop {
+                ensure!(session.poll(0)?.is_empty(), "a new group got earlier records");
+                if operator.wait(admin.share_group_offsets(&member.group))?.len() == PARTITIONS as usize {
+                    break;
+                }
+                ensure!(began.elapsed() < TIMEOUT, "timed out waiting for the start offsets of {}", member.group);
+            }
             Ok(session)
         };
         members.iter().map(open).collect::<Result<Vec<_>>>()
