@@ -82,6 +82,33 @@ pub fn samples(key: i16, version: i16) -> Vec<BytesMut> {
             let group = GroupId(StrBytes::from_static_str("sample"));
             both(&ConsumerGroupDescribeRequest::default().with_group_ids(vec![group]), version)
         }
+        ApiKey::ShareGroupHeartbeat => {
+            let request = ShareGroupHeartbeatRequest::default().with_group_id(share_group()).with_member_id("m".into());
+            both(&request.with_subscribed_topic_names(Some(vec![topic_name(TOPIC)])), version)
+        }
+        ApiKey::ShareGroupDescribe => {
+            both(&ShareGroupDescribeRequest::default().with_group_ids(vec![share_group()]), version)
+        }
+        ApiKey::ShareFetch => both(&share_fetch(), version),
+        ApiKey::ShareAcknowledge => both(&share_acknowledge(), version),
+        ApiKey::DescribeShareGroupOffsets => {
+            use describe_share_group_offsets_request::*;
+            let topic = DescribeShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(TOPIC));
+            let group = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(share_group());
+            let groups = vec![group.with_topics(Some(vec![topic.with_partitions(vec![0, 1])]))];
+            both(&lockgate_messages::DescribeShareGroupOffsetsRequest::default().with_groups(groups), version)
+        }
+        ApiKey::AlterShareGroupOffsets => {
+            use alter_share_group_offsets_request::*;
+            let topic = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(TOPIC));
+            let topics = vec![topic.with_partitions(vec![Default::default()])];
+            both(&AlterShareGroupOffsetsRequest::default().with_group_id(share_group()).with_topics(topics), version)
+        }
+        ApiKey::DeleteShareGroupOffsets => {
+            use delete_share_group_offsets_request::*;
+            let topics = vec![DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(TOPIC))];
+            both(&DeleteShareGroupOffsetsRequest::default().with_group_id(share_group()).with_topics(topics), version)
+        }
         ApiKey::DescribeTopicPartitions => both(&describe_topic_partitions(), version),
         ApiKey::DescribeLogDirs => {
             use describe_log_dirs_request::DescribableLogDirTopic;
@@ -209,6 +236,32 @@ fn consumer_group_heartbeat() -> ConsumerGroupHeartbeatRequest {
         .with_rebalance_timeout_ms(1000)
         .with_subscribed_topic_names(Some(vec![topic_name(TOPIC)]))
         .with_topic_partitions(Some(Vec::new()))
+}
+
+fn share_group() -> GroupId {
+    GroupId(StrBytes::from_static_str("sample-workers"))
+}
+
+fn share_fetch() -> lockgate_messages::ShareFetchRequest {
+    use share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+    let batch = AcknowledgementBatch::default().with_acknowledge_types(vec![1]);
+    let partition = FetchPartition::default().with_acknowledgement_batches(vec![batch]);
+    lockgate_messages::ShareFetchRequest::default()
+        .with_group_id(Some(share_group()))
+        .with_member_id(Some("m".into()))
+        .with_share_session_epoch(1)
+        .with_topics(vec![FetchTopic::default().with_partitions(vec![partition])])
+}
+
+fn share_acknowledge() -> lockgate_messages::ShareAcknowledgeRequest {
+    use share_acknowledge_request::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch};
+    let batch = AcknowledgementBatch::default().with_acknowledge_types(vec![1]);
+    let partition = AcknowledgePartition::default().with_acknowledgement_batches(vec![batch]);
+    lockgate_messages::ShareAcknowledgeRequest::default()
+        .with_group_id(Some(share_group()))
+        .with_member_id(Some("m".into()))
+        .with_share_session_epoch(1)
+        .with_topics(vec![AcknowledgeTopic::default().with_partitions(vec![partition])])
 }
 
 fn join_group() -> JoinGroupRequest {

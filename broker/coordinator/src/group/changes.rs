@@ -135,7 +135,7 @@ impl GroupCoordinator {
         self.write_encoded(entry, group, encoded(records), change, now)
     }
 
-    pub(super) fn write_encoded(
+    fn write_encoded(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
         group: &mut Group,
@@ -143,10 +143,21 @@ impl GroupCoordinator {
         change: GroupChange,
         now: CurrentTime,
     ) -> Result<ChangeReceiver, ResponseError> {
-        // The states of a share group's partitions differ in a few bytes, and a bucket's buffers would keep them for a minute.
-        let is_repetitive = matches!(group.kind, GroupKind::Share(_)) && records.len() >= MIN_COMPRESSED_RECORDS;
-        let durable = self.append(entry, records, is_repetitive, now);
+        let durable = self.append(entry, records, false, now);
         self.apply_when_durable(entry, group, durable, change, now)
+    }
+
+    /// Compresses the states of many partitions. They differ in a few bytes, and a shard's buffers keep them for a minute.
+    pub(super) fn write_share_records(
+        self: &Arc<Self>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        records: Vec<EncodedRecord>,
+        now: CurrentTime,
+    ) -> Result<ChangeReceiver, ResponseError> {
+        let is_repetitive = records.len() >= MIN_COMPRESSED_RECORDS;
+        let durable = self.append(entry, records, is_repetitive, now);
+        self.apply_when_durable(entry, group, durable, GroupChange::AppliedRecords, now)
     }
 
     /// Like [`Self::write`], in one batch, which is atomic.

@@ -7,15 +7,3 @@ resource "lockgate_group_config" "billing" {
     "consumer.heartbeat.interval.ms" = 10000
   }
 }
-
-# A share group that tries a record three times, and then writes it to a topic with `errors.deadletterqueue.group.enable`.
-resource "lockgate_group_config" "thumbnails" {
-  group = "thumbnails"
-
-  config = {
-    "share.auto.offset.reset"                   = "earliest"
-    "share.delivery.count.limit"                = 3
-    "errors.deadletterqueue.topic.name"         = "dlq.thumbnails"
-    "errors.deadletterqueue.copy.record.enable" = true
-  }
-}

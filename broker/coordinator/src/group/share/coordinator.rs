@@ -12,7 +12,7 @@ use super::records::ShareRecord;
 use crate::group::consumer::{named, unknown_member};
 use crate::group::coordinator::{GroupCoordinator, GroupEntry, check_group_id};
 use crate::group::limits::{FENCE_RETRY, MAX_OFFSETS_PER_GROUP};
-use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupChange, GroupKind};
+use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::group::{ConsumerHeartbeatResponse, GroupError};
 
 impl Group {
@@ -179,7 +179,7 @@ impl GroupCoordinator {
         }
         let encoded = records.iter().map(|record| record.encode(&entry.id)).collect();
         // Responses wait with `DurabilityWait`.
-        drop(self.write_encoded(entry, group, encoded, GroupChange::AppliedRecords, now)?);
+        drop(self.write_share_records(entry, group, encoded, now)?);
         if let Some(created) = created {
             group.kind = GroupKind::Share(Box::new(created));
         }
