@@ -11,7 +11,7 @@ const PASSWORD = "correct-horse-battery-staple";
 const START_MS = Date.now() - 3_600_000;
 
 const shell = (command, input = "") => execFileSync("sh", ["-ec", command], { input, encoding: "utf8", env: { ...process.env, HOSTILE }, stdio: "pipe" });
-const kafka = (clientId) => new Kafka({ clientId, brokers: [process.env.PLAINTEXT], logLevel: logLevel.NOTHING });
+const kafka = (clientId) => new Kafka({ clientId, brokers: [process.env.PLAINTEXT], logLevel: logLevel.NOTHING, retry: { retries: 12 } });
 const range = (length) => [...Array(length).keys()];
 
 async function connected(client) {
