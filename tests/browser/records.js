@@ -17,7 +17,12 @@ async function withProducer(work, options = {}) {
   await work(producer).finally(() => producer.disconnect());
 }
 
-const send = (topic, messages, compression) => withProducer((producer) => producer.send({ topic, messages, compression }));
+
+function send(topic, messages, compression) {
+  // Waits until all partitions are open. KafkaJS would send a broker's records again if one of them is not.
+  shell(`lockgate consume ${topic} --exit-at-end`);
+  return withProducer((producer) => producer.send({ topic, messages, compression }));
+}
 
 // The script continues a page that has reached its limits.
 const settled = (tab) => tab.page.locator("[data-continues]").waitFor({ state: "detached", timeout: 120_000 });

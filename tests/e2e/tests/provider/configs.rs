@@ -75,13 +75,13 @@ fn config_resources_own_only_their_keys() -> Result<()> {
 #[test]
 fn group_config_sets_the_configs_of_a_share_group() -> Result<()> {
     let fixture = ProviderFixture::new()?;
-    let example = include_str!("../../../../provider/examples/resources/lockgate_group_config/resource.tf");
+    let example = include_str!("../../../../provider/examples/resources/lockgate_group_config/share-group.tf");
     fixture.configure(&example.replace("= 3\n", "= 11\n"))?;
     fixture.run(&["plan"])?.includes("Could not plan the configs of group thumbnails")?;
-    fixture.applies(example, "2 added, 0 changed, 0 destroyed")?;
+    fixture.applies(example, "1 added, 0 changed, 0 destroyed")?;
     fixture.drifts("0 to add, 1 to change, 0 to destroy", "a removed dead letter topic", |operator| {
         let group = ConfigResource::Group("thumbnails".to_owned());
         alter(operator, group, "errors.deadletterqueue.topic.name", ConfigChange::Delete)
     })?;
-    fixture.destroys(2)
+    fixture.destroys(1)
 }
