@@ -10,7 +10,7 @@ use lockgate_client::{Admin, IsolationLevel};
 use lockgate_common::clock::{Clock, SystemClock};
 
 use super::period::Period;
-use super::{ConsumeArgs, POLL_TIMEOUT, Printer, partition_of};
+use super::{ConsumeArgs, POLL_TIMEOUT, Printer, RecordSource, partition_of};
 use crate::failure::{CliError, CliResult};
 use crate::offsets::offsets;
 use crate::unreadable::ReadCheck;
@@ -117,50 +117,11 @@ impl LogReader {
     }
 
     pub(super) async fn run(mut self, printer: Printer<'_>) -> CliResult {
-        let read = self.read(printer).await;
+        let read = printer.print_all(&mut self).await;
         // Commits the printed records and leaves the group, also after an error.
         let closed = self.consumer.close().await;
         read?;
         closed.map_err(|error| self.admin.krafka_error("leaving the group", &error).into())
-    }
-
-    async fn read(&mut self, mut printer: Printer<'_>) -> CliResult {
-        let interrupt = tokio::signal::ctrl_c();
-        tokio::pin!(interrupt);
-        while printer.wants_more() {
-            let mut records = tokio::select! {
-                records = self.next_records() => match records? {
-                    Some(records) => records,
-                    None => return Ok(()),
-                },
-                _ = &mut interrupt => return Ok(()),
-            };
-            let printed = printer.print(&mut records).await;
-            // Moves back to the first records that were not printed, so that only printed ones are committed.
-            let unprinted = first_offsets(records.iter().skip(*printed.as_ref().unwrap_or(&0)));
-            let rewound = self.seek(&unprinted).await;
-            printed?;
-            rewound?;
-        }
-        Ok(())
-    }
-
-    /// The next records of the period, which may be none. `None` at the end.
-    async fn next_records(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>> {
-        if self.is_at_end().await? {
-            return Ok(None);
-        }
-        let mut records = self.poll(POLL_TIMEOUT).await?;
-        let period = self.period;
-        let ended = first_offsets(records.iter().filter(|record| period.has_ended(record.timestamp)));
-        keep_lower(&mut self.period_ends, &ended);
-        self.pause_at(&ended).await?;
-        let ends = &self.period_ends;
-        let is_before_end = |record: &ConsumerRecord| {
-            ends.is_empty() || ends.get(&partition_of(record)).is_none_or(|end| record.offset < *end)
-        };
-        records.retain(|record| period.has_begun(record.timestamp) && is_before_end(record));
-        Ok(Some(records))
     }
 
     async fn is_at_end(&mut self) -> CliResult<bool> {
@@ -203,6 +164,30 @@ impl LogReader {
             eprintln!("lockgate: records of {partition} were deleted before they were read; continuing at {first}");
         }
         self.seek(&firsts).await
+    }
+}
+
+impl RecordSource for LogReader {
+    async fn next_records(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>> {
+        if self.is_at_end().await? {
+            return Ok(None);
+        }
+        let mut records = self.poll(POLL_TIMEOUT).await?;
+        let period = self.period;
+        let ended = first_offsets(records.iter().filter(|record| period.has_ended(record.timestamp)));
+        keep_lower(&mut self.period_ends, &ended);
+        self.pause_at(&ended).await?;
+        let ends = &self.period_ends;
+        let is_before_end = |record: &ConsumerRecord| {
+            ends.is_empty() || ends.get(&partition_of(record)).is_none_or(|end| record.offset < *end)
+        };
+        records.retain(|record| period.has_begun(record.timestamp) && is_before_end(record));
+        Ok(Some(records))
+    }
+
+    /// Moves back to the first records that were not printed, so that only printed ones are committed.
+    async fn settle(&self, _printed: &[ConsumerRecord], unprinted: &[ConsumerRecord]) -> CliResult {
+        self.seek(&first_offsets(unprinted.iter())).await
     }
 }
 

@@ -154,6 +154,13 @@ async fn share_group<'a>(args: &'a ConsumeArgs, admin: &Admin) -> CliResult<Opti
     Ok(is_share.then_some(group))
 }
 
+trait RecordSource {
+    /// The next records, which may be none. `None` at the end.
+    async fn next_records(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>>;
+    /// Tells the group which of them are done.
+    async fn settle(&self, printed: &[ConsumerRecord], unprinted: &[ConsumerRecord]) -> CliResult;
+}
+
 /// Prints records until there are enough.
 struct Printer<'a> {
     args: &'a ConsumeArgs,
@@ -168,8 +175,22 @@ impl<'a> Printer<'a> {
         Self { args, decoder, output, left: args.max_messages.unwrap_or(u64::MAX) }
     }
 
-    fn wants_more(&self) -> bool {
-        self.left > 0 && !is_stdout_closed()
+    /// Ends with the records, with their number, with the output, or with Ctrl-C.
+    async fn print_all(mut self, reader: &mut impl RecordSource) -> CliResult {
+        let interrupt = tokio::signal::ctrl_c();
+        tokio::pin!(interrupt);
+        while self.left > 0 && !is_stdout_closed() {
+            let records = tokio::select! {
+                records = reader.next_records() => records?,
+                _ = &mut interrupt => None,
+            };
+            let Some(mut records) = records else { break };
+            let count = self.print(&mut records).await;
+            let (printed, unprinted) = records.split_at(*count.as_ref().unwrap_or(&0));
+            let settled = reader.settle(printed, unprinted).await;
+            count.and(settled)?;
+        }
+        Ok(())
     }
 
     /// Prints the first records, and returns how many.

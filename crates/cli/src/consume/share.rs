@@ -9,7 +9,7 @@ use lockgate_client::admin::{GroupKind, OffsetSpec, TopicPartition};
 use lockgate_client::{Admin, ErrorCode};
 
 use super::log::Offsets;
-use super::{ConsumeArgs, POLL_TIMEOUT, Printer};
+use super::{ConsumeArgs, POLL_TIMEOUT, Printer, RecordSource};
 use crate::failure::{CliError, CliResult, ItemErrors};
 use crate::offsets::offsets;
 use crate::unreadable::ReadCheck;
@@ -71,44 +71,11 @@ impl ShareReader {
     }
 
     pub(super) async fn run(mut self, printer: Printer<'_>) -> CliResult {
-        let read = self.read(printer).await;
+        let read = printer.print_all(&mut self).await;
         // Releases the records that were not printed and leaves the group, also after an error.
         let closed = self.consumer.close().await;
         read?;
         closed.map_err(|error| self.admin.krafka_error("leaving the group", &error).into())
-    }
-
-    async fn read(&mut self, mut printer: Printer<'_>) -> CliResult {
-        let interrupt = tokio::signal::ctrl_c();
-        tokio::pin!(interrupt);
-        while printer.wants_more() {
-            let mut records = tokio::select! {
-                records = self.next_records() => match records? {
-                    Some(records) => records,
-                    None => return Ok(()),
-                },
-                _ = &mut interrupt => return Ok(()),
-            };
-            let printed = printer.print(&mut records).await?;
-            self.acknowledge(&records[..printed]).await?;
-        }
-        Ok(())
-    }
-
-    /// The next records, which may be none. `None` at the end.
-    async fn next_records(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>> {
-        if self.is_at_end().await? {
-            return Ok(None);
-        }
-        let polled = self.consumer.poll(POLL_TIMEOUT).await;
-        let records = polled.map_err(|error| self.admin.krafka_error("reading", &error))?;
-        if !records.is_empty() || self.consumer.assignment().is_empty() {
-            self.idle_since = Instant::now();
-        }
-        if records.is_empty() {
-            self.read_check.check_after_empty_poll(&self.admin).await?;
-        }
-        Ok(Some(records))
     }
 
     async fn acknowledge(&self, records: &[ConsumerRecord]) -> CliResult {
@@ -145,6 +112,27 @@ impl ShareReader {
             Some(offset) => offset.as_ref().is_ok_and(|offset| offset.start >= *end || offset.lag == Some(0)),
             None => *end == 0 || self.idle_since.elapsed() >= IDLE_WITHOUT_START,
         }))
+    }
+}
+
+impl RecordSource for ShareReader {
+    async fn next_records(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>> {
+        if self.is_at_end().await? {
+            return Ok(None);
+        }
+        let polled = self.consumer.poll(POLL_TIMEOUT).await;
+        let records = polled.map_err(|error| self.admin.krafka_error("reading", &error))?;
+        if !records.is_empty() || self.consumer.assignment().is_empty() {
+            self.idle_since = Instant::now();
+        }
+        if records.is_empty() {
+            self.read_check.check_after_empty_poll(&self.admin).await?;
+        }
+        Ok(Some(records))
+    }
+
+    async fn settle(&self, printed: &[ConsumerRecord], _unprinted: &[ConsumerRecord]) -> CliResult {
+        self.acknowledge(printed).await
     }
 }
 
