@@ -476,7 +476,7 @@ fn corrupted_batches() -> Vec<(&'static str, BytesMut)> {
     corrupted_batches
 }
 
-/// A gigabyte of zeroes, compressed to a megabyte.
+/// 150 MiB of zeroes, compressed to less than a megabyte.
 fn bomb() -> BytesMut {
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     let zeroes = vec![0; 1 << 20];
