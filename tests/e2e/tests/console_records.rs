@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::console_sessions::ask;
 
 #[test]
-fn sent_records_are_audited_without_their_content() -> Result<()> {
+fn sent_records_count_for_the_quota_and_are_audited_without_their_content() -> Result<()> {
     let broker = Broker::start(&Options::default())?;
     let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(&broker)?)?;
     let mut page = |is_post: bool, path: &str, fields: Value| {
@@ -29,6 +29,13 @@ fn sent_records_are_audited_without_their_content() -> Result<()> {
     }
     let refused = page(true, "produce", json!({"topic": "__consumer_offsets", "key": "k", "value": "v"}))?;
     assert!(!refused.contains("Redirect"), "{refused}");
+
+    let quota = json!({"kind": "set-quota", "user": "admin", "key": "producer_byte_rate", "value": "100"});
+    assert!(page(true, "change", quota)?.contains("Redirect"));
+    let large = json!({"topic": "orders", "value": "x".repeat(100_000)});
+    assert!(page(true, "produce", large.clone())?.contains("offset=2&done=1"));
+    let refused = page(true, "produce", large)?;
+    assert!(refused.contains("producer_byte_rate is exceeded"), "{refused}");
 
     let entries = [
         "Produce a record to partition 0 of orders, at offset 0.",

@@ -1,4 +1,5 @@
-//! Produces one record at its partition's leader, through the handler of Kafka's Produce: ACLs and validation are those of a client.
+//! Produces one record at its partition's leader, through the handler of Kafka's Produce: ACLs, validation and the byte rate quota
+//! are those of a client.
 
 use std::sync::Arc;
 
@@ -7,6 +8,7 @@ use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::Session;
+use lockgate_catalog::quota::QuotaKey;
 use lockgate_service::{ConnectionId, ProduceProgress, RequestContext, Services, produce};
 use lockgate_storage::log::owned_record::OwnedRecord;
 use serde::{Deserialize, Serialize};
@@ -37,6 +39,7 @@ pub(crate) enum ProduceResult {
 impl Produce {
     pub(crate) async fn run(self, services: &Arc<Services>, session: &Session) -> ProduceResult {
         let batch = self.record.to_batch(services.clock.now_ms());
+        let size = batch.len();
         let partition = PartitionProduceData::default().with_index(self.partition).with_records(Some(batch.into()));
         let topic = TopicProduceData::default()
             .with_name(StrBytes::from_string(self.topic).into())
@@ -50,6 +53,14 @@ impl Produce {
             listener: session.listener.clone(),
             advertised: Default::default(),
         };
+        // There is no connection to mute, so the next record is refused instead.
+        let quotas = &services.clients.quotas;
+        let wait_ms = quotas.debt_ms(QuotaKey::ProducerByteRate, context.client());
+        if wait_ms > 0 {
+            let seconds = wait_ms.unsigned_abs().div_ceil(1_000);
+            return ProduceResult::Refused(format!("your producer_byte_rate is exceeded; try again in {seconds} s"));
+        }
+        quotas.charge(QuotaKey::ProducerByteRate, context.client(), size as f64);
         let pending = match produce(services, &context, request) {
             ProduceProgress::Appended(pending) => pending,
             ProduceProgress::Waiting(task) => match task.await {
