@@ -2,7 +2,13 @@
 "use strict";
 
 const assert = require("node:assert/strict");
+const { readFileSync } = require("node:fs");
 const { HOSTILE, PASSWORD, shell } = require("./data");
+
+// From the console's own table, so that a new page is tested, too.
+const ROUTES = readFileSync(`${__dirname}/../../broker/console/src/pages/mod.rs`, "utf8");
+const PAGES = [...ROUTES.matchAll(/Route::get\("([\w-]*)"/g)].map((match) => match[1]);
+const DOWNLOADS = ["download", "schema-download", "client-ca"];
 
 module.exports = {
   async "topics have sizes, configs and access"({ admin }) {
@@ -46,6 +52,30 @@ module.exports = {
     await admin.visit("topics", { search: HOSTILE });
     assert.equal(await admin.page.inputValue("[name=search]"), HOSTILE);
     await admin.visit("records", { topic: HOSTILE }, 404);
+  },
+
+  async "every page takes hostile fields, and shows nothing to a user without rights"({ admin, open }) {
+    assert.ok(PAGES.length >= 25, `${PAGES}`);
+    shell("lockgate user create --password-file password guest");
+    const guest = await open();
+    await guest.logIn("guest", PASSWORD);
+    const existing = { topic: "orders", partition: 0, offset: 0, part: "value", group: "billing", subject: "orders-value", mirror: "copy", kind: "empty-topic", preview: 1 };
+    const hostile = (names) => Object.fromEntries(names.split(" ").map((name) => [name, HOSTILE]));
+    const requests = [
+      [guest, existing],
+      [admin, hostile("topic group subject mirror kind user search")],
+      [admin, { ...existing, ...hostile("key text value headers schema references to user search sort done") }],
+    ];
+    for (const path of PAGES) {
+      for (const [tab, query] of requests) {
+        const url = `${tab.root}/${path}?${new URLSearchParams(query)}`;
+        const response = await (DOWNLOADS.includes(path) ? tab.page.request.get(url) : tab.page.goto(url));
+        assert.ok(response.status() < 500, `${path}: ${await response.text()}`);
+        await tab.text();
+        if (tab === guest) assert.doesNotMatch(await response.text(), /order-\d|customer|clicks|payments|analytics|zone-\d|User:billing/, path);
+      }
+    }
+    await guest.page.close();
   },
 
   async "a user sees and does only what ACLs allow"({ open }) {
