@@ -30,6 +30,8 @@ const MAX_SECRETS_PER_USER: usize = 20;
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 
 const SESSION_COOKIE: &str = "session";
+/// In a link, the id of the broker that has its secret. The guard leaves such links to the pages.
+pub(super) const LINK_MAKER_FIELD: &str = "broker";
 
 const HEADERS: [(&str, &str); 7] = [
     (
@@ -181,6 +183,10 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
         format!("/link?secret={}", self.links.issue(user))
     }
 
+    pub(super) fn take_link(&self, secret: &str) -> Option<U> {
+        self.links.take(secret)
+    }
+
     pub(super) fn log_in(&self, request: &BrowserRequest, user: U, destination: &Destination) -> HttpResponse {
         self.sessions.take(request.cookie(SESSION_COOKIE));
         let secret = self.sessions.issue(user);
@@ -227,13 +233,10 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
             match (request.page.is_post, request.page.path.as_str()) {
                 // Programs that only preview the link must not use it up.
                 (false, "link") => Ok(request.repost()),
-                (true, "link") => match self.links.take(request.page.field("secret")) {
-                    Some(user) => Ok(self.log_in(&request, user, &Destination::default())),
-                    None => Err(PageError::new(
-                        403,
-                        "This link was used already, is older than ten minutes, or is for another broker. lockgate console prints a new one.",
-                    )),
-                },
+                (true, "link") if request.page.field(LINK_MAKER_FIELD).is_empty() => {
+                    let user = self.take_link(request.page.field("secret")).ok_or_else(invalid_link)?;
+                    Ok(self.log_in(&request, user, &Destination::default()))
+                }
                 (true, "logout") => Ok(self.log_out(&request)),
                 _ => {
                     let user = self.sessions.get(request.cookie(SESSION_COOKIE));
@@ -244,6 +247,13 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
         let frame = Frame { cluster: &self.cluster, ..Frame::default() };
         answer.await.unwrap_or_else(|error| session_path.apply(frame.error(&error)).into())
     }
+}
+
+pub(super) fn invalid_link() -> PageError {
+    PageError::new(
+        403,
+        "This link was used already, is older than ten minutes, or its login has ended. lockgate console prints a new one.",
+    )
 }
 
 /// The query, or the body of a POST from the console's own origin.

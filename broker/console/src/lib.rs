@@ -9,8 +9,11 @@ mod changes;
 mod chart;
 mod context;
 mod destination;
+#[cfg(fuzzing)]
+pub mod fuzz;
 pub mod guard;
 mod limits;
+mod link;
 pub mod listener;
 mod login;
 mod oauth;
@@ -34,8 +37,6 @@ use lockgate_service::{RelayedRequest, Services};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-#[cfg(fuzzing)]
-pub use queries::fuzz_record_text;
 pub use queries::record_history;
 pub use site::Site;
 

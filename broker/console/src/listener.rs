@@ -15,11 +15,11 @@ use lockgate_service::Services;
 use parking_lot::Mutex;
 
 use super::destination::Destination;
-use super::guard::{BrowserGuard, BrowserRequest, HttpResponse};
+use super::guard::{BrowserGuard, BrowserRequest, HttpResponse, LINK_MAKER_FIELD};
 use super::login::Login;
 use super::site::{Address, Site, client_address};
 use super::view::View;
-use super::{Console, PageError, ROOT, cluster_name, login, oauth, pages};
+use super::{Console, PageError, ROOT, cluster_name, link, login, oauth, pages};
 
 /// Failed logins within [`FAILURE_WINDOW`]: for one name from one address, from one address, and of all.
 const MAX_FAILURES: [usize; 3] = [5, 30, 1_000];
@@ -45,13 +45,15 @@ pub(super) fn login_link(console: &Console, services: &Services, principal: &Pri
         return Err(PageError::invalid("Anonymous clients get no login link; leave out --link."));
     }
     login::check(services, principal)?;
-    Ok(format!("{}{}", listener.url, listener.guard.login_path(Login::new(principal.clone(), None))))
+    let link = format!("{}{}", listener.url, listener.guard.login_path(Login::new(principal.clone(), None)));
+    let is_behind_proxy = services.config.console.public_url.is_some();
+    Ok(if is_behind_proxy { format!("{link}&{LINK_MAKER_FIELD}={}", services.cluster.membership.id()) } else { link })
 }
 
 pub struct ConsoleListener {
     /// Without a slash at its end.
     pub url: String,
-    guard: BrowserGuard<Login>,
+    pub(super) guard: BrowserGuard<Login>,
     /// Logins that have failed or are being checked, oldest first.
     attempts: Mutex<VecDeque<(Instant, IpAddr, String)>>,
 }
@@ -86,6 +88,10 @@ impl ConsoleListener {
                 None => None,
             };
             match (request.page.is_post, request.page.path.as_str(), user) {
+                (true, "link", _) => {
+                    let login = link::redeem(console, services, &request.page, &peer).await?;
+                    Ok(self.guard.log_in(&request, login, &Destination::default()))
+                }
                 (true, "oauth-start", _) => oauth::start(&services.config.single_sign_on(), &request),
                 // The request from the issuer's site has no cookies.
                 (false, "oauth", _) => Ok(request.repost()),

@@ -37,6 +37,10 @@ impl Login {
         Self { user, renewal: renewal.map(|renewal| Arc::new(Mutex::new(renewal))) }
     }
 
+    pub(super) fn user(&self) -> &Principal {
+        &self.user
+    }
+
     /// `None` if the login has ended. Fails while the issuer is not available.
     pub(super) async fn principal(
         self,

@@ -9,6 +9,7 @@ use kafka_protocol::messages::{DescribeClusterRequest, SaslAuthenticateRequest, 
 use lockgate_client::admin::ScramMechanism;
 use lockgate_client::{Admin, Settings, TlsSettings};
 use lockgate_harness::broker::{Broker, Options, free_ports};
+use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::http::{Request, reply};
 use lockgate_harness::issuer::{Issuer, now};
@@ -256,5 +257,62 @@ fn only_trusted_proxies_name_the_address_and_none_names_a_user() -> Result<()> {
         assert_eq!([broker.health("/console")?.0, broker.health("/readyz")?.0], [421, 200]);
         assert_eq!(broker.health("/metrics")?.0, 200);
     }
+    Ok(())
+}
+
+#[test]
+fn a_link_works_once_at_any_broker_behind_a_proxy() -> Result<()> {
+    let tables = vec!["[console]\npublic_url = 'https://ops.example/kafka'".to_owned()];
+    let mut cluster = Cluster::start(2, &Options { tables, ..Options::default() })?;
+    let (maker, other) = (&cluster.brokers[1], &cluster.brokers[0]);
+    let operator = Operator::of(other)?;
+    let link_of = |password: &str| {
+        operator.user("alice", password)?;
+        let login = Login { user: "alice".to_owned(), password: password.to_owned() };
+        let connect = |broker: &Broker| {
+            until(Duration::from_secs(60), "the password is known", || {
+                Connection::login(broker.address(), tls_config(&broker.ca_path()).ok()?, &login).ok()
+            })
+        };
+        connect(other)?;
+        let mut connection = connect(maker)?;
+        anyhow::Ok(move || {
+            let response = ask(&mut connection, &json!("LoginLink"))?;
+            let link = response["Ok"]["Redirect"].as_str().with_context(|| format!("no link: {response}"))?;
+            anyhow::Ok(link.strip_prefix("https://ops.example/kafka/link?").context("not a link")?.to_owned())
+        })
+    };
+    let send = |address: SocketAddr, path: &str, arguments: [&str; 2]| {
+        let mut curl = Command::new("curl");
+        curl.args([
+            "--silent",
+            "--include",
+            "--header",
+            "Host: ops.example",
+            "--header",
+            "Origin: https://ops.example",
+        ]);
+        stdout_of(curl.arg(format!("http://{address}/console/{path}")).args(arguments))
+    };
+    let [at_maker, at_other] = [maker, other].map(Broker::http_address);
+    let follow = |address, form: &str| send(address, "link", ["--data", form]);
+
+    let mut new_link = link_of("old")?;
+    let (used, unused) = (new_link()?, new_link()?);
+    let login = follow(at_other, &used)?;
+    let cookie = login.lines().find_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next());
+    let cookie = cookie.with_context(|| login.clone())?;
+    let topics = || send(at_other, "topics", ["--cookie", cookie]);
+    assert!(topics()?.contains("<bdi>alice</bdi>"));
+    for address in [at_maker, at_other] {
+        assert!(follow(address, &used)?.starts_with("HTTP/1.1 403"));
+    }
+    assert!(follow(at_maker, &new_link()?)?.starts_with("HTTP/1.1 303"));
+
+    let orphan = link_of("new")?()?;
+    assert!(topics()?.starts_with("HTTP/1.1 401"));
+    assert!(follow(at_other, &unused)?.starts_with("HTTP/1.1 403"));
+    drop(cluster.brokers.pop());
+    assert!(follow(at_other, &orphan)?.contains("does not answer"));
     Ok(())
 }

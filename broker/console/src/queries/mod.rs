@@ -21,14 +21,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{Console, PageError};
+use super::{Console, PageError, link};
 pub(super) use alerts::{Alert, BROKER_GONE, runbook};
 pub(super) use groups::{Consumer, Deliveries};
 pub use history::record_history;
 pub(super) use history::{History, SAMPLE_MS, Sample};
 pub(super) use rates::{TopicLoad, TopicRates, may_see_load};
-#[cfg(fuzzing)]
-pub use records::fuzz_record_text;
 use records::{Lookup, Produce, Scan};
 pub(super) use size::TopicSize;
 
@@ -70,6 +68,10 @@ pub(super) enum Query {
     Records(Scan),
     Record(Lookup),
     Produce(Produce),
+    /// The optional [`link::LinkUser`] of a login link. The secret takes the place of an ACL.
+    TakeLink {
+        secret: String,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -180,6 +182,7 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
         Query::Records(scan) => json!(scan.run(console, services, access).await?),
         Query::Record(lookup) => json!(lookup.run(console, services, access).await?),
         Query::Produce(produce) => json!(produce.run(&source.services(), access.session()).await),
+        Query::TakeLink { secret } => json!(link::take(console, services, &secret)),
     })
 }
 

@@ -1,0 +1,122 @@
+//! Login links behind a reverse proxy, which may lead the browser to another broker than the one that made the link.
+//! Only its maker keeps a link, so it works once in the whole cluster.
+
+use std::sync::Arc;
+
+use lockgate_auth::{Principal, Proof, Session};
+use lockgate_catalog::UserCredentials;
+use lockgate_service::Services;
+use serde::{Deserialize, Serialize};
+
+use super::guard::{LINK_MAKER_FIELD, invalid_link};
+use super::login::{self, Login};
+use super::queries::{self, Query};
+use super::{Console, PageError, PageRequest};
+
+/// The user of a link, as its maker hands it to another broker.
+#[derive(Serialize, Deserialize)]
+pub(super) struct LinkUser {
+    name: String,
+    groups: Vec<String>,
+    credential: Credential,
+}
+
+/// A [`Proof`] without keys: clients can send queries to brokers, too.
+#[derive(Serialize, Deserialize)]
+enum Credential {
+    Password { salts: Vec<Vec<u8>> },
+    Token { ends_ms: i64 },
+    Certificate { ends_ms: i64 },
+}
+
+fn salts(credentials: &UserCredentials) -> Vec<Vec<u8>> {
+    credentials.values().map(|credential| credential.salt.clone()).collect()
+}
+
+impl LinkUser {
+    fn of(principal: &Principal) -> Option<Self> {
+        let credential = match principal.proof()? {
+            Proof::Password(credentials) => Credential::Password { salts: salts(credentials) },
+            &Proof::Token { ends_ms } => Credential::Token { ends_ms },
+            &Proof::Certificate { ends_ms } => Credential::Certificate { ends_ms },
+        };
+        let groups = principal.groups().iter().map(ToString::to_string).collect();
+        Some(Self { name: principal.name().to_owned(), groups, credential })
+    }
+
+    /// `current` is the user's password at this broker. `None` if it is not the one that the link was made with.
+    fn into_principal(self, current: Option<&Arc<UserCredentials>>) -> Option<Principal> {
+        let proof = match self.credential {
+            Credential::Password { salts: made } => {
+                Proof::Password(current.filter(|current| salts(current) == made)?.clone())
+            }
+            Credential::Token { ends_ms } => Proof::Token { ends_ms },
+            Credential::Certificate { ends_ms } => Proof::Certificate { ends_ms },
+        };
+        Some(Principal::user(&self.name).with_groups(self.groups).with_proof(proof))
+    }
+}
+
+/// Uses up a link of this broker. `None` if there is none, or its credential has ended.
+pub(super) fn take(console: &Console, services: &Services, secret: &str) -> Option<LinkUser> {
+    let login = console.listener.get()?.guard.take_link(secret)?;
+    login::check(services, login.user()).ok().and_then(|()| LinkUser::of(login.user()))
+}
+
+/// Takes the link from the broker that the request names.
+pub(super) async fn redeem(
+    console: &Console,
+    services: &Services,
+    request: &PageRequest,
+    peer: &Session,
+) -> Result<Login, PageError> {
+    let maker = request.number(LINK_MAKER_FIELD)?.ok_or_else(invalid_link)?;
+    let query = Query::TakeLink { secret: request.field("secret").to_owned() };
+    let answer = queries::ask(console, services, &services.access(&Arc::new(peer.clone())), maker, &query).await;
+    // The reason can name addresses of brokers, and this user has not logged in.
+    let user: Option<LinkUser> = answer.map_err(|_| {
+        PageError::unavailable("The broker that made this link does not answer. lockgate console prints a new one.")
+    })?;
+    let (user, image) = (user.ok_or_else(invalid_link)?, services.cluster.catalog.image());
+    let current = image.users.get(user.name.as_str());
+    Ok(Login::new(user.into_principal(current).ok_or_else(invalid_link)?, None))
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_catalog::{ScramCredential, ScramMechanism};
+
+    use super::*;
+
+    fn password(salt: u8) -> Arc<UserCredentials> {
+        let credential =
+            ScramCredential { iterations: 4096, salt: vec![salt], stored_key: vec![77], server_key: vec![77] };
+        Arc::new([(ScramMechanism::Sha512, credential)].into())
+    }
+
+    fn handed_over(proof: Proof, current: Option<&Arc<UserCredentials>>) -> Option<Principal> {
+        let principal = Principal::user("User:a").with_groups(["Group:ops".to_owned()]).with_proof(proof);
+        let sent = serde_json::to_string(&LinkUser::of(&principal)).expect("JSON");
+        assert!(!sent.contains("77") && !sent.contains("key"), "{sent}");
+        let received = serde_json::from_str::<LinkUser>(&sent).expect("a user").into_principal(current)?;
+        assert_eq!((&received, received.groups()), (&principal, principal.groups()));
+        Some(received)
+    }
+
+    #[test]
+    fn session_at_another_broker_ends_with_the_credential_of_its_link() {
+        let (made, newer) = (password(1), password(2));
+        let is_valid = |principal: &Principal, current, now_ms| {
+            principal.proof().is_some_and(|proof| proof.is_valid(Some(current), now_ms))
+        };
+        let principal = handed_over(Proof::Password(made.clone()), Some(&made)).expect("the same password");
+        assert!(is_valid(&principal, &made, 0) && !is_valid(&principal, &newer, 0));
+        for current in [None, Some(&newer)] {
+            assert!(handed_over(Proof::Password(made.clone()), current).is_none());
+        }
+        for proof in [Proof::Token { ends_ms: 5 }, Proof::Certificate { ends_ms: 5 }] {
+            let principal = handed_over(proof, None).expect("no password is needed");
+            assert!(is_valid(&principal, &made, 4) && !is_valid(&principal, &made, 5));
+        }
+    }
+}
