@@ -279,7 +279,7 @@ provider-size: requirements-terraform ## Measure the Terraform provider with 10,
 
 # Seconds for each fuzz target.
 FUZZ_SECONDS ?= 60
-FUZZ_TARGETS := request record_batch mirrored_batch records group_records txn_records catalog_record sasl kerberos oauthbearer store_files client_files known_hosts ssh_tokens journal shard_messages schemas record_text time_argument zone_subnet log_objects
+FUZZ_TARGETS ?= $(basename $(notdir $(wildcard fuzz/fuzz_targets/*.rs)))
 
 .PHONY: fuzz
 fuzz: ## Feed random input to all parsers; FUZZ_SECONDS=60 for each, needs the nightly compiler

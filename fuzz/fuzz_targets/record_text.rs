@@ -4,4 +4,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|input: (u8, &[u8])| lockgate_console::fuzz_record_text(input.1, input.0.into()));
+fuzz_target!(|input: (u8, &[u8])| lockgate_console::fuzz::record_text(input.1, input.0.into()));

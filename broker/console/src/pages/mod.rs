@@ -21,6 +21,8 @@ use lockgate_service::Services;
 use super::context::PageContext;
 use super::view::{Frame, NavigationLink, Reply};
 use super::{Console, PageError, PageRequest, PageResponse, changes, cluster_name};
+#[cfg(fuzzing)]
+pub(super) use records::paging::fuzz_cursor;
 
 /// Below the timeout of `lockgate console`.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(25);

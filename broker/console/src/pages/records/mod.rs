@@ -1,7 +1,7 @@
 //! The list of a topic's records. The leaders scan their partitions, and `paging` merges the results.
 
 pub(super) mod detail;
-mod paging;
+pub(super) mod paging;
 pub(super) mod send;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -199,6 +199,13 @@ impl Pager {
     }
 }
 
+#[cfg(fuzzing)]
+pub(crate) fn fuzz_cursor(text: &str) {
+    let print = |partitions| Pager { partitions, start: ScanStart::From(0), is_tail: false }.cursor(true);
+    let Some(printed) = PartitionCursor::parse_all(text).map(print) else { return };
+    assert_eq!(PartitionCursor::parse_all(&printed).map(print), Some(printed));
+}
+
 #[cfg(test)]
 mod tests {
     use std::cell::RefCell;
