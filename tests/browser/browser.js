@@ -3,15 +3,18 @@
 
 const assert = require("node:assert/strict");
 const { execFileSync } = require("node:child_process");
-const axe = require("axe-core");
+const { readFileSync } = require("node:fs");
 const { chromium } = require("playwright-core");
 
+const AXE = readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
 const DESKTOP = { width: 1280, height: 800 };
 const PHONE = { width: 375, height: 740 };
 
+// The headless shell loads a page in half the time of the whole browser, and emulating a GPU only costs time.
 function launch() {
-  const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
-  return chromium.launch({ executablePath, args: ["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost"] });
+  const executablePath = execFileSync("sh", ["-c", "command -v chromium-headless-shell || command -v chromium"], { encoding: "utf8" }).trim();
+  const args = ["--disable-gpu", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost"];
+  return chromium.launch({ executablePath, args });
 }
 
 // A tab with its own cookies.
@@ -78,7 +81,7 @@ class Tab {
   // Checks accessibility and width, dark on a phone and light on a desktop.
   async inspect(name) {
     assert.equal(await this.page.innerText("#cluster"), "production");
-    await this.page.evaluate(axe.source);
+    await this.page.evaluate(AXE);
     for (const [viewport, colorScheme, suffix] of [[PHONE, "dark", "-phone"], [DESKTOP, "light", ""]]) {
       await this.page.setViewportSize(viewport);
       await this.page.emulateMedia({ colorScheme });
