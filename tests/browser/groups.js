@@ -33,20 +33,20 @@ module.exports = {
       lockgate group reset-offsets refunds-b --topic refunds --to-earliest
       lockgate group reset-offsets --topic refunds --to-offset 4 -- "$HOSTILE refunds"`);
     const byLag = [["refunds-b", "12"], [`${HOSTILE} refunds`, "4"], ["refunds-a", "0"]];
-    const shown = async (tab, table, lag) => (await tab.rows(table)).map((row) => [row[0], row[lag]]);
-    await visitUntil(admin, "consumers", { topic: "refunds" }, async () => `${await shown(admin, "Consumers", 1)}` === `${byLag}`);
+    const shown = async (tab, table) => (await tab.rows(table)).map((row) => row.slice(0, 2));
+    await visitUntil(admin, "consumers", { topic: "refunds" }, async () => `${await shown(admin, "Consumers")}` === `${byLag}`);
     const head = await facts(admin, "#topic-facts");
     assert.deepEqual([head.Records, head.Retention], ["12", "2 h"]);
     assert.match(head.Size, /^[1-9][\d.]* (Ki)?B$/);
     await admin.inspect("consumers");
     await admin.visit("groups", { search: "refunds" });
-    assert.deepEqual(await shown(admin, "Groups", 3), byLag);
+    assert.deepEqual(await shown(admin, "Groups"), byLag);
     await admin.follow("Name");
-    assert.deepEqual(await shown(admin, "Groups", 3), [byLag[1], byLag[2], byLag[0]]);
+    assert.deepEqual(await shown(admin, "Groups"), [byLag[1], byLag[2], byLag[0]]);
 
     const tab = await logInWith(open, "refunder", ["--operation Write --topic refunds", "--operation Describe --group refunds-a"]);
     await tab.visit("consumers", { topic: "refunds" });
-    assert.deepEqual(await shown(tab, "Consumers", 1), [["refunds-a", "0"]]);
+    assert.deepEqual(await shown(tab, "Consumers"), [["refunds-a", "0"]]);
     assert.deepEqual(await facts(tab, "#topic-facts"), { Records: "12" });
     assert.deepEqual(await tab.page.locator("[aria-label=Topic] a").allTextContents(), ["Produce", "Consumers", "Details"]);
     assert.doesNotMatch(await tab.follow("Details"), /Add partitions|Empty|Delete/);

@@ -86,7 +86,7 @@ module.exports = {
     assert.match(await tab.follow("orders"), /order-11/);
     assert.doesNotMatch(await tab.follow("Details"), /retention|Delete/);
     await tab.follow("Groups");
-    assert.deepEqual((await tab.rows("Groups")).map((row) => [row[0], row[3]]), [["billing", "12"]]);
+    assert.deepEqual((await tab.rows("Groups")).map((row) => row.slice(0, 2)), [["billing", "12"]]);
     assert.doesNotMatch(await tab.follow("billing"), /numbers|Reset|\b132\b/);
     for (const path of ["records", "topic-access", "group", "mirrors", "mirror", "users", "acls", "quotas"]) await tab.visit(path, { topic: "payments", group: "analytics" }, 403);
     for (const topic of ["clicks", "missing"]) await tab.visit("topic", { topic }, 403);
