@@ -92,7 +92,8 @@ fn forget_applies_to_a_restarted_member_and_not_to_its_successor() -> Result<()>
     cluster.brokers.iter_mut().try_for_each(Broker::launch)?;
 
     let is_past_limit = || awaited(&cluster.brokers[owner], 1).ok()?.pop().filter(|member| member.waited_ms > 2_000);
-    let member = until(TIMEOUT, "the shard waits for an operator", is_past_limit)?;
+    let member =
+        until(TIMEOUT, "the shard waits for an operator", is_past_limit).with_context(|| cluster.log_tails())?;
     ensure!(member.state == "restarted" && member.lost_in_ms.is_none(), "{member:?}");
     until(TIMEOUT, "both are registered", || {
         status(&cluster.brokers[owner]).filter(|status| status.brokers.len() == 2)
