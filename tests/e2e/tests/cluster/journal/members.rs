@@ -56,14 +56,20 @@ fn use_journal(cluster: &Cluster) -> Result<(usize, usize)> {
     Ok((owner, sent))
 }
 
+/// The owner goes first. It would drop a member that fails before it, and the shard would not wait for that one.
+fn kill_all(cluster: &mut Cluster, owner: usize) -> Result<()> {
+    let count = cluster.brokers.len();
+    (0..count).try_for_each(|step| cluster.brokers[(owner + step) % count].kill())
+}
+
 #[test]
 fn shard_returns_after_the_wait_when_all_brokers_are_replaced() -> Result<()> {
     // Longer than the start of a broker, which cannot be asked for the status before.
     const WAIT: Duration = Duration::from_secs(20);
     let options = options_with(&format!("journal_wait_ms = {}", WAIT.as_millis()));
     let mut cluster = Cluster::start(3, &options)?;
-    let (_, sent) = use_journal(&cluster)?;
-    cluster.brokers.iter_mut().try_for_each(Broker::kill)?;
+    let (owner, sent) = use_journal(&cluster)?;
+    kill_all(&mut cluster, owner)?;
     (0..2).try_for_each(|_| cluster.launch_another(&options))?;
 
     let members = awaited(&cluster.brokers[3], 2)?;
@@ -88,7 +94,7 @@ fn forget_applies_to_a_restarted_member_and_not_to_its_successor() -> Result<()>
     options.cluster.push("journal_wait_ms = 1000".to_owned());
     let mut cluster = Cluster::start(2, &options)?;
     let (owner, sent) = use_journal(&cluster)?;
-    cluster.brokers.iter_mut().try_for_each(Broker::kill)?;
+    kill_all(&mut cluster, owner)?;
     cluster.brokers.iter_mut().try_for_each(Broker::launch)?;
 
     let is_past_limit = || awaited(&cluster.brokers[owner], 1).ok()?.pop().filter(|member| member.waited_ms > 2_000);
