@@ -4,6 +4,7 @@
 use std::error::Error;
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -17,14 +18,16 @@ use object_store::client::{
 };
 use reqwest::{Body, Client, ClientBuilder, Method, Request, StatusCode, Url, redirect};
 use rustls::{ClientConfig, RootCertStore};
-use tokio::time::{Sleep, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 
 /// For one whole request, the largest of which are parts of some MiB. Slower ones are repeated.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Requests that send less get their response within some tens of milliseconds (bytes). Size and times are what AWS recommends.
 const SMALL_REQUEST: usize = 512 << 10;
-/// How long the first attempts at a small request wait for the response to begin.
+/// How long the first attempts at a small request wait for the response to begin, beyond twice the usual time.
 const FIRST_ATTEMPT_TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(4)];
+/// Slower responses count as this slow, so that an outage does not delay the repetitions after it (ms).
+const MAX_USUAL_MS: u64 = 5_000;
 /// A response of which nothing more arrives for so long has failed; object_store then requests the rest.
 const BODY_TIMEOUT: Duration = Duration::from_secs(4);
 /// Some stores let an object change once a second (Google Cloud Storage, R2). object_store's own attempts follow each other
@@ -116,6 +119,8 @@ struct StoreHttpService {
     /// Opens a new connection for every request, since a connection on which no response comes may lead to a broken server. The
     /// metadata service needs none.
     unpooled: Option<Client>,
+    /// Moving average of the time until a small request has its response. On a slow store, repetitions would only double it.
+    usual_ms: AtomicU64,
 }
 
 impl StoreHttpService {
@@ -124,12 +129,17 @@ impl StoreHttpService {
         let builder = || Client::builder().timeout(REQUEST_TIMEOUT).connect_timeout(CONNECT_TIMEOUT);
         let unpooled = build_client(builder().pool_max_idle_per_host(0), roots.clone())?;
         let background = build_client(builder(), roots.clone())?;
-        Ok(Self { client: build_client(builder(), roots)?, background, unpooled: Some(unpooled) })
+        Ok(Self {
+            client: build_client(builder(), roots)?,
+            background,
+            unpooled: Some(unpooled),
+            usual_ms: AtomicU64::new(0),
+        })
     }
 
     fn for_metadata() -> Result<Self, String> {
         let client = metadata_client()?;
-        Ok(Self { background: client.clone(), client, unpooled: None })
+        Ok(Self { background: client.clone(), client, unpooled: None, usual_ms: AtomicU64::new(0) })
     }
 
     fn pooled(&self, request: &HttpRequest) -> &Client {
@@ -141,13 +151,22 @@ impl StoreHttpService {
     async fn send_small(&self, unpooled: &Client, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let mut client = self.pooled(&request);
         for wait in FIRST_ATTEMPT_TIMEOUTS {
-            if let Ok(response) = timeout(wait, send(client, request.clone())).await {
+            let wait = wait + 2 * Duration::from_millis(self.usual_ms.load(Ordering::Relaxed));
+            if let Ok(response) = timeout(wait, self.send_timed(client, request.clone())).await {
                 return response;
             }
             tracing::debug!(target: "lockgate_client::bucket::http", method = %request.method(), patience = ?wait, "no response from the store: request repeated on a new connection");
             client = unpooled;
         }
-        send(client, request).await
+        self.send_timed(client, request).await
+    }
+
+    async fn send_timed(&self, client: &Client, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let began = Instant::now();
+        let response = send(client, request).await?;
+        let took_ms = (began.elapsed().as_millis() as u64).min(MAX_USUAL_MS);
+        self.usual_ms.store((3 * self.usual_ms.load(Ordering::Relaxed) + took_ms) / 4, Ordering::Relaxed);
+        Ok(response)
     }
 }
 

@@ -17,6 +17,8 @@ use object_store::{
 use super::listing::NumberedFolder;
 use super::merges::polls::MergePolls;
 use super::merges::uploads::FileUploads;
+use super::progress::Progress;
+use super::requests::is_definite_answer;
 
 pub(super) struct DatabaseStore {
     store: Arc<dyn ObjectStore>,
@@ -26,6 +28,7 @@ pub(super) struct DatabaseStore {
     manifests: Arc<NumberedFolder>,
     compactions: Arc<NumberedFolder>,
     merges: Option<(Arc<MergePolls>, Arc<FileUploads>)>,
+    progress: Progress,
 }
 
 impl DatabaseStore {
@@ -37,11 +40,23 @@ impl DatabaseStore {
             manifests: NumberedFolder::with_boundary(bucket.store.clone(), shard, "manifest"),
             compactions: NumberedFolder::with_boundary(bucket.store.clone(), shard, "compactions"),
             merges: None,
+            progress: Progress::default(),
         }
     }
 
     pub(super) fn with_merges(self, polls: Arc<MergePolls>, uploads: Arc<FileUploads>) -> Self {
         Self { merges: Some((polls, uploads)), ..self }
+    }
+
+    pub(super) fn with_progress(self, progress: Progress) -> Self {
+        Self { progress, ..self }
+    }
+
+    fn answered<T>(&self, response: Result<T>) -> Result<T> {
+        if response.as_ref().err().is_none_or(is_definite_answer) {
+            self.progress.record();
+        }
+        response
     }
 
     fn written(&self, location: &Path) {
@@ -73,7 +88,7 @@ impl fmt::Display for DatabaseStore {
 #[async_trait]
 impl ObjectStore for DatabaseStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        let put = self.store.put_opts(location, payload, options).await?;
+        let put = self.answered(self.store.put_opts(location, payload, options).await)?;
         self.written(location);
         Ok(put)
     }
@@ -91,7 +106,7 @@ impl ObjectStore for DatabaseStore {
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
-        self.store.get_opts(location, options).await
+        self.answered(self.store.get_opts(location, options).await)
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {

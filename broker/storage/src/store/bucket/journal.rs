@@ -93,13 +93,15 @@ pub(super) async fn recover(
     shard: u32,
     clock: &ClusterClock,
     reader: Option<&dyn JournalReader>,
+    member_timeout: Duration,
 ) -> Result<(), StoreError> {
     let Some(members) = db.get(keys::journal_members()).await.map_err(read_error)? else { return Ok(()) };
     let reader =
         reader.ok_or_else(|| unknown(format_args!("shard {shard} has journal members; a broker has to open it")))?;
     let failed = |error: slatedb::Error| unknown(format_args!("recovering the journal of shard {shard}: {error}"));
     let last = db.subscribe().borrow().durable_seq;
-    let writes = reader.read(shard, db.manifest().writer_epoch(), members, last).await?;
+    let reading = tokio::time::timeout(member_timeout, reader.read(shard, db.manifest().writer_epoch(), members, last));
+    let writes = reading.await.map_err(|_| unknown("the journal members of the last owner are unreachable"))??;
     let count = writes.len();
     // SlateDB refuses writes with an earlier time than the last one.
     let observe = |ms| clock.observe(ms).map_err(|error| unknown(format_args!("shard {shard}: {error}")));

@@ -112,7 +112,7 @@ impl NumberedFolder {
     }
 }
 
-fn number(location: &Path) -> Option<u64> {
+pub(super) fn number(location: &Path) -> Option<u64> {
     location.filename()?.split_once('.')?.0.parse().ok()
 }
 

@@ -35,6 +35,8 @@ mod partition;
 mod partition_handle;
 mod preload;
 pub mod probe;
+mod progress;
+mod proof;
 mod reading;
 mod registry;
 mod replace;

@@ -20,6 +20,11 @@ use super::create_if_absent::create_if_absent;
 /// Names in the response to one list request.
 const NAMES_PER_LIST_REQUEST: usize = 1_000;
 
+/// The latency is the median of this many reads, so that single slow ones do not count.
+const LATENCY_SAMPLES: usize = 7;
+/// Older reads say nothing about the present latency.
+const MAX_SAMPLE_AGE: Duration = Duration::from_secs(20);
+
 /// Kinds of requests with different prices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
@@ -64,6 +69,8 @@ pub struct RequestCount {
 pub struct RequestStats {
     counts: [Mutex<RequestCount>; RequestKind::ALL.len()],
     outage: Mutex<Outage>,
+    /// End and duration of the last reads with a usable response, oldest first. Writes also depend on their size.
+    reads: Mutex<[Option<(Instant, Duration)>; LATENCY_SAMPLES]>,
     /// Times of the first and last failed write since the last successful one.
     failed_writes: Mutex<Option<(Instant, Instant)>>,
 }
@@ -129,6 +136,14 @@ impl RequestStats {
         self.counts[kind as usize].lock().bytes += bytes;
     }
 
+    /// The usual time until the response to a read begins. Zero without recent reads.
+    pub fn latency(&self) -> Duration {
+        let reads = self.reads.lock().map(|read| read.filter(|(ended, _)| ended.elapsed() < MAX_SAMPLE_AGE));
+        let mut times = reads.map(|read| read.map_or(Duration::ZERO, |(_, took)| took));
+        times.sort_unstable();
+        times[LATENCY_SAMPLES / 2]
+    }
+
     /// Time without a usable response, up to the last request. `None` if the last response was usable, or without recent
     /// requests.
     pub fn unanswered_for(&self) -> Option<Duration> {
@@ -150,6 +165,11 @@ impl RequestStats {
         if !failed {
             self.outage.lock().since = None;
         }
+        if !failed && matches!(kind, RequestKind::Get | RequestKind::List) {
+            let mut reads = self.reads.lock();
+            reads[0] = Some((Instant::now(), started.elapsed()));
+            reads.rotate_left(1);
+        }
         // An unsupported operation does not mean that writes fail.
         let unsupported = matches!(answer, Err(Error::NotImplemented { .. } | Error::NotSupported { .. }));
         if kind == RequestKind::Put && !unsupported {
@@ -166,7 +186,7 @@ impl RequestStats {
 }
 
 /// Whether an error is a usable response: the store works, and the object or condition is not as expected.
-fn is_definite_answer(error: &Error) -> bool {
+pub(super) fn is_definite_answer(error: &Error) -> bool {
     matches!(
         error,
         Error::NotFound { .. }

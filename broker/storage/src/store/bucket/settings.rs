@@ -53,6 +53,7 @@ pub struct BucketSettings {
     pub memtable_bytes: usize,
     /// Size at which SlateDB flushes its memtable (bytes). Limits what the next owner has to replay.
     pub l0_bytes: usize,
+    /// How long an opening waits for the next response of the bucket, or for journal members.
     pub open_timeout: Duration,
     pub read_timeout: Duration,
     pub close_timeout: Duration,

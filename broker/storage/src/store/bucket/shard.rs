@@ -37,6 +37,7 @@ use super::moves::loans::run_loans;
 use super::objects::DataObjects;
 use super::objects::sweep::task::run_sweep;
 use super::preload::PreloadedState;
+use super::progress::Progress;
 use super::registry::{PartitionRegistry, ShardPartitions};
 use super::retention::ShardRetention;
 use super::rows::FORMAT_ROW;
@@ -87,9 +88,10 @@ impl Shard {
         environment: ShardEnvironment,
     ) -> Result<Arc<Self>, StoreError> {
         let timeout = environment.settings.open_timeout;
-        let opening = open_database(bucket.clone(), number, expected_epoch, environment.clone());
-        let (db, registry) = wait_for_opening(timeout, number, tokio::spawn(opening)).await?;
-        match Self::start(bucket, number, db.clone(), registry, environment).await {
+        let progress = Progress::default();
+        let opening = open_database(bucket.clone(), number, expected_epoch, environment.clone(), progress.clone());
+        let (db, registry) = wait_for_opening(&progress, timeout, number, tokio::spawn(opening)).await?;
+        match Self::start(bucket, number, db.clone(), registry, environment, &progress).await {
             Ok(shard) => Ok(shard),
             Err(error) => {
                 close_database(db, timeout).await;
@@ -104,6 +106,7 @@ impl Shard {
         db: Db,
         registry: Arc<PartitionRegistry>,
         environment: ShardEnvironment,
+        progress: &Progress,
     ) -> Result<Arc<Self>, StoreError> {
         let ShardEnvironment { settings, clock, journal, .. } = &environment;
         let writer_epoch = db.manifest().writer_epoch();
@@ -111,12 +114,11 @@ impl Shard {
             .map_err(|_| rejected("the shard's writer epoch exceeds the largest leader epoch"))?;
         let recovering = async {
             warm_headers(&db).await;
-            recover(&db, number, clock, journal.as_deref()).await
+            recover(&db, number, clock, journal.as_deref(), settings.open_timeout).await
         };
-        let recovering = tokio::time::timeout(settings.open_timeout, recovering).await;
-        recovering.map_err(|_| unknown("the journal members of the last owner are unreachable"))??;
-        let loading = tokio::time::timeout(settings.open_timeout, load_partitions(&db)).await;
-        let (partitions, written_ms) = loading.map_err(|_| unknown("reading the headers timed out"))??;
+        // Longer than the wait for journal members, so that the error names them and not the bucket.
+        progress.watch(number, 2 * settings.open_timeout, recovering).await??;
+        let (partitions, written_ms) = progress.watch(number, settings.open_timeout, load_partitions(&db)).await??;
         clock.observe(written_ms).map_err(|error| unknown(format_args!("shard {number}: {error}")))?;
         let objects =
             DataObjects::new(bucket.store.clone(), &shard_path(bucket, number), epoch as u32, partitions.has_format_5);
@@ -192,10 +194,7 @@ impl Shard {
         self.context.check_usable()?;
         let read = self.context.db.refresh_manifest().await;
         read.map_err(|error| unknown(format_args!("the manifest of shard {}: {error}", self.number)))?;
-        match i32::try_from(self.context.db.manifest().writer_epoch()) {
-            Ok(epoch) if epoch == self.context.epoch => self.context.check_usable().map(|()| started),
-            _ => Err(StoreError::NotOwner(Arc::from(format!("shard {} was taken over", self.number)))),
-        }
+        self.check_writer_epoch(self.context.db.manifest().writer_epoch()).map(|()| started)
     }
 
     /// Flushes the memtable while writes continue, so that the next owner has less to replay.
@@ -268,12 +267,14 @@ async fn open_database(
     number: u32,
     expected_epoch: Option<u64>,
     environment: ShardEnvironment,
+    progress: Progress,
 ) -> Result<(Db, Arc<PartitionRegistry>), StoreError> {
     let ShardEnvironment { settings, clock, cold_reads, merges, .. } = environment;
     let path = shard_path(&bucket, number);
     let registry = Arc::new(PartitionRegistry::default());
     let polls = MergePolls::new(clock.clone(), &settings);
-    let store = Arc::new(DatabaseStore::new(&bucket, &path).with_merges(polls.clone(), merges.uploads.clone()));
+    let store = DatabaseStore::new(&bucket, &path).with_progress(progress);
+    let store = Arc::new(store.with_merges(polls.clone(), merges.uploads.clone()));
     let retention = ShardRetention { registry: registry.clone(), clock };
     let merges =
         Arc::new(ShardMerges { retention, broker: merges, polls: polls.clone(), l0_bytes: settings.l0_bytes as u64 });
@@ -320,20 +321,21 @@ fn is_lost_race(error: &slatedb::Error) -> bool {
 
 /// Waits for an opening. After the timeout the opening continues in the background, and its database is closed at once.
 async fn wait_for_opening(
+    progress: &Progress,
     timeout: Duration,
     number: u32,
     mut opening: JoinHandle<Result<(Db, Arc<PartitionRegistry>), StoreError>>,
 ) -> Result<(Db, Arc<PartitionRegistry>), StoreError> {
-    match tokio::time::timeout(timeout, &mut opening).await {
+    match progress.watch(number, timeout, &mut opening).await {
         Ok(Ok(opened)) => opened,
         Ok(Err(error)) => Err(unknown(format_args!("opening shard {number} failed: {error}"))),
-        Err(_) => {
+        Err(error) => {
             tokio::spawn(async move {
                 if let Ok(Ok((db, _))) = opening.await {
                     close_database(db, timeout).await;
                 }
             });
-            Err(unknown(format_args!("opening shard {number} timed out after {} s", timeout.as_secs())))
+            Err(error)
         }
     }
 }

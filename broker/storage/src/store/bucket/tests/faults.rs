@@ -192,3 +192,17 @@ async fn read_ends_at_its_timeout() {
     assert_eq!(handle.read(read).await.expect("read").next_offset, 1);
     shard.close().await.expect("closed");
 }
+
+#[tokio::test(start_paused = true)]
+async fn opening_on_a_slow_bucket_outlasts_its_timeout() {
+    let (latency, open_timeout) = (Duration::from_secs(2), Duration::from_secs(15));
+    let bucket: Bucket = bucket_on(TestStore::slow(latency));
+    let open = || Shard::open(&bucket, 0, None, environment(BucketSettings { open_timeout, ..settings() }));
+    let first = open().await.expect("created");
+    first.prove_ownership_by_listing(&bucket).await.expect("it is the owner");
+    let began = tokio::time::Instant::now();
+    let second = open().await.expect("taken over");
+    assert!(began.elapsed() > open_timeout, "{:?}", began.elapsed());
+    assert!(first.prove_ownership_by_listing(&bucket).await.is_err());
+    second.prove_ownership_by_listing(&bucket).await.expect("it is the owner");
+}

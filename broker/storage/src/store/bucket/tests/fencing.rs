@@ -83,6 +83,7 @@ async fn idle_owner_detects_that_it_is_fenced() {
     let old = open(&bucket).await;
     old.prove_ownership().await.expect("it is the owner");
     let _new = open(&bucket).await;
+    assert!(old.prove_ownership_by_listing(&bucket).await.is_err(), "finds the newer manifest");
     assert!(old.prove_ownership().await.is_err(), "reads the manifest");
     let mut failed = old.failed();
     let told = tokio::time::timeout(Duration::from_secs(10), failed.wait_for(Option::is_some)).await;
