@@ -14,6 +14,8 @@ services:
       LOCKGATE_CLUSTER__BOOTSTRAP_SERVERS: lockgate:9093
       LOCKGATE_CLUSTER__ACKNOWLEDGE: journal
       LOCKGATE_CLUSTER__JOURNAL_WAIT_MS: 120000
+      # Each container has its own volume there. A tmpfs would be empty after a restart.
+      LOCKGATE_JOURNAL_FOLDER: /data
       LOCKGATE_LISTENERS__0__ADVERTISED: auto
       # These come from your environment.
       LOCKGATE_CLUSTER:

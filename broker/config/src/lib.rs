@@ -48,6 +48,9 @@ pub const AUTO: &str = "auto";
 pub struct Config {
     /// Data folder with partitions, certificates and credentials.
     pub data: PathBuf,
+    /// Where a journal member keeps its records across restarts. Not in `cluster`, because earlier releases refuse unknown
+    /// variables of a section.
+    pub journal_folder: Option<PathBuf>,
     /// Id of a single broker in Metadata.
     pub node_id: i32,
     /// Label of the deployed package and settings, for the cluster's status.
@@ -365,6 +368,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             data: PathBuf::from("/var/lib/lockgate"),
+            journal_folder: None,
             node_id: 1,
             revision: None,
             durability: Durability::Fsync,

@@ -139,6 +139,7 @@ pub(super) fn all_settings() -> Table {
         },
         schema_registry,
         cluster,
+        journal_folder: file(),
         mask_min_insync_replicas: Some(true),
         revision: Some("4f1c09be77d2".to_owned()),
         ..Config::default()

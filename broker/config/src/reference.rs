@@ -27,6 +27,11 @@ const GENERAL: &[Setting] = &[
     ),
     setting("node_id", "Id of a single broker in Metadata."),
     setting(
+        "journal_folder",
+        "[Folder in memory](durability.md#journal-folder) in which a broker of a cluster keeps journal records across \
+         restarts of its process. Empty for none. The package's unit and the Helm chart set `LOCKGATE_JOURNAL_FOLDER`.",
+    ),
+    setting(
         "revision",
         "Label of the deployed package and settings, which `lockgate cluster status` shows and \
          [waits for](upgrades.md#wait-for-a-rollout). The Terraform modules set it.",

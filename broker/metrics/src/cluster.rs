@@ -31,6 +31,8 @@ pub struct ObservedCluster {
     pub journal_bytes: u64,
     /// Shards that this broker has opened although their owner and all journal members had failed.
     pub journals_lost: u64,
+    /// Memberships that this broker could not write to its journal folder, or not read from it.
+    pub journal_folder_failures: u64,
     pub shards: Vec<ObservedShard>,
     pub moves: ObservedMoves,
 }
@@ -56,6 +58,7 @@ impl Default for ObservedCluster {
             catalog_trusted: true,
             journal_bytes: 0,
             journals_lost: 0,
+            journal_folder_failures: 0,
             shards: Vec::new(),
             moves: ObservedMoves::default(),
         }
@@ -74,6 +77,7 @@ pub(super) struct ClusterGauges {
     unserved: Gauge,
     journal: Gauge,
     journals_lost: Gauge,
+    journal_folder_failures: Gauge,
     epochs: Family<ShardLabels, Gauge>,
     leases: Family<ShardLabels, SecondsGauge>,
     undurable: Family<ShardLabels, SecondsGauge>,
@@ -98,6 +102,9 @@ impl ClusterGauges {
         registry.register_with_unit("lockgate_journal", help, Unit::Bytes, self.journal.clone());
         let help = "Shards opened here since the start although the owner and all journal members had failed";
         registry.register("lockgate_journals_lost", help, self.journals_lost.clone());
+        let help =
+            "Memberships since the start that could not be written to the journal folder, or not be read from it";
+        registry.register("lockgate_journal_folder_failures", help, self.journal_folder_failures.clone());
         let help = "Leader epoch of a shard that this broker serves";
         registry.register("lockgate_shard_leader_epoch", help, self.epochs.clone());
         let help = "Remaining time of this broker's read lease on a shard";
@@ -116,6 +123,7 @@ impl ClusterGauges {
         self.unserved.set(gauge(observed.unserved_shards as u64));
         self.journal.set(gauge(observed.journal_bytes));
         self.journals_lost.set(gauge(observed.journals_lost));
+        self.journal_folder_failures.set(gauge(observed.journal_folder_failures));
         self.moves.set(&observed.moves);
         self.epochs.clear();
         self.leases.clear();

@@ -62,7 +62,12 @@ spec:
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
       imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
-      volumes: {{ toJson .Values.volumes }}
+      volumes:
+        # Keeps journal records while the container restarts. Only the used part counts as its memory.
+        - { name: lockgate-journal, emptyDir: { medium: Memory, sizeLimit: 256Mi } }
+        {{- range .Values.volumes }}
+        - {{ toJson . }}
+        {{- end }}
       containers:
         - name: broker
           image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
@@ -112,4 +117,8 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          volumeMounts: {{ toJson .Values.volumeMounts }}
+          volumeMounts:
+            - { name: lockgate-journal, mountPath: /run/lockgate-journal }
+            {{- range .Values.volumeMounts }}
+            - {{ toJson . }}
+            {{- end }}

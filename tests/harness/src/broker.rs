@@ -54,6 +54,8 @@ pub struct Options {
     pub cluster: Vec<String>,
     /// Keeps the failover time and the other durations of a release, which tests otherwise scale by [`TIME_SCALE`].
     pub real_timing: bool,
+    /// Sets [`Broker::journal_folder`] in the environment, as the package's unit does.
+    pub journal_folder: bool,
     /// Environment variables of the process.
     pub environment: Vec<(&'static str, String)>,
     /// Gets the process id at each start.
@@ -117,6 +119,10 @@ impl Broker {
             starts: 0,
             program,
         };
+        if options.journal_folder {
+            std::fs::create_dir(broker.journal_folder())?;
+            broker.environment.push(("LOCKGATE_JOURNAL_FOLDER", broker.journal_folder().display().to_string()));
+        }
         std::fs::write(broker.config_path(), broker.config(options))?;
         broker.launch()?;
         Ok(broker)
@@ -153,6 +159,10 @@ impl Broker {
             text += &format!("{line}\n");
         }
         text
+    }
+
+    pub fn journal_folder(&self) -> PathBuf {
+        self.folder.path().join("run")
     }
 
     pub fn config_path(&self) -> PathBuf {

@@ -7,8 +7,8 @@ use crate::Incarnation;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TailAnswer<W> {
     Writes(Vec<(Sequence, W)>),
-    /// The writes are gone: the member's address answers with another incarnation, an operator says so, or the member
-    /// has been silent for too long.
+    /// The writes are gone: another incarnation without them answers at the member's address, an operator says so, or
+    /// the member has been silent for too long.
     Lost,
 }
 
@@ -19,7 +19,7 @@ pub enum SearchStep<W> {
     Found(Vec<(Sequence, W)>),
     /// Another member may still answer.
     Waiting,
-    /// No member has kept its memory. Acknowledged writes may be lost.
+    /// No member has kept its writes. Acknowledged writes may be lost.
     Lost,
 }
 

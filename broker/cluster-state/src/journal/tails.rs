@@ -160,6 +160,16 @@ impl<W: JournalWrite> JournalTails<W> {
         self.bytes -= freed;
     }
 
+    /// What a journal folder has of these tails.
+    #[cfg(test)]
+    pub(crate) fn stored(&self) -> impl Iterator<Item = (ShardId, super::InheritedTail<W>)> {
+        self.shards.iter().filter(|(_, tail)| tail.epoch > 0).map(
+            |(shard, ShardTail { epoch, durable, writes, .. })| {
+                (*shard, super::InheritedTail { epoch: *epoch, durable: *durable, writes: writes.clone().into() })
+            },
+        )
+    }
+
     /// The tail of a shard for an owner that is not older than any other known one.
     fn known(&mut self, shard: ShardId, epoch: Epoch) -> Result<&mut ShardTail<W>, JournalRefusal> {
         let tail = self.shards.entry(shard).or_insert_with(|| ShardTail {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::super::journal::{JournalOwner, JournalRow, JournalTails, JournalWaits, Sequence};
+use super::super::journal::{InheritedTails, JournalOwner, JournalRow, JournalTails, JournalWaits, Sequence};
 use super::super::{
     Address, BrokerFeatures, BrokerId, ClockReading, ClusterNode, ClusterTiming, Epoch, Feature, FeatureSet, Identity,
     Incarnation, Message, MonotonicTime, ShardId,
@@ -144,6 +144,9 @@ pub(super) struct Host {
     pub(super) refused: Option<Arc<str>>,
     /// The writes that this broker keeps as a journal member.
     pub(super) tails: JournalTails<WriteOp>,
+    /// Then its earlier processes have left their writes in `inherited`.
+    pub(super) has_journal_folder: bool,
+    pub(super) inherited: InheritedTails<WriteOp>,
     /// `cluster.journal_wait_ms`.
     pub(super) journal_wait_ms: Option<u64>,
     pub(super) journal_waits: JournalWaits,
@@ -179,6 +182,8 @@ impl Host {
             opening: BTreeMap::new(),
             refused: None,
             tails: JournalTails::new(usize::MAX),
+            has_journal_folder: false,
+            inherited: InheritedTails::default(),
             journal_wait_ms: None,
             journal_waits: JournalWaits::default(),
             takeovers: BTreeMap::new(),
@@ -253,6 +258,9 @@ impl Host {
         self.opening.clear();
         self.takeovers.clear();
         self.journal_waits = JournalWaits::default();
+        for (shard, tail) in self.tails.stored().filter(|_| self.has_journal_folder) {
+            self.inherited.insert(shard, self.incarnation(), tail);
+        }
         self.tails = JournalTails::new(usize::MAX);
         self.applied = 0;
         self.resume_clock(0);

@@ -224,7 +224,13 @@ impl SimulatedCluster {
         }
         let Some(view) = self.hosts[index].node.as_ref().map(|node| node.view().clone()) else { return };
         self.hosts[index].journal_waits.observe(&view);
-        view.shards.iter().for_each(|(shard, owned)| self.hosts[index].tails.forget_before(*shard, owned.epoch));
+        if self.mutation == Some(Mutation::FilesDeletedEarly) {
+            self.hosts[index].inherited = Default::default();
+        }
+        for (shard, owned) in &view.shards {
+            self.hosts[index].tails.forget_before(*shard, owned.epoch);
+            self.hosts[index].inherited.forget_before(*shard, owned.epoch);
+        }
     }
 
     pub(super) fn journal_input(&mut self, index: usize, input: JournalInput) {
@@ -241,6 +247,7 @@ impl SimulatedCluster {
                 Err(_) => JournalMessage::Refused { member, joined },
             },
             JournalMessage::Append { joined, durable, write } => {
+                self.hosts[index].inherited.forget_replaced(shard, joined, durable);
                 let tails = &mut self.hosts[index].tails;
                 let kept = match tails.append(shard, epoch, joined, durable, write.clone()) {
                     Err(JournalRefusal::Gap) if self.mutation == Some(Mutation::GapsAccepted) => {
@@ -267,9 +274,11 @@ impl SimulatedCluster {
                 }
                 return;
             }
-            JournalMessage::Read { request, .. } if restarted => {
-                JournalMessage::Tail { request, member, answer: TailAnswer::Lost }
-            }
+            JournalMessage::Read { request, owner, after } if restarted => JournalMessage::Tail {
+                request,
+                member,
+                answer: self.read_inherited(index, shard, member, owner, after),
+            },
             JournalMessage::Read { request, owner, after } => match self.read_tail(index, shard, epoch, owner, after) {
                 Some(answer) => JournalMessage::Tail { request, member, answer },
                 None => JournalMessage::Deposed { request },

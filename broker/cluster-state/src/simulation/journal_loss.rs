@@ -1,9 +1,11 @@
 //! The loss of a shard's owner and all its journal members, and the time for which the next owner waits for them.
 
-use super::super::journal::{JournalMember, MemberReport};
-use super::super::{ClusterNode, ShardId};
+use super::super::journal::{JournalMember, MemberReport, Sequence, TailAnswer};
+use super::super::{ClusterNode, Epoch, Incarnation, ShardId};
+use super::bucket::WriteOp;
 use super::cluster::{ScenarioAction, SimulatedCluster};
 use super::host::Host;
+use super::mutation::Mutation;
 use super::scenarios::{assert_invariants, wait_until_stable};
 
 const SHARDS: u32 = 4;
@@ -27,6 +29,20 @@ impl SimulatedCluster {
         journal_waits.report(self.time, node.view(), report).is_some_and(|awaited| awaited.is_overdue())
     }
 
+    /// The answer of a process for an earlier one.
+    pub(super) fn read_inherited(
+        &self,
+        index: usize,
+        shard: ShardId,
+        member: Incarnation,
+        owner: Epoch,
+        after: Sequence,
+    ) -> TailAnswer<WriteOp> {
+        let writes = self.hosts[index].inherited.read(shard, member, owner, after);
+        let missing = (self.mutation == Some(Mutation::MissingFilesAreEmpty)).then(Vec::new);
+        writes.or(missing).map_or(TailAnswer::Lost, TailAnswer::Writes)
+    }
+
     /// A shard is opened without its journal.
     pub(super) fn journal_lost(&mut self, shard: ShardId, members: &[JournalMember]) {
         let kept = |member: &JournalMember| {
@@ -35,7 +51,13 @@ impl SimulatedCluster {
         if members.iter().any(kept) {
             self.check(Err(format!("shard {shard} was given up although a member has its writes")));
         }
-        self.checker.lost(shard);
+        // If a machine of a member has kept its folder, nothing may be missing.
+        let has_folder = |member: &JournalMember| {
+            self.hosts.iter().any(|host| host.has_journal_folder && host.address == member.address)
+        };
+        if !members.iter().any(has_folder) {
+            self.checker.lost(shard);
+        }
     }
 }
 
@@ -63,6 +85,35 @@ fn assert_none_served_for(cluster: &mut SimulatedCluster, duration_ms: u64) {
     let began = cluster.time;
     let is_served = cluster.run(began + duration_ms, |cluster| served(cluster) > 0);
     assert!(!is_served && cluster.failure.is_none(), "after {} ms: {:?}", cluster.time - began, cluster.failure);
+}
+
+/// All processes are killed, again and again. Hosts 1 and 2 have journal folders. In odd seeds they restart first while
+/// host 0 cannot reach the bucket, so that its next row of members never becomes durable.
+pub(super) fn all_processes_killed(seed: u64, mutation: Option<Mutation>) -> Option<String> {
+    let mut cluster = SimulatedCluster::new(seed, 3, SHARDS, mutation);
+    cluster.journal = true;
+    cluster.hosts[1..].iter_mut().for_each(|host| host.has_journal_folder = true);
+    wait_until_stable(&mut cluster, seed);
+    let rounds = [(1..3, 1_000), (0..3, seed * 997 % 16_000), (0..3, 1_000)];
+    for (hosts, runs_ms) in rounds.into_iter().skip(usize::from(seed.is_multiple_of(2))) {
+        cluster.disconnected[0][3] = !hosts.contains(&0);
+        for host in hosts {
+            cluster.perform(ScenarioAction::Kill(host));
+            cluster.perform(ScenarioAction::Start(host));
+        }
+        cluster.run_for(runs_ms);
+    }
+    if !cluster.run(cluster.time + WAIT_MS, |cluster| cluster.health_problem().is_none()) {
+        return cluster.failure.or(Some("the cluster has not recovered".to_owned()));
+    }
+    cluster.conditions.produces = false;
+    cluster.run_for(3_000);
+    cluster.failure.take().or(cluster.checker.logs(&cluster.bucket).err())
+}
+
+#[test]
+fn journal_folders_lose_nothing_when_all_processes_are_killed() {
+    (0..20).for_each(|seed| assert_eq!(all_processes_killed(seed, None), None, "seed {seed}"));
 }
 
 #[test]

@@ -52,6 +52,9 @@ fn run(seed: u64, mutation: Option<Mutation>, traced: bool) -> Outcome {
     cluster.trace = traced.then(Vec::new);
     cluster.conditions.loss = random.random_range(0..20);
     cluster.journal = mutation.map_or(seed % 2 == 1, Mutation::needs_journal);
+    for (index, host) in cluster.hosts.iter_mut().enumerate() {
+        host.has_journal_folder = mutation.is_none() && (seed >> (index + 1)) % 2 == 1;
+    }
     if seed.is_multiple_of(3) {
         cluster.hosts.iter_mut().for_each(|host| host.has_long_leases = random.random());
     }
@@ -141,6 +144,9 @@ fn checker_detects_every_mutation() {
             }
             Mutation::ProofUndated => suspicions::controller_and_owner_behind_firewall(seed, Some(mutation)).err(),
             Mutation::EarlierLeasesForgotten => suspicions::new_controller_behind_firewall(seed, Some(mutation)).err(),
+            Mutation::MissingFilesAreEmpty | Mutation::FilesDeletedEarly => {
+                journal_loss::all_processes_killed(seed, Some(mutation))
+            }
             _ => run(seed, Some(mutation), false).failure,
         };
         let first = mutation.first_seed();

@@ -59,10 +59,14 @@ pub(super) enum Mutation {
     GapsAccepted,
     /// A new owner reads the headers before it has written the recovered writes.
     HeadersReadFirst,
+    /// A process without the files of its predecessor answers with an empty journal.
+    MissingFilesAreEmpty,
+    /// A predecessor's files are deleted when its successor has joined the cluster.
+    FilesDeletedEarly,
 }
 
 impl Mutation {
-    pub(super) const ALL: [Self; 27] = [
+    pub(super) const ALL: [Self; 29] = [
         Self::NoExpectedEpoch,
         Self::LongLease,
         Self::NoSettling,
@@ -90,6 +94,8 @@ impl Mutation {
         Self::RowReadEarly,
         Self::GapsAccepted,
         Self::HeadersReadFirst,
+        Self::MissingFilesAreEmpty,
+        Self::FilesDeletedEarly,
     ];
 
     /// Where the search for a seed begins that shows the violation. Saves time where earlier seeds do not.

@@ -1,5 +1,10 @@
 //! Journals between brokers: owners stream their writes to members, and a new owner reads them.
 
+mod folder;
+mod tail_files;
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +21,7 @@ use thiserror::Error;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status, Streaming};
 
+pub use self::folder::JournalFolder;
 use super::PeerError;
 use super::mesh::{PeerMesh, failed, late};
 use super::wire::{self, JOURNAL_PROTOCOL, JournalMembership, WireFormat, proto};
@@ -28,6 +34,8 @@ const OWNER_FLUSH_TIME: Duration = Duration::from_secs(12);
 pub struct JournalKeeper {
     own: Incarnation,
     tails: Mutex<JournalTails<Bytes>>,
+    /// Locked after `tails`.
+    folder: Option<Mutex<JournalFolder>>,
     /// The newest membership in each shard, and when its stream has ended.
     memberships: Mutex<BTreeMap<ShardId, (JournalMembership, Option<Instant>)>>,
     /// The broker is about to stop.
@@ -85,10 +93,11 @@ pub enum TailError {
 
 impl JournalKeeper {
     /// `own`: this process.
-    pub fn new(own: Incarnation) -> Arc<Self> {
+    pub fn new(own: Incarnation, folder: Option<JournalFolder>) -> Arc<Self> {
         Arc::new(Self {
             own,
             tails: Mutex::new(JournalTails::new(limits::JOURNAL_BYTES)),
+            folder: folder.map(Mutex::new),
             memberships: Mutex::default(),
             closed: AtomicBool::new(false),
         })
@@ -96,7 +105,21 @@ impl JournalKeeper {
 
     /// Memory of the kept writes (bytes).
     pub fn bytes(&self) -> usize {
-        self.tails.lock().bytes()
+        let inherited = self.with_folder(|folder| folder.inherited.bytes()).unwrap_or(0);
+        inherited + self.tails.lock().bytes()
+    }
+
+    pub fn has_folder(&self) -> bool {
+        self.folder.is_some()
+    }
+
+    /// Memberships that could not be written to the journal folder, or not be read from it.
+    pub fn folder_failures(&self) -> u64 {
+        self.with_folder(|folder| folder.failures).unwrap_or(0)
+    }
+
+    fn with_folder<T>(&self, action: impl FnOnce(&mut JournalFolder) -> T) -> Option<T> {
+        self.folder.as_ref().map(|folder| action(&mut folder.lock()))
     }
 
     /// Keeps no further writes, so that the bucket has to acknowledge them.
@@ -115,18 +138,27 @@ impl JournalKeeper {
             !(has_same_owner && ended.is_some_and(|ended| now >= ended + OWNER_FLUSH_TIME))
         });
         let tails = self.tails.lock();
-        memberships.keys().copied().filter(|shard| tails.has_writes(*shard)).collect()
+        let mut shards = self.with_folder(|folder| folder.unrecovered.clone()).unwrap_or_default();
+        shards.extend(memberships.keys().filter(|shard| tails.has_writes(**shard)));
+        shards.into_iter().collect()
     }
 
     /// Forgets the writes of owners that others have replaced.
     pub fn forget_replaced_owners(&self, view: &View) {
         let mut tails = self.tails.lock();
-        view.shards.iter().for_each(|(shard, owned)| tails.forget_before(*shard, owned.epoch));
+        for (shard, owned) in &view.shards {
+            tails.forget_before(*shard, owned.epoch);
+            self.with_folder(|folder| folder.forget_before(*shard, owned.epoch));
+        }
     }
 
-    /// Refuses earlier owners from now on, and returns the kept writes.
-    pub fn read(&self, request: TailRequest) -> Result<Vec<(Sequence, Bytes)>, TailError> {
+    /// Returns the writes of an earlier process, or those of this one, which refuses earlier owners from now on.
+    pub fn read(&self, member: Incarnation, request: TailRequest) -> Result<Vec<(Sequence, Bytes)>, TailError> {
         let TailRequest { shard, epoch, owner, after } = request;
+        if member != self.own {
+            let inherited = self.with_folder(|folder| folder.inherited.read(shard, member, owner, after));
+            return inherited.flatten().ok_or(TailError::Lost);
+        }
         let mut tails = self.tails.lock();
         tails.seal(shard, epoch).map_err(|_| TailError::NewerOwner)?;
         tails.read(shard, owner, after).map_err(|refusal| {
@@ -140,9 +172,11 @@ impl JournalKeeper {
             return Err(Status::not_found("the broker was restarted"));
         }
         let mut memberships = self.memberships.lock();
-        self.tails.lock().join(membership.shard, membership.epoch, membership.joined).map_err(refusal)?;
+        let mut tails = self.tails.lock();
+        tails.join(membership.shard, membership.epoch, membership.joined).map_err(refusal)?;
+        self.with_folder(|folder| folder.join(membership)).transpose().map_err(|error| folder_failure(&error))?;
         memberships.insert(membership.shard, (membership, None));
-        drop(memberships);
+        drop((tails, memberships));
         Ok(OwnerStream { keeper: self, membership })
     }
 
@@ -151,13 +185,12 @@ impl JournalKeeper {
         let JournalMembership { shard, epoch, joined, .. } = *membership;
         let mut tails = self.tails.lock();
         let mut held = tails.trim(shard, epoch, joined, request.durable).map_err(refusal)?;
-        if self.closed.load(Ordering::Acquire) {
-            return Ok(held);
+        let writes = if self.closed.load(Ordering::Acquire) { &[] } else { &request.writes[..] };
+        for proto::JournalWrite { sequence, write } in writes {
+            held = tails.append(shard, epoch, joined, request.durable, (*sequence, write.clone())).map_err(refusal)?;
         }
-        for proto::JournalWrite { sequence, write } in request.writes {
-            held = tails.append(shard, epoch, joined, request.durable, (sequence, write)).map_err(refusal)?;
-        }
-        Ok(held)
+        let stored = self.with_folder(|folder| folder.keep(shard, request.durable, writes));
+        stored.unwrap_or(Ok(held)).map_err(|error| folder_failure(&error))
     }
 
     /// Answers the owner of a shard, for as long as it sends writes.
@@ -182,11 +215,9 @@ impl JournalKeeper {
         request: proto::ReadWritesRequest,
     ) -> Result<BoxStream<'static, Result<proto::ReadWritesResponse, Status>>, Status> {
         wire::check_version(request.version)?;
-        if request.incarnation != self.own.0.as_bytes()[..] {
-            return Err(Status::not_found("the broker was restarted"));
-        }
+        let member = wire::incarnation("incarnation", &request.incarnation).map_err(wire::refusal)?;
         let proto::ReadWritesRequest { shard, epoch, owner, after, .. } = request;
-        let writes = self.read(TailRequest { shard, epoch, owner, after }).map_err(|error| match error {
+        let writes = self.read(member, TailRequest { shard, epoch, owner, after }).map_err(|error| match error {
             TailError::NewerOwner => Status::aborted(error.to_string()),
             _ => Status::not_found(error.to_string()),
         })?;
@@ -199,6 +230,10 @@ impl JournalKeeper {
 
 fn refusal(refusal: JournalRefusal) -> Status {
     Status::failed_precondition(refusal.to_string())
+}
+
+fn folder_failure(error: &std::io::Error) -> Status {
+    Status::failed_precondition(format!("its journal folder has failed: {error}"))
 }
 
 impl PeerMesh {

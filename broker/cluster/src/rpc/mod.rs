@@ -31,7 +31,7 @@ use thiserror::Error;
 
 pub use balancer::{BalancerHandler, TrafficReport};
 pub use bucket_check::BucketCheck;
-pub use journal::{JournalKeeper, JournalPart, TailError, TailRequest};
+pub use journal::{JournalFolder, JournalKeeper, JournalPart, TailError, TailRequest};
 pub use mesh::PeerMesh;
 pub use moves::{MoveBatch, MoveHandler, MoveStep, StepResults};
 pub use server::{PeerRequestHandler, serve};

@@ -35,7 +35,7 @@ use super::driver::{self, DriverConfig, DriverHandle};
 use super::joined::JoinedCluster;
 use super::journal_reader::PeerJournalReader;
 use super::peers::PeerClient;
-use crate::rpc::{BucketCheck, JournalKeeper, PeerError, PeerMesh, PeerTls};
+use crate::rpc::{BucketCheck, JournalFolder, JournalKeeper, PeerError, PeerMesh, PeerTls};
 
 /// Below the time after which the controller orders another broker to open the shard.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -63,6 +63,7 @@ pub struct ClusterBootstrap {
     cluster_clock: Arc<ClusterClock>,
     pub trust: Arc<ClusterTrust>,
     tls: Arc<PeerTls>,
+    journal_folder: Option<JournalFolder>,
 }
 
 impl ClusterBootstrap {
@@ -85,8 +86,9 @@ impl ClusterBootstrap {
         let bucket_check = bucket_check.with_context(|| format!("cannot write a probe object to {}", bucket.url))?;
         let tls = PeerTls::new(trust.clone(), bucket_check, clock.clone()).await?;
         check_address_is_free(&listener, &address, tls.clone()).await?;
+        let journal_folder = JournalFolder::open(config, trust.cluster_id(), &bucket).await?;
         let cluster_clock = ClusterClock::new(clock.clone());
-        Ok(Self { bucket, requests, listener, address, incarnation, clock, cluster_clock, trust, tls })
+        Ok(Self { bucket, requests, listener, address, incarnation, clock, cluster_clock, trust, tls, journal_folder })
     }
 
     /// Host at which other brokers reach this one.
@@ -95,10 +97,10 @@ impl ClusterBootstrap {
     }
 
     /// Starts the driver, which registers the broker until `stop`. Shards are served after [`JoinedCluster::start`].
-    pub fn join(self, config: &Config, advertised: AdvertisedListeners, stop: CancellationToken) -> JoinedCluster {
+    pub fn join(mut self, config: &Config, advertised: AdvertisedListeners, stop: CancellationToken) -> JoinedCluster {
         let disconnect = CancellationToken::new();
         let mesh = Arc::new(PeerMesh::new(self.address.clone(), self.tls.clone(), disconnect.clone()));
-        let journal_keeper = JournalKeeper::new(self.incarnation);
+        let journal_keeper = JournalKeeper::new(self.incarnation, self.journal_folder.take());
         let journal_reader =
             PeerJournalReader::new(mesh.clone(), journal_keeper.clone(), self.incarnation, &config.cluster);
         let environment = bucket_environment(config, self.cluster_clock.clone(), journal_reader.clone());

@@ -115,11 +115,7 @@ impl PeerJournalReader {
         let report = |state| MemberReport { shard, owner, member: member.clone(), state, limit_ms: self.limit_ms };
         let mut next_reminder = Instant::now();
         let answer = loop {
-            let read = match member.incarnation == self.own {
-                true => self.keeper.read(request),
-                false => self.mesh.read_writes(member, request).await,
-            };
-            let error = match read {
+            let error = match self.ask(member, request).await {
                 Ok(writes) => break Ok(TailAnswer::Writes(writes)),
                 Err(error) => error,
             };
@@ -156,6 +152,31 @@ impl PeerJournalReader {
         let (waits, settled) = (self.waits.clone(), report(MemberState::Settled));
         tokio::spawn(async move { waits.ask(Some(settled)).await });
         answer
+    }
+
+    /// Asks this broker, and then the member's address. A restarted container keeps its journal folder but may get another
+    /// address, so the other brokers are asked last.
+    async fn ask(&self, member: &JournalMember, request: TailRequest) -> Result<Vec<(Sequence, Bytes)>, TailError> {
+        let local = self.keeper.read(member.incarnation, request);
+        if local.is_ok() || member.incarnation == self.own {
+            return local;
+        }
+        let read = self.mesh.read_writes(member, request).await;
+        if self.keeper.has_folder() && matches!(read, Err(TailError::Lost | TailError::Unreachable(_))) {
+            let (view, mut answers) = (self.waits.view(), FuturesUnordered::new());
+            for broker in view.brokers.values() {
+                if broker.incarnation != self.own && broker.address != member.address {
+                    let moved = JournalMember { incarnation: member.incarnation, address: broker.address.clone() };
+                    answers.push(async move { self.mesh.read_writes(&moved, request).await });
+                }
+            }
+            while let Some(answer) = answers.next().await {
+                if answer.is_ok() {
+                    return answer;
+                }
+            }
+        }
+        read
     }
 
     /// Logs what a shard waits for, since when, and what ends the wait.

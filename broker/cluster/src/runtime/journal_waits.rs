@@ -58,6 +58,10 @@ impl MemberWaits {
         state.forgotten.forget(&state.view, address, running);
     }
 
+    pub(super) fn view(&self) -> Arc<View> {
+        self.state.lock().view.clone()
+    }
+
     pub(super) fn is_forgotten(&self, shard: ShardId, member: &JournalMember) -> bool {
         self.state.lock().forgotten.contains(shard, member)
     }
@@ -75,7 +79,7 @@ impl MemberWaits {
     /// Calls [`keep_time`](Self::keep_time) on the controller. If that is of a release without this request, the broker
     /// with the lowest id that knows it keeps the time.
     pub(super) async fn ask(&self, report: Option<MemberReport>) -> Result<Vec<AwaitedMember>, PeerError> {
-        let view = self.state.lock().view.clone();
+        let view = self.view();
         let controller = view.controller_id.and_then(|id| view.brokers.get(&id));
         let brokers: Vec<_> = controller.into_iter().chain(view.brokers.values()).collect();
         for broker in brokers {

@@ -45,6 +45,7 @@ impl ClusterObserver {
             skew_seconds: status.skew_seconds,
             catalog_trusted: self.handle.has_catalog_lease(),
             journal_bytes: self.journal_keeper.bytes() as u64,
+            journal_folder_failures: self.journal_keeper.folder_failures(),
             journals_lost: self.journal_reader.lost.load(Ordering::Relaxed),
             shards: shards.collect(),
             moves: self.balancing.observe(status.controller_epoch.is_some()),

@@ -1,5 +1,6 @@
 //! A cluster whose brokers keep each other's newest writes until the bucket has them: `cluster.acknowledge = "journal"`.
 
+mod folder;
 mod members;
 
 use std::thread;

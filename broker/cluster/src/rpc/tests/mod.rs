@@ -230,7 +230,7 @@ impl Broker {
             marked: Mutex::new(Box::new(|_| async { MarkerOutcome::Written }.boxed())),
             asked: Mutex::new(Box::new(|verification| async { Ok(verification.partitions) }.boxed())),
             status: Mutex::default(),
-            journal: JournalKeeper::new(Incarnation(Uuid::from_u128(7))),
+            journal: JournalKeeper::new(Incarnation(Uuid::from_u128(7)), None),
             forgotten: Mutex::default(),
         });
         let stop = CancellationToken::new();

@@ -40,7 +40,7 @@ fn keeps_writes(broker: &Broker) -> bool {
 }
 
 /// Writes records until all other brokers are members. Returns the leader, and the number of records in the bucket.
-fn use_journal(cluster: &Cluster) -> Result<(usize, usize)> {
+pub(super) fn use_journal(cluster: &Cluster) -> Result<(usize, usize)> {
     cluster.settled()?;
     Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
     let owner = until(TIMEOUT, "the partition has a leader", || leader(cluster))?;
@@ -57,7 +57,7 @@ fn use_journal(cluster: &Cluster) -> Result<(usize, usize)> {
 }
 
 /// The owner goes first. It would drop a member that fails before it, and the shard would not wait for that one.
-fn kill_all(cluster: &mut Cluster, owner: usize) -> Result<()> {
+pub(super) fn kill_all(cluster: &mut Cluster, owner: usize) -> Result<()> {
     let count = cluster.brokers.len();
     (0..count).try_for_each(|step| cluster.brokers[(owner + step) % count].kill())
 }

@@ -1,0 +1,65 @@
+//! The writes that earlier processes of a broker kept as journal members, and left in its journal folder.
+
+use std::collections::BTreeMap;
+
+use super::{JournalWrite, Sequence};
+use crate::{Epoch, Incarnation, ShardId};
+
+/// All that a member had of a shard when its process ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InheritedTail<W> {
+    /// Epoch of the owner that named the member.
+    pub epoch: Epoch,
+    /// The bucket had all writes up to this one. The kept ones follow it without a gap.
+    pub durable: Sequence,
+    pub writes: Vec<W>,
+}
+
+/// The tails of a broker's predecessors. They never grow, so reading them needs no promise to refuse older owners.
+#[derive(Debug)]
+pub struct InheritedTails<W> {
+    tails: BTreeMap<(ShardId, Incarnation), InheritedTail<W>>,
+}
+
+impl<W> Default for InheritedTails<W> {
+    fn default() -> Self {
+        Self { tails: BTreeMap::new() }
+    }
+}
+
+impl<W: JournalWrite> InheritedTails<W> {
+    pub fn insert(&mut self, shard: ShardId, member: Incarnation, tail: InheritedTail<W>) {
+        self.tails.insert((shard, member), tail);
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.tails.values().flat_map(|tail| &tail.writes).map(W::size).sum()
+    }
+
+    /// The writes that `member` kept for the owner `epoch`, after the last one in the bucket.
+    ///
+    /// `None` without such a tail, whose files may have been lost, and for a bucket that has gone back behind it.
+    pub fn read(
+        &self,
+        shard: ShardId,
+        member: Incarnation,
+        epoch: Epoch,
+        after: Sequence,
+    ) -> Option<Vec<(Sequence, W)>> {
+        let tail = self.tails.get(&(shard, member)).filter(|tail| tail.epoch == epoch && tail.durable <= after)?;
+        let numbered = (tail.durable + 1..).zip(tail.writes.iter().cloned());
+        Some(numbered.filter(|(sequence, _)| *sequence > after).collect())
+    }
+
+    /// The owner `epoch` serves the shard. Returns the members whose tails are forgotten.
+    pub fn forget_before(&mut self, shard: ShardId, epoch: Epoch) -> Vec<Incarnation> {
+        let forgotten = self.tails.extract_if(.., |key, tail| key.0 == shard && tail.epoch < epoch);
+        forgotten.map(|((_, member), _)| member).collect()
+    }
+
+    /// The row `joined` names this process. Once it is durable, this process has all that a new owner needs. Until then,
+    /// the row may be that of a fenced owner. Returns the members whose tails are forgotten.
+    pub fn forget_replaced(&mut self, shard: ShardId, joined: Sequence, durable: Sequence) -> Vec<Incarnation> {
+        if durable < joined { Vec::new() } else { self.forget_before(shard, Epoch::MAX) }
+    }
+}

@@ -1,0 +1,128 @@
+//! The format of a membership in the journal folder: a header, and a stream of records.
+//!
+//! The header says which part of the stream counts, and is written after the records. So a torn record lies behind the
+//! end, and a stream that has lost its end is not mistaken for a shorter journal. Numbers are big-endian.
+
+use bytes::{Buf, BufMut, Bytes};
+use uuid::Uuid;
+
+use super::{InheritedTail, Sequence};
+use crate::{Epoch, Incarnation, ShardId};
+
+const VERSION: u8 = 1;
+
+/// Whose writes a stream has, and where.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TailHeader {
+    pub shard: ShardId,
+    /// Epoch of the owner that named the member.
+    pub epoch: Epoch,
+    pub member: Incarnation,
+    /// The bucket has all writes up to this one. The record at `start` is the next.
+    pub durable: Sequence,
+    /// Positions in the stream.
+    pub start: u64,
+    pub end: u64,
+    /// Names the machine's boot, the cluster and the bucket.
+    pub origin: Bytes,
+}
+
+impl TailHeader {
+    /// A CRC-32C of the rest, the version, and the fields. Those that change are in the first page, which a process that
+    /// is killed writes completely or not at all.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut header = Vec::with_capacity(64 + self.origin.len());
+        header.put_u32(0);
+        header.put_u8(VERSION);
+        header.put_u32(self.shard);
+        header.put_u64(self.epoch);
+        header.put_u128(self.member.0.as_u128());
+        header.put_u64(self.durable);
+        header.put_u64(self.start);
+        header.put_u64(self.end);
+        header.put_slice(&self.origin);
+        let checksum = crc32c::crc32c(&header[4..]);
+        header[..4].copy_from_slice(&checksum.to_be_bytes());
+        header
+    }
+
+    /// `None` if the header is damaged, or has a later version.
+    pub fn decode(mut header: Bytes) -> Option<Self> {
+        if header.try_get_u32().ok()? != crc32c::crc32c(&header) || header.try_get_u8().ok()? != VERSION {
+            return None;
+        }
+        Some(Self {
+            shard: header.try_get_u32().ok()?,
+            epoch: header.try_get_u64().ok()?,
+            member: Incarnation(Uuid::from_u128(header.try_get_u128().ok()?)),
+            durable: header.try_get_u64().ok()?,
+            start: header.try_get_u64().ok()?,
+            end: header.try_get_u64().ok()?,
+            origin: header,
+        })
+    }
+
+    /// What precedes a write in the stream: its length and its CRC-32C. That starts from the write's number, because
+    /// reused files still contain earlier records.
+    pub fn record_prefix(sequence: Sequence, write: &[u8]) -> [u8; 8] {
+        ((write.len() as u64) << 32 | u64::from(crc32c::crc32c_append(sequence as u32, write))).to_be_bytes()
+    }
+
+    /// `records`: the stream from `start` to `end`. `None` if any part of it is damaged or missing.
+    pub fn decode_records(&self, mut records: Bytes) -> Option<InheritedTail<Bytes>> {
+        if self.end.checked_sub(self.start)? != records.len() as u64 {
+            return None;
+        }
+        let mut writes = Vec::new();
+        while !records.is_empty() {
+            let sequence = self.durable.checked_add(writes.len() as Sequence + 1)?;
+            let prefix = records.try_get_u64().ok()?;
+            let write = records.split_to(records.len().min((prefix >> 32) as usize));
+            if Self::record_prefix(sequence, &write) != prefix.to_be_bytes() {
+                return None;
+            }
+            writes.push(write);
+        }
+        Some(InheritedTail { epoch: self.epoch, durable: self.durable, writes })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+
+    #[test]
+    fn stored_tail_round_trip_and_all_damage_is_noticed() {
+        let mut random = StdRng::seed_from_u64(1);
+        for _ in 0..1_000 {
+            let (count, durable) = (random.random_range(1..5), random.random_range(0..1 << 40));
+            let mut bytes = || (0..random.random_range(0..40)).map(|_| random.random::<u8>()).collect::<Bytes>();
+            let (origin, writes) = (bytes(), (0..count).map(|_| bytes()).collect::<Vec<_>>());
+            let mut records = Vec::new();
+            for (sequence, write) in (durable + 1..).zip(&writes) {
+                records.extend(TailHeader::record_prefix(sequence, write).iter().chain(write));
+            }
+            let (shard, epoch, member) =
+                (random.random(), random.random(), Incarnation(Uuid::from_u128(random.random())));
+            let header = TailHeader { shard, epoch, member, durable, start: 7, end: 7 + records.len() as u64, origin };
+            assert_eq!(TailHeader::decode(header.encode().into()).as_ref(), Some(&header));
+            assert_eq!(header.decode_records(records.clone().into()), Some(InheritedTail { epoch, durable, writes }));
+            let later = TailHeader { durable: durable + 1, ..header.clone() };
+            assert_eq!(later.decode_records(records.clone().into()), None);
+
+            let mut damage = |mut bytes: Vec<u8>| {
+                let at = random.random_range(0..bytes.len());
+                match random.random() {
+                    true => bytes[at] ^= random.random_range(1..=u8::MAX),
+                    false => bytes.truncate(at),
+                }
+                Bytes::from(bytes)
+            };
+            assert_eq!(TailHeader::decode(damage(header.encode())), None);
+            assert_eq!(header.decode_records(damage(records)), None);
+        }
+    }
+}

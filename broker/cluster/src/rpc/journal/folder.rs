@@ -1,0 +1,170 @@
+//! The journal folder: a copy of a member's writes that outlives its process.
+//!
+//! Nothing is synced, so files count only in the boot that wrote them. Each membership has a folder
+//! `<shard>-<incarnation>`. Those of earlier processes are read once, at the start, and are never changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use lockgate_bucket::Bucket;
+use lockgate_cluster_state::journal::{InheritedTails, Sequence, TailHeader};
+use lockgate_cluster_state::{Epoch, Incarnation, ShardId};
+use lockgate_config::Config;
+use object_store::{ObjectStoreExt, PutMode};
+use thiserror::Error;
+use uuid::Uuid;
+
+use super::tail_files::{self, TailFiles};
+use crate::rpc::wire::JournalMembership;
+use crate::rpc::wire::proto::JournalWrite;
+
+/// The broker's own folder inside the configured one, which may be open to all, as an `emptyDir` is.
+pub(super) const PRIVATE_FOLDER: &str = "lockgate-journal";
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+/// An object that is written once. In a copy of the bucket it has another time, also if the copy has the same URL.
+const STAMP: &str = "shards/stamp";
+
+/// Why a broker cannot start with its journal folder.
+#[derive(Debug, Error)]
+pub enum JournalFolderError {
+    #[error("`journal_folder`: cannot use {0}; choose a folder that the broker may write")]
+    Unusable(PathBuf, #[source] io::Error),
+    #[error("`journal_folder`: another process uses {0}; give each broker its own folder")]
+    Locked(PathBuf),
+    #[error("`journal_folder`: {0} is a link or belongs to another user; remove it")]
+    NotPrivate(PathBuf),
+    #[error("`journal_folder` needs Linux: cannot read {BOOT_ID}")]
+    NoBootId(#[source] io::Error),
+    #[error("`journal_folder`: cannot read or create {STAMP} in the bucket")]
+    NoStamp(#[from] object_store::Error),
+}
+
+/// The locked journal folder of this broker.
+pub struct JournalFolder {
+    path: PathBuf,
+    _lock: File,
+    origin: Bytes,
+    /// This process's newest membership in each shard. Without files after a failure.
+    own: BTreeMap<ShardId, (JournalMembership, Option<TailFiles>)>,
+    pub(super) inherited: InheritedTails<Bytes>,
+    /// Shards with inherited writes that have had no owner since this process started.
+    pub(super) unrecovered: BTreeSet<ShardId>,
+    /// Memberships that could not be written, or not be read at the start.
+    pub(super) failures: u64,
+}
+
+impl JournalFolder {
+    /// Opens the folder if one is configured, and reads what earlier processes have left.
+    pub async fn open(config: &Config, cluster_id: &str, bucket: &Bucket) -> Result<Option<Self>, JournalFolderError> {
+        let Some(parent) = config.journal_folder.as_ref().filter(|path| !path.as_os_str().is_empty()) else {
+            return Ok(None);
+        };
+        let boot = fs::read_to_string(BOOT_ID).map_err(JournalFolderError::NoBootId)?;
+        let origin = format!("boot {}, cluster {cluster_id}, bucket {}", boot.trim(), bucket_identity(bucket).await?);
+        Self::open_with_origin(parent, origin.into()).map(Some)
+    }
+
+    pub(super) fn open_with_origin(parent: &Path, origin: Bytes) -> Result<Self, JournalFolderError> {
+        let path = parent.join(PRIVATE_FOLDER);
+        let unusable = |error| JournalFolderError::Unusable(path.clone(), error);
+        fs::create_dir_all(&path).map_err(unusable)?;
+        let found = fs::symlink_metadata(&path).map_err(unusable)?;
+        if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
+            return Err(JournalFolderError::NotPrivate(path));
+        }
+        let lock = File::open(&path).map_err(unusable)?;
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => JournalFolderError::Locked(path.clone()),
+            TryLockError::Error(error) => unusable(error),
+        })?;
+        lock.set_permissions(Permissions::from_mode(0o700)).map_err(unusable)?;
+        let (mut inherited, mut unrecovered, mut failures) = (InheritedTails::default(), BTreeSet::new(), 0);
+        for entry in fs::read_dir(&path).map_err(unusable)? {
+            let folder = entry.map_err(unusable)?.path();
+            match tail_files::read(&folder, &origin) {
+                Ok((TailHeader { shard, epoch, member, .. }, tail)) => {
+                    tracing::info!(shard, epoch, writes = tail.writes.len(), "journal files found");
+                    unrecovered.extend((!tail.writes.is_empty()).then_some(shard));
+                    inherited.insert(shard, member, tail);
+                }
+                Err(reason) => {
+                    tracing::warn!(folder = %folder.display(), %reason, "journal files discarded");
+                    failures += 1;
+                    delete(&folder);
+                }
+            }
+        }
+        Ok(Self { path, _lock: lock, origin, own: BTreeMap::new(), inherited, unrecovered, failures })
+    }
+
+    /// Starts the files of a membership, instead of this process's earlier ones for the shard.
+    pub(super) fn join(&mut self, membership: JournalMembership) -> io::Result<()> {
+        let JournalMembership { member, shard, epoch, joined } = membership;
+        if self.own.get(&shard).is_some_and(|(known, _)| *known == membership) {
+            return Ok(());
+        }
+        let folder = self.folder_of(shard, member);
+        delete(&folder);
+        let header =
+            TailHeader { shard, epoch, member, durable: joined, start: 0, end: 0, origin: self.origin.clone() };
+        let files = TailFiles::create(folder, header).inspect_err(|error| self.fail(membership, error))?;
+        self.own.insert(shard, (membership, Some(files)));
+        Ok(())
+    }
+
+    /// Forgets the writes up to `durable`, and keeps these. Returns the last write in the files.
+    pub(super) fn keep(&mut self, shard: ShardId, durable: Sequence, writes: &[JournalWrite]) -> io::Result<Sequence> {
+        let Some(&mut (membership, Some(ref mut files))) = self.own.get_mut(&shard) else {
+            return Err(io::Error::other("an earlier write has failed"));
+        };
+        let kept = files.keep(durable, writes).inspect_err(|error| self.fail(membership, error));
+        for member in self.inherited.forget_replaced(shard, membership.joined, durable) {
+            delete(&self.folder_of(shard, member));
+        }
+        kept
+    }
+
+    /// The owner `epoch` serves the shard, so the files for earlier ones are not needed any more.
+    pub(super) fn forget_before(&mut self, shard: ShardId, epoch: Epoch) {
+        self.unrecovered.remove(&shard);
+        let mut members = self.inherited.forget_before(shard, epoch);
+        let replaced = self.own.extract_if(shard..=shard, |_, (membership, _)| membership.epoch < epoch);
+        members.extend(replaced.map(|(_, (membership, _))| membership.member));
+        members.into_iter().for_each(|member| delete(&self.folder_of(shard, member)));
+    }
+
+    /// The files stay, because they have what this member has acknowledged.
+    fn fail(&mut self, membership: JournalMembership, error: &io::Error) {
+        tracing::warn!(shard = membership.shard, folder = %self.path.display(), %error, "journal folder failed");
+        self.failures += 1;
+        self.own.insert(membership.shard, (membership, None));
+    }
+
+    fn folder_of(&self, shard: ShardId, member: Incarnation) -> PathBuf {
+        self.path.join(format!("{shard}-{}", member.0))
+    }
+}
+
+fn delete(folder: &Path) {
+    if let Some(error) = fs::remove_dir_all(folder).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+        tracing::warn!(folder = %folder.display(), %error, "journal files not deleted");
+    }
+}
+
+async fn bucket_identity(bucket: &Bucket) -> object_store::Result<String> {
+    let path = bucket.path(STAMP);
+    let stamp = match bucket.store.head(&path).await {
+        Err(object_store::Error::NotFound { .. }) => {
+            // Another broker may be first.
+            let created = bucket.store.put_opts(&path, Uuid::new_v4().to_string().into(), PutMode::Create.into()).await;
+            bucket.store.head(&path).await.map_err(|error| created.err().unwrap_or(error))?
+        }
+        found => found?,
+    };
+    let written_ms = stamp.last_modified.timestamp_millis();
+    Ok(format!("{} {written_ms} {}", bucket.object_url(STAMP), stamp.e_tag.unwrap_or_default()))
+}

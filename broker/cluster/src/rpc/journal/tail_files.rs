@@ -1,0 +1,166 @@
+//! The files of one membership in the journal folder: `header`, and the stream of records in segments of equal size.
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use lockgate_cluster_state::journal::{InheritedTail, Sequence, TailHeader};
+use thiserror::Error;
+
+use crate::rpc::wire::proto::JournalWrite;
+
+const HEADER: &str = "header";
+/// Small, because each membership has one that is partly obsolete (bytes).
+pub(super) const SEGMENT_BYTES: u64 = 512 << 10;
+/// A quarter of the file system stays free, up to this much (bytes). systemd stops working when `/run` is full.
+const MAX_RESERVE_BYTES: u64 = 64 << 20;
+
+/// Why the files of an earlier process do not count.
+#[derive(Debug, Error)]
+pub(super) enum UnusableFiles {
+    #[error("a file is missing, too short or unreadable: {0}")]
+    Unreadable(#[from] io::Error),
+    #[error("a file is damaged")]
+    Damaged,
+    #[error("they are from another boot, cluster or bucket, or the bucket was restored: {0:?}")]
+    OtherOrigin(Bytes),
+}
+
+/// Writes a membership. Whenever the process ends, the files have all that [`keep`](Self::keep) has confirmed.
+pub(super) struct TailFiles {
+    header: TailHeader,
+    header_file: File,
+    /// Where each kept record ends in the stream.
+    ends: VecDeque<u64>,
+    stream: BufWriter<Segments>,
+}
+
+struct Segments {
+    folder: PathBuf,
+    position: u64,
+    current: Option<File>,
+    /// Segments from `oldest` on exist. Those before `first_needed` are reused, which takes a third of the CPU time of
+    /// new pages.
+    oldest: u64,
+    first_needed: u64,
+}
+
+impl TailFiles {
+    pub(super) fn create(folder: PathBuf, header: TailHeader) -> io::Result<Self> {
+        fs::create_dir(&folder)?;
+        let header_file = File::create_new(folder.join(HEADER))?;
+        header_file.write_all_at(&header.encode(), 0)?;
+        let stream = BufWriter::new(Segments { folder, position: 0, current: None, oldest: 0, first_needed: 0 });
+        Ok(Self { header, header_file, ends: VecDeque::new(), stream })
+    }
+
+    /// Forgets the writes up to `durable`, and appends those that follow the kept ones. Returns the last kept write.
+    /// Must not be called again after an error.
+    pub(super) fn keep(&mut self, durable: Sequence, writes: &[JournalWrite]) -> io::Result<Sequence> {
+        if durable > self.header.durable {
+            self.trim(durable)?;
+        }
+        let before = self.last();
+        for JournalWrite { sequence, write } in writes {
+            if *sequence == self.last() + 1 {
+                let prefix = TailHeader::record_prefix(*sequence, write);
+                self.stream.write_all(&prefix)?;
+                self.stream.write_all(write)?;
+                self.header.end += (prefix.len() + write.len()) as u64;
+                self.ends.push_back(self.header.end);
+            }
+        }
+        if self.last() > before {
+            self.stream.flush()?;
+            self.header_file.write_all_at(&self.header.encode(), 0)?;
+        }
+        Ok(self.last())
+    }
+
+    fn last(&self) -> Sequence {
+        self.header.durable + self.ends.len() as Sequence
+    }
+
+    fn trim(&mut self, durable: Sequence) -> io::Result<()> {
+        // Writes to a deleted file succeed.
+        if self.header_file.metadata()?.nlink() == 0 {
+            return Err(io::Error::new(io::ErrorKind::NotFound, "the files were deleted"));
+        }
+        let count = (durable.min(self.last()) - self.header.durable) as usize;
+        let (header, segments) = (&mut self.header, self.stream.get_mut());
+        header.start = self.ends.drain(..count).next_back().unwrap_or(header.start);
+        header.durable = durable;
+        // Segments wait for reuse until the next trim. Without records, there may be no next one.
+        let mut first_kept = segments.first_needed;
+        if self.ends.is_empty() {
+            first_kept = header.end.div_ceil(SEGMENT_BYTES);
+            (segments.position, segments.current) = (first_kept * SEGMENT_BYTES, None);
+            (header.start, header.end) = (segments.position, segments.position);
+        }
+        self.header_file.write_all_at(&header.encode(), 0)?;
+        (segments.oldest..first_kept).try_for_each(|number| fs::remove_file(segment(&segments.folder, number)))?;
+        (segments.oldest, segments.first_needed) = (first_kept, header.start / SEGMENT_BYTES);
+        Ok(())
+    }
+}
+
+impl Segments {
+    fn open_next(&mut self) -> io::Result<File> {
+        let path = segment(&self.folder, self.position / SEGMENT_BYTES);
+        if self.oldest < self.first_needed {
+            fs::rename(segment(&self.folder, self.oldest), &path)?;
+            self.oldest += 1;
+            return File::options().write(true).open(path);
+        }
+        let space = rustix::fs::statvfs(&self.folder)?;
+        let [free, size] = [space.f_bavail, space.f_blocks].map(|blocks| blocks.saturating_mul(space.f_frsize));
+        if free < MAX_RESERVE_BYTES.min(size / 4) {
+            let reason = format!("only {} of {} MiB are free; enlarge the file system", free >> 20, size >> 20);
+            return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
+        }
+        File::create_new(path)
+    }
+}
+
+impl Write for Segments {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let offset = self.position % SEGMENT_BYTES;
+        let file = match self.current.take() {
+            Some(file) if offset > 0 => file,
+            _ => self.open_next()?,
+        };
+        let len = bytes.len().min((SEGMENT_BYTES - offset) as usize);
+        self.current.insert(file).write_all_at(&bytes[..len], offset)?;
+        self.position += len as u64;
+        Ok(len)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn segment(folder: &Path, number: u64) -> PathBuf {
+    folder.join(number.to_string())
+}
+
+/// Reads the membership of an earlier process, completely or not at all.
+pub(super) fn read(folder: &Path, origin: &[u8]) -> Result<(TailHeader, InheritedTail<Bytes>), UnusableFiles> {
+    let header = TailHeader::decode(fs::read(folder.join(HEADER))?.into()).ok_or(UnusableFiles::Damaged)?;
+    if header.origin != origin {
+        return Err(UnusableFiles::OtherOrigin(header.origin));
+    }
+    let (mut records, mut position) = (Vec::new(), header.start);
+    while position < header.end {
+        let (offset, filled) = (position % SEGMENT_BYTES, records.len());
+        let len = (SEGMENT_BYTES - offset).min(header.end - position);
+        records.resize(filled + len as usize, 0);
+        File::open(segment(folder, position / SEGMENT_BYTES))?.read_exact_at(&mut records[filled..], offset)?;
+        position += len;
+    }
+    let tail = header.decode_records(records.into()).ok_or(UnusableFiles::Damaged)?;
+    Ok((header, tail))
+}

@@ -1,0 +1,133 @@
+//! Journal members that keep their records in a folder, which outlives their process.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use lockgate_harness::broker::{Broker, Options};
+use lockgate_harness::cluster::Cluster;
+use lockgate_harness::requests::produce;
+use lockgate_harness::store_proxy::{Faults, StoreOutage};
+use lockgate_harness::until;
+use lockgate_harness::volume::Volume;
+use lockgate_harness::wire::Connection;
+
+use super::members::{kill_all, use_journal};
+use super::{TIMEOUT, TOPIC, leader, record};
+
+fn options() -> Options {
+    let mut options = Options { journal_folder: true, ..super::options() };
+    options.cluster.push("shards = 1".to_owned());
+    options
+}
+
+fn send(cluster: &Cluster, number: usize) -> Option<i64> {
+    let mut connection = Connection::plain(cluster.brokers[leader(cluster)?].plaintext_address()).ok()?;
+    produce(&mut connection, TOPIC, 0, record(number)).ok()
+}
+
+/// Kills all brokers after they have acknowledged records that the bucket cannot have. Returns the former leader, and the
+/// number of all acknowledged records.
+fn kill_with_journaled_records(cluster: &mut Cluster) -> Result<(usize, usize)> {
+    let (owner, stored) = use_journal(cluster)?;
+    cluster.proxies[owner].set(Faults { cut: Some(StoreOutage::Refuse), ..Faults::default() });
+    let sent = stored + 5;
+    (stored..sent).try_for_each(|number| send(cluster, number).map(drop)).with_context(|| cluster.log_tails())?;
+    kill_all(cluster, owner)?;
+    cluster.proxies[owner].set(Faults::default());
+    Ok((owner, sent))
+}
+
+/// Starts all brokers, and returns the number of records before the first new one.
+fn restart(cluster: &mut Cluster) -> Result<usize> {
+    cluster.brokers.iter_mut().try_for_each(Broker::launch)?;
+    let offset =
+        until(TIMEOUT, "a record is acknowledged", || send(cluster, 0)).with_context(|| cluster.log_tails())?;
+    Ok(offset as usize)
+}
+
+fn is_logged(cluster: &Cluster, text: &str) -> bool {
+    cluster.brokers.iter().any(|broker| broker.log_text().contains(text))
+}
+
+fn has_counted(broker: &Broker, metric: &str) -> bool {
+    let is_positive = |line: &str| line.starts_with(metric) && !line.ends_with(" 0");
+    broker.metrics().is_ok_and(|metrics| metrics.lines().any(is_positive))
+}
+
+#[test]
+fn no_record_is_lost_when_all_processes_are_killed_again_and_again() -> Result<()> {
+    let mut cluster = Cluster::start_on_store(3, &options())?;
+    let (owner, sent) = kill_with_journaled_records(&mut cluster)?;
+    for _ in 0..2 {
+        cluster.brokers.iter_mut().try_for_each(Broker::launch)?;
+        thread::sleep(Duration::from_secs(2));
+        kill_all(&mut cluster, owner)?;
+    }
+    // One member's files are gone, and the other's are at the first one's address, as containers may get them.
+    let [first, second] = [1, 2].map(|step| cluster.brokers[(owner + step) % 3].journal_folder());
+    fs::remove_dir_all(&first)?;
+    fs::rename(second, first)?;
+    let kept = restart(&mut cluster)?;
+    ensure!(kept >= sent, "{kept} of {sent} acknowledged records are left\n{}", cluster.log_tails());
+    ensure!(cluster.batches(TOPIC, 0)?.len() == kept + 1 && !is_logged(&cluster, "journal lost"));
+    Ok(())
+}
+
+#[test]
+#[ignore = "measures time, so it needs a quiet machine"]
+fn producers_continue_within_20_s_after_all_processes_are_killed() -> Result<()> {
+    let mut cluster = Cluster::start_on_store(3, &Options { real_timing: true, ..options() })?;
+    let (_, sent) = kill_with_journaled_records(&mut cluster)?;
+    let killed = Instant::now();
+    // As `RestartSec` of the unit.
+    thread::sleep(Duration::from_secs(2));
+    let (kept, pause) = (restart(&mut cluster)?, killed.elapsed());
+    println!("{kept} of {sent} records are left, and the next one is acknowledged after {pause:?}");
+    ensure!(kept == sent && pause < Duration::from_secs(20), "{}", cluster.log_tails());
+    Ok(())
+}
+
+#[test]
+fn bucket_that_is_restored_at_its_url_does_not_use_the_files() -> Result<()> {
+    let mut cluster = Cluster::start(2, &options())?;
+    let (owner, _) = use_journal(&cluster)?;
+    kill_all(&mut cluster, owner)?;
+    let (bucket, original) = (cluster.bucket(), cluster.bucket().with_extension("original"));
+    fs::rename(&bucket, &original)?;
+    ensure!(Command::new("cp").arg("--archive").args([original, bucket]).status()?.success());
+    restart(&mut cluster)?;
+    ensure!(is_logged(&cluster, "the bucket was restored"), "{}", cluster.log_tails());
+    ensure!(cluster.brokers.iter().any(|broker| has_counted(broker, "lockgate_journals_lost")));
+    Ok(())
+}
+
+fn free_bytes(folder: &Path) -> Result<u64> {
+    let space = rustix::fs::statvfs(folder)?;
+    Ok(space.f_bavail * space.f_frsize)
+}
+
+#[test]
+fn member_with_a_full_folder_leaves_the_acknowledgement_to_the_bucket() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let Ok(volume) = Volume::make(folder.path(), "run", 16 << 20) else {
+        println!("SKIPPED: no file system can be mounted here");
+        return Ok(());
+    };
+    let mut cluster = Cluster::of(2, |number| {
+        let environment = vec![("LOCKGATE_JOURNAL_FOLDER", format!("{}/{number}", volume.path().display()))];
+        Options { environment, journal_folder: false, ..options() }
+    })?;
+    let (owner, stored) = use_journal(&cluster)?;
+    fs::write(volume.path().join("other"), vec![1; free_bytes(volume.path())? as usize - (1 << 20)])?;
+    let sent = stored + 5;
+    (stored..sent).try_for_each(|number| send(&cluster, number).map(drop)).with_context(|| cluster.log_tails())?;
+    ensure!(has_counted(&cluster.brokers[1 - owner], "lockgate_journal_folder_failures"), "{}", cluster.log_tails());
+    kill_all(&mut cluster, owner)?;
+    let kept = restart(&mut cluster)?;
+    ensure!(kept >= sent, "{kept} of {sent} acknowledged records are left");
+    Ok(())
+}
