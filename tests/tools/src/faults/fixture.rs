@@ -69,7 +69,14 @@ fn options(plan: &FaultPlan, journal_wait: Duration, clock: Option<&WallClock>) 
     let mut environment = MeteredStore::environment();
     environment.extend(clock.map(WallClock::environment).transpose()?.unwrap_or_default());
     // The durations of the faults are chosen around the real failover time.
-    Ok(Options { top: vec![MAINTENANCE.to_owned()], cluster, environment, real_timing: true, ..Options::default() })
+    Ok(Options {
+        top: vec![MAINTENANCE.to_owned()],
+        cluster,
+        environment,
+        real_timing: true,
+        journal_folder: plan.folders,
+        ..Options::default()
+    })
 }
 
 impl FaultFixture {
@@ -115,7 +122,7 @@ impl FaultFixture {
         let end = plan.steps.iter().map(|step| step.ends).max().unwrap_or_default();
         let mut resizes = plan.resizes.iter().peekable();
         while began.elapsed() <= end || under_way.contains(&true) || resizes.peek().is_some() {
-            let (now, before) = (began.elapsed(), under_way.clone());
+            let (now, before, count) = (began.elapsed(), under_way.clone(), self.cluster.brokers.len());
             // The last ones are early rather than after the faults, which would make the run longer.
             while let Some((_, resize)) = resizes.next_if(|(at, _)| *at.min(&end) <= now) {
                 self.resize(plan, *resize, &mover)?;
@@ -130,7 +137,7 @@ impl FaultFixture {
                     }
                 }
             }
-            if before != under_way {
+            if before != under_way || count != self.cluster.brokers.len() {
                 self.apply_faults(plan.steps.iter().zip(&under_way).filter(|(_, is)| **is).map(|(step, _)| step))?;
             }
             self.restart_exited()?;
@@ -141,12 +148,19 @@ impl FaultFixture {
                 if broker.ended()?.is_none() && broker.is_running() {
                     broker.kill()?;
                 }
+                if blackout == Blackout::Rebooted {
+                    std::fs::remove_dir_all(broker.journal_folder())?;
+                }
             }
-            load.note_all_killed()?;
+            if blackout != Blackout::SamePorts || !plan.folders {
+                load.note_all_killed()?;
+            }
             // A broker that was leaving may still be a journal member, so it starts again with the others.
             self.restarts.extend(self.leavers.drain(..).map(|broker| (broker, None)));
             match blackout {
-                Blackout::SamePorts => self.restarts.values_mut().for_each(|restart| *restart = Some(Instant::now())),
+                Blackout::SamePorts | Blackout::Rebooted => {
+                    self.restarts.values_mut().for_each(|restart| *restart = Some(Instant::now()))
+                }
                 Blackout::OtherPorts => self.replace_brokers(plan)?,
             }
             mover.use_brokers_of(&self.cluster);
@@ -248,18 +262,19 @@ impl FaultFixture {
 
     /// Applies the current faults to store, network and clocks.
     fn apply_faults<'a>(&self, steps: impl Iterator<Item = &'a FaultStep>) -> Result<()> {
-        let mut stores = vec![Faults::default(); BROKERS];
+        let (mut stores, mut latency) = (vec![Faults::default(); self.cluster.proxies.len()], Duration::ZERO);
         let (mut cut, mut clocks) = (HashSet::<PeerLink>::from_iter(self.newcomer.clone()), self.base);
         for step in steps {
             match &step.fault {
                 Fault::Store { broker, faults } => stores[*broker] = faults.clone(),
+                Fault::SlowStore { latency: added } => latency = *added,
                 Fault::Cut { ways } => cut.extend(ways),
                 Fault::Clock { broker, ahead } => clocks[*broker] = *ahead,
                 Fault::Killed { .. } | Fault::Paused { .. } => {}
             }
         }
         for (proxy, faults) in self.cluster.proxies.iter().zip(stores) {
-            proxy.set(faults);
+            proxy.set(Faults { latency, ..faults });
         }
         for (clock, ahead) in self.clocks.iter().zip(clocks) {
             clock.set(ahead)?;

@@ -147,7 +147,7 @@ pub enum Event {
     Burst {
         topic: String,
     },
-    /// Every broker has been killed, so no journal member is left.
+    /// Every broker has been killed and has no journal files, so no journal member is left.
     AllKilled,
     /// The reader that read everything at the end.
     Found {

@@ -22,6 +22,8 @@ const PAUSE: Duration = Duration::from_secs(9);
 /// Of a broker that joins and leaves.
 const SHORTEST_STAY: Duration = Duration::from_secs(3);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Every third seed adds the next of these to all requests to the store (ms).
+const LATENCIES_MS: [u64; 7] = [700, 2_000, 100, 1_200, 200, 1_600, 400];
 
 /// One fault with a duration.
 #[derive(Clone, Debug, PartialEq)]
@@ -32,6 +34,8 @@ pub enum Fault {
     Paused { broker: usize },
     /// The connection between a broker and the store.
     Store { broker: usize, faults: Faults },
+    /// Added to every request of every broker to the store.
+    SlowStore { latency: Duration },
     /// The connections between brokers.
     Cut { ways: Vec<PeerLink> },
     /// A wall clock that is this far ahead (s).
@@ -57,7 +61,10 @@ pub enum Resize {
 /// Where the brokers start after all of them were killed at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blackout {
+    /// Only the processes were lost. With journal folders, no record may be.
     SamePorts,
+    /// On the same ports, with empty journal folders.
+    Rebooted,
     /// As on new machines: nothing answers at the addresses of the journal's members.
     OtherPorts,
 }
@@ -69,12 +76,14 @@ pub struct FaultPlan {
     pub steps: Vec<FaultStep>,
     /// In the order of their times.
     pub resizes: Vec<(Duration, Resize)>,
-    /// Whether all brokers are killed at once at the end, so that only the bucket has the state.
+    /// Whether all brokers are killed at once at the end.
     pub blackout: Option<Blackout>,
     /// The links of an additional broker that are cut from its start to the end of the run. Empty without one.
     pub newcomer: Vec<PeerLink>,
     /// `cluster.acknowledge` is `journal`, for internal topics and those without the config.
     pub journal: bool,
+    /// The brokers have journal folders.
+    pub folders: bool,
     /// Time limit for each operation of the clients after the end of all faults.
     pub recovery_timeout: Duration,
 }
@@ -96,11 +105,21 @@ impl FaultPlan {
         let blackout = rng.random_bool(0.25);
         // After a blackout the newcomer could be the first to start, and the others would stay out.
         let newcomer = if !blackout && rng.random_bool(0.25) { newcomer_links(&mut rng) } else { Vec::new() };
-        let blackout = blackout.then(|| if rng.random_bool(0.75) { Blackout::OtherPorts } else { Blackout::SamePorts });
+        let blackout = blackout.then(|| match rng.random::<f64>() {
+            ..0.6 => Blackout::SamePorts,
+            ..0.7 => Blackout::Rebooted,
+            _ => Blackout::OtherPorts,
+        });
         let journal = seed.is_multiple_of(2);
         // A broker that joins would reach the newcomer, and could let it in.
         let resizes = if newcomer.is_empty() && rng.random_bool(0.75) { resizes(&mut rng, &steps) } else { Vec::new() };
-        Self { clocks, steps, resizes, blackout, newcomer, journal, recovery_timeout: RECOVERY_TIMEOUT }
+        if seed.is_multiple_of(3) {
+            let latency = Duration::from_millis(LATENCIES_MS[(seed / 3) as usize % LATENCIES_MS.len()]);
+            let ends = steps.iter().map(|step| step.ends).fold(LONGEST, Duration::max);
+            steps.insert(0, FaultStep { begins: Duration::ZERO, ends, fault: Fault::SlowStore { latency } });
+        }
+        let folders = blackout == Some(Blackout::Rebooted) || rng.random_bool(0.85);
+        Self { clocks, steps, resizes, blackout, newcomer, journal, folders, recovery_timeout: RECOVERY_TIMEOUT }
     }
 
     /// The same in a cluster whose default is the journal.
@@ -108,9 +127,13 @@ impl FaultPlan {
         Self { journal: true, ..self }
     }
 
-    /// The step that kills the last broker which has kept its memory, if the steps kill all brokers.
+    /// The step that kills the last broker which has kept its memory, if the steps kill all and they have no journal folders.
     pub(super) fn last_kill(&self) -> Option<&FaultStep> {
-        self.steps.iter().filter(|step| matches!(step.fault, Fault::Killed { .. })).nth(BROKERS - 1)
+        self.steps
+            .iter()
+            .filter(|step| matches!(step.fault, Fault::Killed { .. }))
+            .nth(BROKERS - 1)
+            .filter(|_| !self.folders)
     }
 }
 
@@ -201,7 +224,11 @@ impl fmt::Display for FaultPlan {
         if self.journal {
             write!(f, "; journal")?;
         }
+        if !self.folders {
+            write!(f, "; no folders")?;
+        }
         match self.blackout {
+            Some(Blackout::Rebooted) => write!(f, "; all killed, folders lost"),
             Some(Blackout::SamePorts) => write!(f, "; all killed"),
             Some(Blackout::OtherPorts) => write!(f, "; all killed, other ports"),
             None => Ok(()),
@@ -219,6 +246,7 @@ impl fmt::Display for Fault {
                 let ways: Vec<_> = ways.iter().map(|(from, to)| format!("{from}>{to}")).collect();
                 write!(f, "cut {}", ways.join(" "))
             }
+            Self::SlowStore { latency } => write!(f, "store {} ms slower for all", latency.as_millis()),
             Self::Store { broker, faults } => write!(f, "{broker}'s store {faults}"),
         }
     }
@@ -241,13 +269,20 @@ mod tests {
         for links in [BROKERS, 2 * BROKERS] {
             assert!((1..=40).any(|seed| FaultPlan::of(seed).newcomer.len() == links));
         }
-        assert!(steps.iter().all(|step| step.ends - step.begins <= LONGEST));
+        for latency in LATENCIES_MS.map(Duration::from_millis) {
+            assert!(steps.iter().any(|step| step.fault == Fault::SlowStore { latency }));
+        }
+        assert!(steps.iter().all(|step| step.ends <= BEGIN + LONGEST));
         let killed =
             |plan: &FaultPlan| plan.steps.iter().filter(|step| matches!(step.fault, Fault::Killed { .. })).count();
         assert!((1..=400).any(|seed| killed(&FaultPlan::of(seed)) == BROKERS));
-        assert!((1..=400).map(FaultPlan::of).all(|plan| plan.last_kill().is_some() == (killed(&plan) == BROKERS)));
+        assert!(
+            (1..=400)
+                .map(FaultPlan::of)
+                .all(|plan| plan.last_kill().is_some() == (killed(&plan) == BROKERS && !plan.folders))
+        );
         for journal in [false, true] {
-            for blackout in [None, Some(Blackout::SamePorts), Some(Blackout::OtherPorts)] {
+            for blackout in [None, Some(Blackout::SamePorts), Some(Blackout::Rebooted), Some(Blackout::OtherPorts)] {
                 assert!((1..=200).map(FaultPlan::of).any(|plan| (plan.journal, plan.blackout) == (journal, blackout)));
             }
         }

@@ -1,5 +1,5 @@
-//! What a cluster may lose when all its brokers are killed: the end of a partition that the journal acknowledged, and at most
-//! its last 5 s.
+//! What a cluster may lose when all its brokers are killed and have no journal files: the end of a partition that the journal
+//! acknowledged, and at most its last 5 s.
 //!
 //! These are the last 5 s in which the partition acknowledged writes. It may have stopped long before the kills, if its owner
 //! was paused or could not reach the bucket. The load's own delays cannot cause a false alarm: a write is required only if the
