@@ -16,6 +16,15 @@ STORE_TESTS = $(NEXTEST) --lib --run-ignored only -E 'package(lockgate-storage) 
 screenshots test-console-proxy bench-console interfaces test-long test-cluster test-azure test-google test-s3 test-seaweedfs simulate provider-access lab \
 	conformance-kafka: $(NEXTEST_BIN)
 
+# These draw a new seed for each run; all other targets use a fixed one. A failed test prints the command that repeats it.
+NEW_SEED := $(shell od -An -N4 -tu4 /dev/urandom | tr -d ' ')
+test-long test-cluster test-share-faults test-mirrors simulate lab: export LOCKGATE_SEED ?= $(NEW_SEED)
+
+.PHONY: repeat
+repeat: $(NEXTEST_BIN) ## Run the test NAME, also a long one, with its output; LOCKGATE_SEED=7 sets the seed
+	$(BUILD)
+	$(NEXTEST) --profile long --run-ignored all -E 'test(=$(NAME))'
+
 .PHONY: requirements
 requirements: requirements-test
 
@@ -24,7 +33,7 @@ requirements-%:
 	@scripts/requirements $*
 
 .PHONY: test-deps
-test-deps: requirements $(TEST_CACHE)/venv.done $(TEST_CACHE)/node.done $(TEST_CACHE)/sarama_client java-deps streams-deps conformance-deps kafka-deps tools-deps mirror-deps serializer-deps $(TEST_CACHE)/browser.done
+test-deps: requirements $(TEST_CACHE)/venv.done $(TEST_CACHE)/node.done $(TEST_CACHE)/sarama_client $(TEST_CACHE)/franz_go_steps java-deps streams-deps conformance-deps kafka-deps tools-deps mirror-deps serializer-deps $(TEST_CACHE)/browser.done
 
 $(TEST_CACHE)/venv.done: $(CLIENTS)/python/requirements.txt | requirements-python
 	@mkdir -p $(TEST_CACHE)
@@ -48,6 +57,10 @@ $(TEST_CACHE)/sarama_client: $(wildcard $(CLIENTS)/go/sarama_client/*.go) | requ
 $(TEST_CACHE)/franz_go_producer: $(wildcard $(CLIENTS)/failover/go/*) | requirements-go
 	@mkdir -p $(@D)
 	cd $(CLIENTS)/failover/go && go build -o $(CURDIR)/$@ .
+
+$(TEST_CACHE)/franz_go_steps: $(wildcard $(CLIENTS)/steps/go/*) | requirements-go
+	@mkdir -p $(@D)
+	cd $(CLIENTS)/steps/go && go build -o $(CURDIR)/$@ .
 
 .PHONY: failover-deps
 failover-deps: kafka-deps java-deps $(TEST_CACHE)/franz_go_producer
@@ -246,7 +259,7 @@ test-share-faults: $(NEXTEST_BIN) ## Kill workers of a share group and brokers a
 	LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) --run-ignored all share_workers::faults::
 
 # The commit of the release before this one, and its program.
-LAST_RELEASE := b01b40cf
+LAST_RELEASE := 5e8ccf02
 LAST_RELEASE_FOLDER := $(TEST_CACHE)/releases/$(LAST_RELEASE)
 UPGRADE_FROM := $(or $(BASELINE),$(LAST_RELEASE_FOLDER)/lockgate)
 

@@ -66,7 +66,7 @@ pub(super) fn build(
     if !config.cluster.zone.is_empty() {
         metrics.count_by_zone(&config.cluster.zone);
     }
-    let producer_ids = Arc::new(ProducerIdAllocator::new(catalog.clone()));
+    let producer_ids = Arc::new(ProducerIdAllocator::new(catalog.clone(), record_clock.clone()));
     let cluster = ClusterServices {
         id: trust.cluster_id().into(),
         catalog: catalog.clone(),
@@ -104,6 +104,7 @@ pub(super) fn build(
             authorizer: Authorizer::new(&config.super_users, Arc::new(AuditLog::new(clock.clone()))),
             quotas,
             fetch_sessions: Default::default(),
+            refused_batches: Default::default(),
             missing_topics: Default::default(),
             produce_load: Default::default(),
         },

@@ -76,6 +76,7 @@ mod offset_for_leader_epoch;
 mod peers;
 mod produce;
 mod producer_ids;
+mod refused_batches;
 mod relay;
 pub mod schemas;
 pub mod share;
@@ -130,6 +131,7 @@ pub use moves::MoveError;
 pub use peers::PeerBrokers;
 pub use produce::{PendingProduce, ProduceProgress, produce};
 pub use producer_ids::ProducerIdAllocator;
+pub use refused_batches::RefusedBatches;
 pub use relay::RelayedRequest;
 pub use topics::{NewTopic, TopicError, create_topics};
 pub use transaction_markers::{ClusterMarkerWriter, LocalMarkerWriter};
@@ -160,6 +162,7 @@ pub struct ClientServices {
     pub quotas: Arc<ClientQuotas>,
     pub fetch_sessions: FetchSessions,
     pub missing_topics: MissingTopicLog,
+    pub refused_batches: RefusedBatches,
     pub produce_load: Arc<advice::ProduceLoad>,
 }
 

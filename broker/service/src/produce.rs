@@ -27,6 +27,7 @@ use uuid::Uuid;
 use super::advice::ProduceSample;
 use super::back_pressure::BackPressure;
 use super::move_wait::MoveWait;
+use super::refused_batches::SentBatch;
 use super::schemas::{SchemaBatch, SchemaRefusals};
 use super::verification::{TransactionVerification, VerifiedPartitions};
 use super::{RequestContext, Services, zones};
@@ -291,10 +292,16 @@ impl BatchAppender<'_> {
         };
         let mut responses = Vec::with_capacity(data.partition_data.len());
         for partition in &data.partition_data {
-            responses.push(match topic {
+            let response = match topic {
                 Ok(topic) => self.append_batch(topic, partition, (position, responses.len())),
                 Err(error) => partition_error(partition.index, error),
-            });
+            };
+            if ResponseError::try_from_code(response.error_code).is_some_and(is_retried) {
+                let (name, id) =
+                    topic.map_or((data.name.as_str(), Uuid::nil()), |topic| (topic.name.as_str(), topic.id));
+                self.services.clients.refused_batches.note_refused(sent_batch(name, id, partition));
+            }
+            responses.push(response);
         }
         responses
     }
@@ -359,27 +366,27 @@ impl BatchAppender<'_> {
             .into());
         }
         if let Some(refusal) = self.checks.schemas.get(&(topic.id, data.index)) {
-            if refusal.code().is_retriable() {
-                partition.note_refusal(&records);
-            }
             return Err(refusal.clone().into());
         }
         if topic.shard(data.index).is_some_and(|shard| self.checks.full_shards.contains(&shard)) {
-            partition.note_refusal(&records);
             let reason = "the bucket is too slow: the shard had no room within the timeout of the request";
             return Err(LogError::Store(StoreError::Rejected(reason.into())).into());
         }
-        let guard = self.checks.transactions.guard(topic.id, data.index).map_err(|code| {
-            if code.is_retriable() || code == ResponseError::ConcurrentTransactions {
-                partition.note_refusal(&records);
-            }
-            refused(code, "verification by the transaction coordinator failed")
-        })?;
-        let appended = partition.append_verified(records, self.acks, guard).map_err(|error| {
+        let guard = self
+            .checks
+            .transactions
+            .guard(topic.id, data.index)
+            .map_err(|code| refused(code, "verification by the transaction coordinator failed"))?;
+        let sent = sent_batch(topic.name.as_str(), topic.id, data);
+        let earlier = self.services.clients.refused_batches.earlier_than(sent);
+        let appended = partition.append_verified(records, self.acks, guard, earlier).map_err(|error| {
             // Without a lease, the state that refused the batch may be out of date.
             let error = self.services.cluster.check_lease(topic, data.index).err().unwrap_or(error);
             AppendError { log_start: if has_log_start(&error) { partition.bounds().log_start } else { -1 }, error }
         })?;
+        if !appended.duplicate {
+            self.services.clients.refused_batches.note_appended(sent);
+        }
         self.services.metrics.count_produced(topic.name.as_str(), bytes);
         self.appended_bytes += bytes;
         if let Some(sample) = &mut self.sample {
@@ -453,6 +460,15 @@ pub(super) fn topic_of<'a>(
     } else {
         image.topic(&data.name).ok_or(ResponseError::UnknownTopicOrPartition)
     }
+}
+
+/// Whether clients send the batch again after this error.
+fn is_retried(error: ResponseError) -> bool {
+    error.is_retriable() || error == ResponseError::ConcurrentTransactions
+}
+
+fn sent_batch<'a>(topic: &'a str, topic_id: Uuid, data: &'a PartitionProduceData) -> SentBatch<'a> {
+    SentBatch { topic, topic_id, partition: data.index, records: data.records.as_deref().unwrap_or_default() }
 }
 
 fn refused(code: ResponseError, message: &str) -> LogError {

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
@@ -18,6 +19,20 @@ use super::partition::Partition;
 use super::producer_state::{ProducerAppendInfo, SequenceCheck, has_gap_before};
 use super::{Acks, LogAppendInfo, LogError, PendingFlush, records, refusal, validate};
 use crate::store::{FlushTiming, NewBatch, StateEntry};
+
+/// Time in which a refused batch and those behind it arrive again. Responses keep their order and quotas delay
+/// requests, but librdkafka closes a connection after this time (`socket.timeout.ms`).
+pub const RETRY_WINDOW: Duration = Duration::from_secs(60);
+
+/// What the broker knows about the batches that a producer has sent to the partition before this one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EarlierBatches {
+    Unknown,
+    /// One was refused, and will arrive again.
+    Pending,
+    /// The client has begun its retries with this batch.
+    Completed,
+}
 
 /// Proof that no transaction of the producer ended in this partition since its coordinator was asked about it. Without
 /// it, a late batch could begin a transaction that is never ended.
@@ -39,7 +54,7 @@ impl Partition {
 
     /// Validates and appends exactly one batch from a client.
     pub fn append(&self, batch: Bytes, acks: Acks) -> Result<LogAppendInfo, LogError> {
-        self.append_verified(batch, acks, None)
+        self.append_verified(batch, acks, None, EarlierBatches::Unknown)
     }
 
     /// Like [`Self::append`], for a batch that may begin a transaction which its coordinator has verified.
@@ -48,6 +63,7 @@ impl Partition {
         batch: Bytes,
         acks: Acks,
         guard: Option<VerificationGuard>,
+        earlier: EarlierBatches,
     ) -> Result<LogAppendInfo, LogError> {
         let config = self.config.load();
         if config.internal {
@@ -61,14 +77,14 @@ impl Partition {
         }?;
         let flush = if acks == Acks::All { FlushTiming::Now } else { FlushTiming::Soon };
         let log_append_time = (config.timestamp_type == TimestampType::LogAppendTime).then_some(now);
-        self.append_batch(&handle, validated.header, &validated.records, flush, log_append_time, guard)
+        self.append_batch(&handle, validated.header, &validated.records, flush, log_append_time, (guard, earlier))
     }
 
     /// Appends the broker's own records (offsets, catalog) as one uncompressed batch.
     pub fn append_records(&self, records: &[records::NewRecord]) -> Result<LogAppendInfo, LogError> {
         let handle = self.handle()?;
         let (header, body) = validate::build_broker_batch(records, &self.config.load())?;
-        self.append_batch(&handle, header, &body, FlushTiming::Now, None, None)
+        self.append_batch(&handle, header, &body, FlushTiming::Now, None, (None, EarlierBatches::Completed))
     }
 
     /// Like [`Self::append_records`], compressed with zstd.
@@ -81,7 +97,7 @@ impl Partition {
             header.attributes = Attributes::new(Codec::Zstd, false);
             header.seal(&body);
         }
-        self.append_batch(&handle, header, &body, FlushTiming::Now, None, None)
+        self.append_batch(&handle, header, &body, FlushTiming::Now, None, (None, EarlierBatches::Completed))
     }
 
     /// Like [`Self::append_records`], if the log ends at `offset`. `None` if it does not.
@@ -119,7 +135,7 @@ impl Partition {
         (header.producer_id, header.producer_epoch) = producer;
         header.attributes = header.attributes.with_transactional();
         header.seal(&body);
-        self.append_batch(&handle, header, &body, FlushTiming::Now, None, guard)
+        self.append_batch(&handle, header, &body, FlushTiming::Now, None, (guard, EarlierBatches::Completed))
     }
 
     /// Appends the marker that ends a producer's transaction in this partition.
@@ -164,7 +180,7 @@ impl Partition {
         records: &[u8],
         flush: FlushTiming,
         log_append_time: Option<i64>,
-        guard: Option<VerificationGuard>,
+        (guard, earlier): (Option<VerificationGuard>, EarlierBatches),
     ) -> Result<LogAppendInfo, LogError> {
         let now = self.clock.now_ms();
         let mut tail = handle.tail.lock();
@@ -174,7 +190,9 @@ impl Partition {
         if !matches!(sequence_check, Ok(SequenceCheck::Duplicate { .. })) {
             self.check_writable(&tail)?;
         }
-        if has_gap_before(&sequence_check) && handle.may_miss_batches(header.producer_id) {
+        // Appended, the batch would shut out the missing one. OUT_OF_ORDER_SEQUENCE_NUMBER would end a producer of
+        // librdkafka, and make others begin a new epoch, in which duplicates of earlier batches are not detected.
+        if has_gap_before(&sequence_check) && handle.may_miss_batches(earlier, sequence_check.is_ok()) {
             return Err(LogError::NotLeader);
         }
         let update = match sequence_check? {
@@ -193,9 +211,6 @@ impl Partition {
             && let Some(first) = begins
         {
             handle.transactions.lock().undo_begin(first);
-        }
-        if matches!(written, Err(LogError::Store(_))) {
-            handle.note_refusal(header.producer_id);
         }
         written?;
         if let Some(update) = update {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::append::{EarlierBatches, RETRY_WINDOW};
 use super::config::LogConfig;
 use super::header::{BatchHeader, RecordBatches};
 use super::leader_epochs::LeaderEpochCache;
@@ -18,7 +19,6 @@ use super::legacy_lz4::CheckedLz4Ranges;
 use super::marker::EndMarker;
 use super::partition::partition_options;
 use super::producer_state::ProducerStateManager;
-use super::refusals::RecentRefusals;
 use super::shards::ShardLocation;
 use super::slices::read_slice;
 use super::transactions::PartitionTransactions;
@@ -39,7 +39,11 @@ pub(super) struct PartitionHandle {
     pub(super) leader_epoch: i32,
     /// Unique in this process.
     pub(super) opening_id: u64,
-    refusals: Mutex<RecentRefusals>,
+    opened_at: Instant,
+    /// Whether clients may still wait for responses about an earlier handle, here or at another broker.
+    pub(super) is_takeover: bool,
+    /// This process has created the partition.
+    pub(super) is_new: AtomicBool,
     pub(super) checked_lz4: CheckedLz4Ranges,
     pub(super) log_start: AtomicI64,
     /// The next log start while segments are being deleted: records below it may be gone before `log_start` moves.
@@ -148,7 +152,9 @@ impl PartitionHandle {
             bytes,
             leader_epoch: loaded.leader_epoch,
             opening_id: OPENINGS.fetch_add(1, Ordering::Relaxed),
-            refusals: Mutex::new(RecentRefusals::new(store.is_shared().then(Instant::now))),
+            opened_at: Instant::now(),
+            is_takeover: store.is_shared(),
+            is_new: AtomicBool::new(false),
             checked_lz4: CheckedLz4Ranges::new(loaded.end),
             log_start: AtomicI64::new(loaded.log_start),
             pending_log_start: AtomicI64::new(loaded.log_start),
@@ -198,18 +204,17 @@ impl PartitionHandle {
         }
     }
 
-    /// Notes that clients may have sent batches while the partition was closed, which were refused.
-    pub(super) fn note_reopening(&self) {
-        self.refusals.lock().opened_at = Some(Instant::now());
-    }
-
-    /// Notes that a batch of this producer was refused for a temporary reason.
-    pub(super) fn note_refusal(&self, producer_id: i64) {
-        self.refusals.lock().note(producer_id, Instant::now());
-    }
-
-    pub(super) fn may_miss_batches(&self, producer_id: i64) -> bool {
-        self.refusals.lock().may_miss_batches(producer_id, Instant::now())
+    /// Whether the batches that are missing before one of a producer may still arrive.
+    pub(super) fn may_miss_batches(&self, earlier: EarlierBatches, is_unknown_producer: bool) -> bool {
+        match earlier {
+            EarlierBatches::Pending => true,
+            EarlierBatches::Completed => false,
+            // They may have gone to another broker, or to this one before its restart. The client's retry will tell.
+            EarlierBatches::Unknown => {
+                (self.is_takeover || is_unknown_producer && !self.is_new.load(Ordering::Relaxed))
+                    && self.opened_at.elapsed() < RETRY_WINDOW
+            }
+        }
     }
 
     pub(super) fn has_failed(&self) -> bool {

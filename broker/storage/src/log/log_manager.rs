@@ -4,6 +4,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::StreamExt;
 use futures_util::stream;
@@ -111,6 +112,11 @@ impl LogManager {
         }
     }
 
+    /// See [`Store::immovable`].
+    pub async fn immovable(&self, ids: Vec<PartitionId>) -> HashMap<PartitionId, String> {
+        self.store.immovable(ids).await
+    }
+
     pub(super) fn opening_lock(&self, id: PartitionId) -> &tokio::sync::Mutex<()> {
         let hash = id.topic.as_u128() as usize ^ id.index as usize;
         &self.opening_locks[hash % MAX_CONCURRENT]
@@ -139,7 +145,7 @@ impl LogManager {
             }
         }
         let partition = Arc::new(self.open_stored(id, config, None).await);
-        partition.handle()?;
+        partition.handle()?.is_new.store(create, Ordering::Relaxed);
         self.partitions.write().insert(id, Arc::clone(&partition));
         Ok(partition)
     }

@@ -31,7 +31,6 @@ mod partition;
 mod producer_entry;
 mod producer_state;
 pub mod records;
-mod refusals;
 mod retention;
 mod shards;
 mod slices;
@@ -50,7 +49,7 @@ use kafka_protocol::ResponseError;
 use thiserror::Error;
 use tokio::sync::watch;
 
-pub use append::VerificationGuard;
+pub use append::{EarlierBatches, RETRY_WINDOW, VerificationGuard};
 pub use batch_list::{BatchList, ListedBatch};
 pub use config::{CleanupPolicy, CompressionType, LogConfig, TimestampType, WriteMode};
 pub use log_manager::LogManager;

@@ -87,7 +87,10 @@ async fn producers_transactions_and_leader_epochs_move_with_the_partition() {
     assert_eq!(target.bounds(), LogBounds { log_start: 0, last_stable: 2, high_watermark: 5, log_end: 5 });
     let retried = target.append(produced(3, 0, 0, 2), Acks::All).unwrap();
     assert!(retried.duplicate && retried.base_offset == 3);
-    assert!(matches!(target.append_verified(produced(4, 0, 0, 1), Acks::All, guard), Err(LogError::NotLeader)));
+    assert!(matches!(
+        target.append_verified(produced(4, 0, 0, 1), Acks::All, guard, super::EarlierBatches::Unknown),
+        Err(LogError::NotLeader)
+    ));
     assert!(committed(&target).await.is_empty(), "one transaction is aborted, and one is open");
     target.append_marker(marker(2, 0, true)).unwrap();
     let returned = broker.run_move(2).await;

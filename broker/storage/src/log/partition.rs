@@ -16,7 +16,6 @@ use tokio::sync::{Notify, watch};
 
 use super::config::LogConfig;
 use super::handle::PartitionHandle;
-use super::header::BatchHeader;
 use super::producer_state::ActiveProducer;
 use super::shards::ShardLocation;
 use super::traffic::TrafficCounters;
@@ -216,13 +215,6 @@ impl Partition {
         self.handle().ok()?.bytes.throttle(bytes)
     }
 
-    /// Notes that a batch was refused for a temporary reason before it got here. The client will send it again.
-    pub fn note_refusal(&self, batch: &[u8]) {
-        if let (Ok(handle), Ok(header)) = (self.handle(), BatchHeader::parse(batch)) {
-            handle.note_refusal(header.producer_id);
-        }
-    }
-
     /// Why the handle failed; `None` if there is no failed handle.
     pub(super) fn failure_reason(&self) -> Option<Arc<str>> {
         match &*self.phase.read() {
@@ -262,12 +254,12 @@ impl Partition {
             return Ok(());
         }
         match opened {
-            Ok(handle) => {
+            Ok(mut handle) => {
                 debug_assert!(
                     phase.last_handle().is_none_or(|last| last.leader_epoch <= handle.leader_epoch),
                     "the leader epoch never goes back when a partition is reopened"
                 );
-                handle.note_reopening();
+                handle.is_takeover = true;
                 *phase = PartitionPhase::Open(Arc::new(handle));
             }
             Err(error) => {

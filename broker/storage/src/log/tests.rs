@@ -492,6 +492,10 @@ async fn batches_behind_a_refused_one_get_retriable_error() {
     for sequence in [1, 2] {
         partition.append(produced(7, 0, sequence, 1), Acks::All).unwrap();
     }
+    let retry =
+        |producer| partition.append_verified(produced(producer, 0, 9, 1), Acks::All, None, EarlierBatches::Completed);
+    assert_eq!(code(retry(7)), ResponseError::OutOfOrderSequenceNumber, "acknowledged batches are lost");
+    retry(8).expect("the producer's state has expired or was evicted");
 }
 
 /// The next batch may fit where a larger one did not. Its success would acknowledge both.
@@ -500,7 +504,8 @@ async fn batches_behind_one_that_did_not_fit_get_retriable_error() {
     let (rig, partition) = Rig::new(LogConfig::default()).await;
     rig.store.refuse_next_append(StoreError::Full(Arc::from("no room")));
     assert_eq!(code(partition.append(produced(7, 0, 0, 2), Acks::All)), ResponseError::KafkaStorageError);
-    assert_eq!(code(partition.append(produced(7, 0, 2, 1), Acks::All)), ResponseError::NotLeaderOrFollower);
+    let behind = partition.append_verified(produced(7, 0, 2, 1), Acks::All, None, EarlierBatches::Pending);
+    assert_eq!(code(behind), ResponseError::NotLeaderOrFollower);
     for (sequence, records) in [(0, 2), (2, 1)] {
         partition.append(produced(7, 0, sequence, records), Acks::All).unwrap();
     }

@@ -31,7 +31,12 @@ pub(super) fn write(
     sequence: i32,
 ) -> Result<LogAppendInfo, LogError> {
     let guard = partition.begin_verification(producer, epoch)?;
-    partition.append_verified(transactional(producer, epoch, sequence, &[("k", "v")]), Acks::All, guard)
+    partition.append_verified(
+        transactional(producer, epoch, sequence, &[("k", "v")]),
+        Acks::All,
+        guard,
+        super::EarlierBatches::Unknown,
+    )
 }
 
 fn code<T: std::fmt::Debug>(result: Result<T, LogError>) -> ResponseError {
@@ -104,10 +109,10 @@ async fn only_verified_batch_begins_transaction() {
     assert_eq!(code(partition.append(produced(1, 0, 2, 1), Acks::All)), ResponseError::InvalidTxnState);
     partition.append_marker(marker(1, 0, true)).unwrap();
     let next = transactional(1, 0, 2, &[("k", "v")]);
-    let refused = code(partition.append_verified(next.clone(), Acks::All, late));
+    let refused = code(partition.append_verified(next.clone(), Acks::All, late, super::EarlierBatches::Unknown));
     assert_eq!(refused, ResponseError::InvalidTxnState, "a transaction ended since it was verified");
     let guard = partition.begin_verification(1, 0).unwrap();
-    partition.append_verified(next, Acks::All, guard).unwrap();
+    partition.append_verified(next, Acks::All, guard, super::EarlierBatches::Unknown).unwrap();
 }
 
 #[tokio::test]
@@ -157,7 +162,14 @@ async fn compaction_removes_aborted_records_and_keeps_older_committed_ones() {
     let (mut rig, partition) = Rig::new(config).await;
     let append = |producer: i64, sequence: i32, records: &[(&str, &str)]| {
         let guard = partition.begin_verification(producer, 0).unwrap();
-        partition.append_verified(transactional(producer, 0, sequence, records), Acks::All, guard).unwrap();
+        partition
+            .append_verified(
+                transactional(producer, 0, sequence, records),
+                Acks::All,
+                guard,
+                super::EarlierBatches::Unknown,
+            )
+            .unwrap();
     };
     append(1, 0, &[("a", "old"), ("b", "old")]);
     partition.append_marker(marker(1, 0, true)).unwrap();
@@ -212,7 +224,7 @@ async fn random_histories_with_restarts_agree_with_a_model() {
                     let guard = partition.begin_verification(id, producer.epoch).unwrap();
                     assert_eq!(guard.is_none(), !producer.open.is_empty());
                     let batch = transactional(id, producer.epoch, producer.sequence, &[("k", &value)]);
-                    partition.append_verified(batch, Acks::All, guard).unwrap();
+                    partition.append_verified(batch, Acks::All, guard, super::EarlierBatches::Unknown).unwrap();
                     if producer.open.is_empty() {
                         producer.first = end;
                     }

@@ -12,6 +12,7 @@ pub mod conformance;
 mod header;
 pub mod local;
 
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -263,6 +264,10 @@ pub trait Store: Send + Sync + 'static {
     /// Removes a partition that the catalog does not know, but keeps its data. Returns where the data is.
     fn set_aside(&self, id: PartitionId) -> BoxFuture<'_, Result<String, StoreError>>;
     fn space(&self) -> StorageSpace;
+    /// Those of the partitions that cannot move because they are damaged, with the reason. Other brokers may lead them.
+    fn immovable(&self, _ids: Vec<PartitionId>) -> BoxFuture<'_, HashMap<PartitionId, String>> {
+        Box::pin(async { HashMap::new() })
+    }
     /// Whether partitions move between brokers, so that clients may request one here before it is open.
     fn is_shared(&self) -> bool {
         false

@@ -17,8 +17,8 @@ use lockgate_harness::requests::{PRODUCE, init_producer_id, produce, produce_req
 use lockgate_harness::segments::segment_files;
 use lockgate_harness::wire::{Connection, tls_config};
 use lockgate_harness::workload::{read_all, records};
+use rand::Rng;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 use uuid::Uuid;
 
 const TOPIC: &str = "torn";
@@ -73,6 +73,11 @@ fn send(connection: &mut Connection, sent: &SentBatch) -> Result<()> {
     Ok(())
 }
 
+fn error_of(connection: &mut Connection, sent: &SentBatch) -> Result<Option<ResponseError>> {
+    let response = connection.call(&produce_request(TOPIC, 0, -1, sent.bytes.clone()), PRODUCE)?;
+    Ok(ResponseError::try_from_code(produced(&response)?.0))
+}
+
 fn connect(broker: &Broker) -> Result<Connection> {
     Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(broker)?)
 }
@@ -106,9 +111,7 @@ fn tear(path: &Path, at: u64, rng: &mut StdRng) -> Result<()> {
 
 #[test]
 fn torn_tail_is_cut_after_last_complete_batch() -> Result<()> {
-    let seed = rand::random();
-    println!("seed {seed}");
-    let mut rng = StdRng::seed_from_u64(seed);
+    let mut rng = lockgate_seed::rng(0);
     let mut broker = Broker::start(&Options::default())?;
     let topic = Operator::of(&broker)?.topic(TOPIC, 1, &[])?;
     let mut connection = connect(&broker)?;
@@ -139,10 +142,12 @@ fn torn_tail_is_cut_after_last_complete_batch() -> Result<()> {
             send(&mut connection, last).context("a retry of the last batch that survived")?;
         }
         if let Some(skipped) = lost.get(1) {
-            let request = produce_request(TOPIC, 0, -1, skipped.bytes.clone());
-            let (code, _) = produced(&connection.call(&request, PRODUCE)?)?;
-            let error = ResponseError::try_from_code(code);
-            ensure!(error == Some(ResponseError::OutOfOrderSequenceNumber), "a gap in the sequence is {error:?}");
+            let expected = match writer.log.is_empty() {
+                true => ResponseError::NotLeaderOrFollower,
+                false => ResponseError::OutOfOrderSequenceNumber,
+            };
+            let error = error_of(&mut connection, skipped)?;
+            ensure!(error == Some(expected), "a gap in the sequence is {error:?}");
         }
         for again in lost {
             send(&mut connection, &again).context("a retry of a batch that was cut")?;
@@ -155,12 +160,31 @@ fn torn_tail_is_cut_after_last_complete_batch() -> Result<()> {
 }
 
 #[test]
+fn second_batch_waits_for_the_first_when_no_batch_is_left() -> Result<()> {
+    let mut broker = Broker::start(&Options::default())?;
+    let topic = Operator::of(&broker)?.topic(TOPIC, 1, &[])?;
+    let mut connection = connect(&broker)?;
+    let mut writer = IdempotentWriter { id: init_producer_id(&mut connection)?, log: Vec::new() };
+    let mut rng = lockgate_seed::rng(2);
+    (0..2).try_for_each(|_| writer.append(&mut connection, &mut rng))?;
+    broker.kill()?;
+    tear(&last_segment(&broker, topic)?, 10, &mut rng)?;
+
+    broker.start_again()?;
+    let mut connection = connect(&broker)?;
+    ensure!(read_all(&mut connection, TOPIC, 0)?.is_empty(), "a batch has survived");
+    assert_eq!(error_of(&mut connection, &writer.log[1])?, Some(ResponseError::NotLeaderOrFollower));
+    writer.log.iter().try_for_each(|sent| send(&mut connection, sent))?;
+    writer.check(&mut connection)
+}
+
+#[test]
 fn damage_below_checkpoint_is_reported_and_not_cut() -> Result<()> {
     let mut broker = Broker::start(&Options::default())?;
     let topic = Operator::of(&broker)?.topic(TOPIC, 1, &[])?;
     let mut connection = connect(&broker)?;
     let mut writer = IdempotentWriter { id: init_producer_id(&mut connection)?, log: Vec::new() };
-    let mut rng = StdRng::seed_from_u64(1);
+    let mut rng = lockgate_seed::rng(1);
     for _ in 0..BATCHES {
         writer.append(&mut connection, &mut rng)?;
     }

@@ -5,5 +5,6 @@ mod groups;
 mod java;
 mod libraries;
 mod quotas;
+mod sequences;
 mod streams;
 mod transactions;

@@ -1,0 +1,229 @@
+//! Idempotent producers that keep running while a partition loses their state: no batch is lost or held up.
+
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{self, Receiver};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use kafka_protocol::ResponseError;
+use lockgate_harness::batch::Batch;
+use lockgate_harness::broker::{Broker, Options};
+use lockgate_harness::cluster::Cluster;
+use lockgate_harness::command::stdout_of;
+use lockgate_harness::moves::move_and_wait;
+use lockgate_harness::operator::Operator;
+use lockgate_harness::program::{QUICK_JVM, installed, workspace};
+use lockgate_harness::requests::{PRODUCE, fetch, init_producer_id, produce_request, produced};
+use lockgate_harness::until;
+use lockgate_harness::wire::Connection;
+use lockgate_harness::workload::records;
+
+const TOPIC: &str = "orders";
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// A program of `tests/clients/steps`, which answers each line of its input with one.
+struct Client {
+    name: &'static str,
+    child: Child,
+    lines: Receiver<String>,
+}
+
+impl Client {
+    fn start(name: &'static str, cluster: &Cluster) -> Result<Self> {
+        let source = workspace().join("tests/clients/steps").join(name);
+        let mut command;
+        if name.ends_with(".java") {
+            command = Command::new("java");
+            command.args(QUICK_JVM).arg("-cp").arg(installed("java/4.4.0/lib")?.join("*")).arg(source);
+        } else if name.ends_with(".py") {
+            command = Command::new(installed("venv/bin/python")?);
+            command.arg(source);
+        } else {
+            command = Command::new(installed(name)?);
+        }
+        let servers: Vec<_> = cluster.brokers.iter().map(|broker| broker.plaintext_address().to_string()).collect();
+        let mut child =
+            command.args([&servers.join(","), TOPIC]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let (output, (sender, lines)) = (BufReader::new(child.stdout.take().context("no output")?), mpsc::channel());
+        std::thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        Ok(Self { name, child, lines })
+    }
+
+    fn step(&mut self, line: &str) -> Result<String> {
+        writeln!(self.child.stdin.as_ref().context("no input")?, "{line}")?;
+        self.lines.recv_timeout(TIMEOUT).with_context(|| format!("{}: no answer to '{line}'", self.name))
+    }
+
+    fn produce(&mut self, value: &str) -> Result<()> {
+        let started = Instant::now();
+        let answer = self.step(value)?;
+        println!("{}: '{value}' took {:?}", self.name, started.elapsed());
+        ensure!(answer.parse::<u64>().is_ok(), "{}: '{value}' failed: {answer}", self.name);
+        Ok(())
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        _ = self.child.kill();
+        _ = self.child.wait();
+    }
+}
+
+fn options() -> Options {
+    Options { plaintext: true, cluster: vec!["balance = false".to_owned()], ..Options::default() }
+}
+
+fn start(brokers: usize) -> Result<Cluster> {
+    let cluster = Cluster::start(brokers, &options())?;
+    if brokers > 1 {
+        cluster.settled()?;
+    }
+    Ok(cluster)
+}
+
+fn connect(broker: &Broker) -> Result<Connection> {
+    Connection::plain(broker.plaintext_address())
+}
+
+fn leader(cluster: &Cluster) -> Result<usize> {
+    let leads =
+        |broker| connect(broker).and_then(|mut to| fetch(&mut to, TOPIC, 0, 0, 0)).is_ok_and(|read| read.code == 0);
+    until(TIMEOUT, "the partition has a leader", || cluster.brokers.iter().position(leads))
+}
+
+fn create_topic(cluster: &Cluster) -> Result<usize> {
+    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
+    leader(cluster)
+}
+
+fn values(cluster: &Cluster) -> Result<Vec<String>> {
+    let records = records(&cluster.batches(TOPIC, 0)?)?;
+    Ok(records.iter().map(|(_, value)| String::from_utf8_lossy(value).into_owned()).collect())
+}
+
+fn send(connection: &mut Connection, producer: (i64, i16), base_sequence: i32) -> Result<Option<ResponseError>> {
+    let (producer_id, producer_epoch) = producer;
+    let batch = Batch { producer_id, producer_epoch, base_sequence, ..Batch::of([base_sequence.to_string()]) };
+    let response = connection.call(&produce_request(TOPIC, 0, -1, batch.encode().freeze()), PRODUCE)?;
+    Ok(ResponseError::try_from_code(produced(&response)?.0))
+}
+
+/// Each broker refuses the first batches of two producers. One keeps its connection if that leads to the leader.
+#[test]
+fn batch_does_not_overtake_a_refused_first_one() -> Result<()> {
+    for brokers in [1, 2] {
+        let (cluster, mut producers) = (start(brokers)?, Vec::new());
+        for (broker, reconnects) in (0..brokers).flat_map(|broker| [(broker, false), (broker, true)]) {
+            let mut connection = connect(&cluster.brokers[broker])?;
+            let producer = init_producer_id(&mut connection)?;
+            assert_eq!(send(&mut connection, producer, 0)?, Some(ResponseError::UnknownTopicOrPartition));
+            producers.push((producer, connection, broker, reconnects));
+        }
+        let leader = create_topic(&cluster)?;
+        for (producer, mut connection, broker, reconnects) in producers {
+            if reconnects || broker != leader {
+                connection = connect(&cluster.brokers[leader])?;
+            }
+            for (sequence, error) in [(1, Some(ResponseError::NotLeaderOrFollower)), (0, None), (1, None)] {
+                assert_eq!(send(&mut connection, producer, sequence)?, error, "{sequence}, {brokers} brokers");
+            }
+        }
+        assert_eq!(values(&cluster)?, ["0", "1"].repeat(2 * brokers));
+    }
+    Ok(())
+}
+
+fn produce_requests(broker: &Broker) -> Result<u64> {
+    let metrics = broker.metrics()?;
+    let lines =
+        metrics.lines().filter(|line| line.starts_with("lockgate_requests_total{") && line.contains("\"Produce\""));
+    Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum())
+}
+
+/// Something that happens to the broker with this number, which leads the partition.
+type Event = (&'static str, fn(&mut Cluster, usize) -> Result<()>);
+
+fn produce_to_recreated_topic(mut cluster: Cluster, events: &[Event]) -> Result<()> {
+    create_topic(&cluster)?;
+    let clients = ["producer.py", "Producer.java", "franz_go_steps"].map(|name| Client::start(name, &cluster));
+    let mut clients = clients.into_iter().collect::<Result<Vec<_>>>()?;
+    clients.iter_mut().try_for_each(|client| client.produce("first"))?;
+    for (name, event) in events {
+        let operator = Operator::of(&cluster.brokers[0])?;
+        operator.wait(operator.admin().delete_topics(&[TOPIC]))?.into_values().collect::<Result<(), _>>()?;
+        let first_leader = create_topic(&cluster)?;
+        event(&mut cluster, first_leader)?;
+        let leader = &cluster.brokers[leader(&cluster)?];
+        for client in &mut clients {
+            let before = produce_requests(leader)?;
+            client.produce(name)?;
+            let attempts = produce_requests(leader)? - before;
+            // One with the old topic's id, one that is refused, and its retry.
+            ensure!((1..=3).contains(&attempts), "{name}: {} needed {attempts} attempts", client.name);
+        }
+        assert_eq!(values(&cluster)?, [*name; 3]);
+    }
+    Ok(())
+}
+
+#[test]
+fn producers_continue_in_a_recreated_topic_of_a_single_broker() -> Result<()> {
+    let restart: Event = ("restarted", |cluster, _| {
+        cluster.brokers[0].kill()?;
+        cluster.brokers[0].start_again().map(drop)
+    });
+    produce_to_recreated_topic(start(1)?, &[("recreated", |_, _| Ok(())), restart])
+}
+
+#[test]
+fn producers_continue_in_a_recreated_topic_of_a_cluster() -> Result<()> {
+    let moved: Event = ("moved", |cluster, _| move_and_wait(&mut cluster.connect(0)?, &(TOPIC.to_owned(), 0)));
+    let failover: Event = ("failed over", |cluster, leader| {
+        cluster.brokers[leader].kill()?;
+        cluster.settled_with((leader + 1) % 3, 2)
+    });
+    produce_to_recreated_topic(start(3)?, &[("recreated", |_, _| Ok(())), moved, failover])
+}
+
+fn copy_while_stopped(cluster: &mut Cluster, from: &Path, to: &Path) -> Result<()> {
+    cluster.brokers[0].stop()?;
+    std::fs::remove_dir_all(to)?;
+    stdout_of(Command::new("cp").arg("--archive").args([from, to]))?;
+    cluster.brokers[0].start_again()?;
+    leader(cluster).map(drop)
+}
+
+fn restore_under_running_clients(mut cluster: Cluster, has_consumer: bool) -> Result<()> {
+    let (data, backup) = (cluster.bucket(), tempfile::tempdir()?);
+    create_topic(&cluster)?;
+    copy_while_stopped(&mut cluster, &data, backup.path())?;
+    let mut survivor = Client::start("producer.py", &cluster)?;
+    let mut consumer = has_consumer.then(|| Client::start("Consumer.java", &cluster)).transpose()?;
+    for _ in 0..3 {
+        survivor.produce("not in the backup")?;
+        consumer.iter_mut().try_for_each(|consumer| consumer.step("").map(drop))?;
+    }
+    copy_while_stopped(&mut cluster, backup.path(), &data)?;
+    let written: Vec<_> = (0..9).map(|number| number.to_string()).collect();
+    let mut newcomer = Client::start("producer.py", &cluster)?;
+    written[..6].iter().try_for_each(|value| newcomer.produce(value))?;
+    written[6..].iter().try_for_each(|value| survivor.produce(value))?;
+    assert_eq!(values(&cluster)?, written);
+    if let Some(consumer) = &mut consumer {
+        assert_eq!(consumer.step("")?, "0", "the consumer goes back to the end of the backup");
+    }
+    Ok(())
+}
+
+#[test]
+fn restored_broker_repeats_no_producer_id_or_leader_epoch() -> Result<()> {
+    restore_under_running_clients(start(1)?, true)
+}
+
+#[test]
+fn restored_cluster_repeats_no_producer_id() -> Result<()> {
+    restore_under_running_clients(Cluster::of_folder(1, |_| options())?, false)
+}

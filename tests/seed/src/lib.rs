@@ -1,0 +1,30 @@
+//! The seed of all random tests: 1, unless `LOCKGATE_SEED` sets another one.
+
+use std::cell::LazyCell;
+
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+thread_local! {
+    static SEED: LazyCell<u64> = LazyCell::new(read_seed);
+}
+
+/// The seed of this run. A test that calls this and fails shows the command that repeats it.
+pub fn seed() -> u64 {
+    SEED.with(|seed| **seed)
+}
+
+/// One of the run's independent streams of random numbers.
+pub fn rng(stream: u64) -> StdRng {
+    StdRng::seed_from_u64(stream ^ seed().wrapping_sub(1).wrapping_mul(0x9e37_79b9_7f4a_7c15))
+}
+
+fn read_seed() -> u64 {
+    let seed = std::env::var("LOCKGATE_SEED").map_or(1, |seed| seed.parse().expect("LOCKGATE_SEED must be a number"));
+    // A test's thread has the test's name.
+    if let Some(test) = std::thread::current().name().filter(|name| name.contains("::")) {
+        let longer = std::env::var("LOCKGATE_LONGER").map(|factor| format!(" LOCKGATE_LONGER={factor}"));
+        println!("to repeat: LOCKGATE_SEED={seed}{} make repeat NAME={test}", longer.unwrap_or_default());
+    }
+    seed
+}
