@@ -97,6 +97,7 @@ async fn reassign(
     let view = services.cluster.provide_shards(&brokers).await?;
     let principal: String = context.session.principal.as_str().chars().take(PRINCIPAL_CHARACTERS).collect();
     let reason = format!("requested by {principal}");
+    let start_move = services.cluster.admit_moves(checked.iter().flatten().map(|one| one.partition).collect()).await;
     let planned = services.cluster.plan_moves(services.clock.now_ms(), |image, plan| {
         let start = |one: &Result<Reassignment, Refusal>| {
             let Reassignment { partition, broker } = one.clone()?;
@@ -107,7 +108,7 @@ async fn reassign(
                     format!("broker {broker} got no shard in time; see `lockgate cluster status`, and try again");
                 (ResponseError::BrokerNotAvailable, message)
             })?;
-            plan.start(&MoveRequest { partition, to, cause: MoveCause::Reassignment, reason }).map_err(refusal)
+            start_move(plan, &MoveRequest { partition, to, cause: MoveCause::Reassignment, reason }).map_err(refusal)
         };
         checked.iter().map(start).collect()
     });
@@ -125,6 +126,7 @@ fn refusal(refusal: MoveRefusal) -> Refusal {
     let code = match refusal {
         MoveRefusal::UnknownPartition => ResponseError::UnknownTopicOrPartition,
         MoveRefusal::NotInProgress => ResponseError::NoReassignmentInProgress,
+        MoveRefusal::Damaged(_) => ResponseError::KafkaStorageError,
         MoveRefusal::InProgress => ResponseError::ReassignmentInProgress,
         MoveRefusal::UnknownShard(_) | MoveRefusal::Pinned | MoveRefusal::TooManyMoves => {
             ResponseError::InvalidReplicaAssignment

@@ -9,6 +9,7 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::moves::{MovePlan, MoveRefusal, MoveRequest};
 use lockgate_catalog::{CatalogError, CatalogImage, ChangeError};
 use lockgate_cluster_state::{BrokerId, Feature, View};
+use lockgate_storage::store::PartitionId;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
@@ -57,7 +58,20 @@ impl ClusterServices {
         requests: &[MoveRequest],
         now_ms: i64,
     ) -> Result<Vec<Result<(), MoveRefusal>>, MoveError> {
-        self.plan_moves(now_ms, |_, plan| requests.iter().map(|request| plan.start(request)).collect()).await
+        let start = self.admit_moves(requests.iter().map(|request| request.partition).collect()).await;
+        self.plan_moves(now_ms, |_, plan| requests.iter().map(|request| start(plan, request)).collect()).await
+    }
+
+    /// Returns [`MovePlan::start`] for these partitions, which refuses the damaged ones: their move would never end.
+    pub(super) async fn admit_moves(
+        &self,
+        ids: Vec<PartitionId>,
+    ) -> impl Fn(&mut MovePlan, &MoveRequest) -> Result<(), MoveRefusal> {
+        let damaged = self.logs.immovable(ids).await;
+        move |plan, request| match damaged.get(&request.partition) {
+            Some(reason) => Err(MoveRefusal::Damaged(reason.clone())),
+            None => plan.start(request),
+        }
     }
 
     /// Stores what `decide` adds to a plan. It is called again if another change came first.

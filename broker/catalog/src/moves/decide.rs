@@ -17,7 +17,7 @@ pub struct MoveRequest {
 }
 
 /// Why a partition is not moved.
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum MoveRefusal {
     #[error("the partition does not exist")]
     UnknownPartition,
@@ -31,6 +31,8 @@ pub enum MoveRefusal {
     NotInProgress,
     #[error("the partition has used up its leader epochs, and cannot be moved again")]
     TooManyMoves,
+    #[error("the partition is damaged and cannot be moved; see `lockgate cluster check`: {0}")]
+    Damaged(String),
 }
 
 /// What the controller knows when the target has stored a partition.

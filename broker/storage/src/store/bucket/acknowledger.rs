@@ -5,10 +5,10 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::time::Instant;
 
 use slatedb::DbStatus;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 use super::context::ShardContext;
 use super::keys::PartitionNumber;
@@ -64,8 +64,7 @@ pub(super) async fn run_acknowledger(
             let id = Some((manifest.id(), manifest.last_l0_seq()));
             if std::mem::replace(&mut manifest_id, id) != id {
                 shard.memory.release_memtable(manifest.last_l0_seq());
-                let l0_files = manifest.segments().iter().map(|segment| segment.l0().len()).max();
-                shard.throttle.set_l0_files(l0_files.unwrap_or(0));
+                shard.count_l0_files(manifest);
             }
             (status.durable_seq, status.close_reason)
         };

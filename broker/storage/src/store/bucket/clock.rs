@@ -11,13 +11,14 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use lockgate_common::clock::Clock;
 use lockgate_common::clock::ClockTooFarAhead;
 use parking_lot::Mutex;
 use slatedb_common::clock::{SystemClock, SystemClockTicker};
+use tokio::time::Instant;
 
 /// Allowed difference between the clocks of brokers (ms).
 pub const MAX_SKEW_MS: i64 = 60_000;

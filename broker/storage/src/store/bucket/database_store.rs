@@ -13,8 +13,9 @@ use object_store::{
     CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore, PutMultipartOptions,
     PutOptions, PutPayload, PutResult, Result,
 };
+use tokio::sync::{RwLock, watch};
 
-use super::listing::NumberedFolder;
+use super::listing::{NumberedFolder, number};
 use super::merges::polls::MergePolls;
 use super::merges::uploads::FileUploads;
 use super::progress::Progress;
@@ -29,6 +30,10 @@ pub(super) struct DatabaseStore {
     compactions: Arc<NumberedFolder>,
     merges: Option<(Arc<MergePolls>, Arc<FileUploads>)>,
     progress: Progress,
+    /// Writes wait while this is locked.
+    pub(super) write_lock: RwLock<()>,
+    /// The last object of the write-ahead log that was written through this store.
+    pub(super) wal_ids: watch::Sender<u64>,
 }
 
 impl DatabaseStore {
@@ -41,6 +46,8 @@ impl DatabaseStore {
             compactions: NumberedFolder::with_boundary(bucket.store.clone(), shard, "compactions"),
             merges: None,
             progress: Progress::default(),
+            write_lock: RwLock::default(),
+            wal_ids: watch::Sender::new(0),
         }
     }
 
@@ -62,6 +69,7 @@ impl DatabaseStore {
     fn written(&self, location: &Path) {
         if location.prefix_matches(&self.wal.path) {
             self.wal.wal_written(location);
+            self.wal_ids.send_modify(|id| *id = number(location).unwrap_or(0).max(*id));
         } else if let Some((polls, _)) = &self.merges {
             if location.prefix_matches(&self.manifests.path) {
                 polls.manifest_written();
@@ -88,6 +96,7 @@ impl fmt::Display for DatabaseStore {
 #[async_trait]
 impl ObjectStore for DatabaseStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        drop(self.write_lock.read().await);
         let put = self.answered(self.store.put_opts(location, payload, options).await)?;
         self.written(location);
         Ok(put)

@@ -3,6 +3,7 @@
 //! ```text
 //! <url>/shards/<n>/         shard n; `keys` describes its content
 //! <url>/shards/<n>/records/ its data objects, see `objects`
+//! <url>/floors/<n>          how far it has got at least, see `floor`
 //! <url>/probe/<id>          short-lived test objects of `probe`
 //! ```
 //!
@@ -20,8 +21,10 @@ mod committer;
 mod context;
 mod create_if_absent;
 mod database_store;
+mod floor;
 mod flusher;
 mod gaps;
+mod integrity;
 mod journal;
 mod keys;
 mod lifecycle;
@@ -50,12 +53,14 @@ mod tail;
 mod throttle;
 mod writer;
 
+#[cfg(test)]
+mod simulation;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -159,6 +164,10 @@ impl Store for BucketStore {
 
     fn open(&self, id: PartitionId, options: PartitionOptions) -> BoxFuture<'_, Result<OpenPartition, StoreError>> {
         async move { self.shard_of(id)?.open_partition(id, options, PartitionPlacement::default()).await }.boxed()
+    }
+
+    fn immovable(&self, ids: Vec<PartitionId>) -> BoxFuture<'_, HashMap<PartitionId, String>> {
+        self.ask_for_damage(ids).boxed()
     }
 
     fn is_shared(&self) -> bool {

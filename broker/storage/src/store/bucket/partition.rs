@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::keys::{self, PartitionNumber, RetentionClass, SegmentPrefix};
+use super::merges::failures::FailingMerges;
 use super::moves::MoveNumber;
 use super::rows::{PartitionRow, RowMoves, Seal, SegmentRow, StateRow};
 use super::tail::LogTail;
@@ -335,9 +336,8 @@ impl PartitionLog {
         batch: &NewBatch<'_>,
         bytes: Bytes,
         now_ms: i64,
-        has_format_5: bool,
+        prefix: SegmentPrefix,
     ) -> AppendOps {
-        let prefix = self.prefix_at(now_ms, has_format_5);
         if self.must_roll(bytes.len() as u64, batch.last_offset, prefix, now_ms) {
             self.segments.push(BucketSegment::empty(batch.base_offset, prefix));
         }
@@ -368,12 +368,16 @@ impl PartitionLog {
 
     /// The prefix for a batch that is appended now. Its time span is never earlier than that of the records before, so that the
     /// order of offsets is also the order of time spans.
-    fn prefix_at(&self, now_ms: i64, has_format_5: bool) -> SegmentPrefix {
+    pub(super) fn prefix_at(&self, now_ms: i64, has_format_5: bool, merges: &FailingMerges) -> SegmentPrefix {
         let class = RetentionClass::of(&self.options);
         let class = if has_format_5 { class.with_short_time_spans() } else { class };
         let latest = self.segments.iter().rev().map(|segment| segment.row.prefix).find(|prefix| prefix.class == class);
         let time_span = class.time_span(now_ms).max(latest.map_or(0, |prefix| prefix.time_span));
-        SegmentPrefix { class, time_span }
+        let mut prefix = SegmentPrefix { class, time_span };
+        while merges.blocks(prefix) && prefix.time_span < u32::MAX {
+            prefix.time_span += 1;
+        }
+        prefix
     }
 
     fn must_roll(&self, size: u64, last_offset: Offset, prefix: SegmentPrefix, now_ms: i64) -> bool {

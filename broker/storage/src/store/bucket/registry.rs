@@ -6,6 +6,7 @@ use std::sync::Arc;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::keys::PartitionNumber;
+use super::merges::failures::FailingMerges;
 use super::partition::BucketPartition;
 use super::rows::RowMoves;
 use crate::store::{Offset, PartitionId};
@@ -14,6 +15,7 @@ use crate::store::{Offset, PartitionId};
 #[derive(Default)]
 pub(super) struct PartitionRegistry {
     partitions: RwLock<ShardPartitions>,
+    pub(super) failing_merges: FailingMerges,
 }
 
 #[derive(Default)]

@@ -18,7 +18,7 @@ use super::stats::WriteStats;
 use crate::limits::{MEMTABLE_BYTES_PER_MERGE, MIN_LARGE_MERGES, SMALL_MERGES};
 
 /// L0 files of one segment prefix at which SlateDB stops flushing memtables. [`super::throttle`] slows producers long before.
-const MAX_L0_FILES: usize = 128;
+const MAX_L0_FILES: usize = 128 + super::throttle::BLOCKED_L0_FILES;
 /// L0 files of a shard that are uploaded at once. Each may be in memory as a whole.
 const CONCURRENT_L0_UPLOADS: usize = 2;
 /// Prefixes that are drained in one round, beside the merges.

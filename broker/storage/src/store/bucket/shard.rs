@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either, select};
 use lockgate_bucket::Bucket;
 use object_store::path::Path;
 use slatedb::compactor::CompactorBuilder;
@@ -26,7 +26,9 @@ use super::cold::warm::warm_headers;
 use super::committer::run_committer;
 use super::context::ShardContext;
 use super::database_store::DatabaseStore;
+use super::floor::run_floor;
 use super::flusher::{run_flusher, run_memtable_flusher};
+use super::integrity::{check_complete, read_manifest};
 use super::journal::recover;
 use super::keys::{self, SegmentPrefixExtractor};
 use super::load::load_partitions;
@@ -61,22 +63,23 @@ pub struct Shard {
     tasks: TaskTracker,
 }
 
+struct OpenDatabase {
+    db: Db,
+    registry: Arc<PartitionRegistry>,
+    wal_ids: watch::Receiver<u64>,
+}
+
 pub(super) fn shard_path(bucket: &Bucket, number: u32) -> Path {
     bucket.path(&format!("shards/{number}"))
 }
 
 /// The writer epoch of a shard's last opening, successful or not; `None` if it was never opened. Does not open the shard.
 pub async fn stored_epoch(bucket: &Bucket, number: u32) -> Result<Option<u64>, StoreError> {
-    let path = shard_path(bucket, number);
-    let store = Arc::new(DatabaseStore::new(bucket, &path));
-    let admin = slatedb::admin::Admin::builder(path, store).build();
-    let manifest = admin.read_manifest(None).await;
-    let manifest = manifest.map_err(|error| rejected(format_args!("the manifest of shard {number}: {error}")))?;
-    Ok(manifest.map(|manifest| manifest.writer_epoch()))
+    Ok(read_manifest(bucket, number).await?.map(|manifest| manifest.writer_epoch()))
 }
 
 impl Shard {
-    /// Opens a shard, and creates it if it does not exist.
+    /// Opens a shard, and creates it if it has never existed.
     ///
     /// `expected_epoch`: result of [`stored_epoch`], or 0 for a shard that was never opened. Only one opening with the same
     /// expected epoch succeeds. Without it, the shard is taken over from any owner. A failed opening may have used up an epoch.
@@ -90,8 +93,9 @@ impl Shard {
         let timeout = environment.settings.open_timeout;
         let progress = Progress::default();
         let opening = open_database(bucket.clone(), number, expected_epoch, environment.clone(), progress.clone());
-        let (db, registry) = wait_for_opening(&progress, timeout, number, tokio::spawn(opening)).await?;
-        match Self::start(bucket, number, db.clone(), registry, environment, &progress).await {
+        let opened = wait_for_opening(&progress, timeout, number, tokio::spawn(opening)).await?;
+        let db = opened.db.clone();
+        match Self::start(bucket, number, opened, environment, &progress).await {
             Ok(shard) => Ok(shard),
             Err(error) => {
                 close_database(db, timeout).await;
@@ -103,8 +107,7 @@ impl Shard {
     async fn start(
         bucket: &Bucket,
         number: u32,
-        db: Db,
-        registry: Arc<PartitionRegistry>,
+        OpenDatabase { db, registry, wal_ids }: OpenDatabase,
         environment: ShardEnvironment,
         progress: &Progress,
     ) -> Result<Arc<Self>, StoreError> {
@@ -142,6 +145,7 @@ impl Shard {
         tasks.spawn(run_flusher(context.clone(), stop.clone()));
         tasks.spawn(run_memtable_flusher(context.clone(), memtable_interval, stop.clone()));
         tasks.spawn(run_manifest_refresher(context.clone(), stop.clone()));
+        tasks.spawn(run_floor(context.clone(), wal_ids, stop.clone()));
         tasks.spawn(run_sweep(context.clone(), stop.clone()));
         tasks.spawn(run_loans(context.clone(), stop.clone()));
         let stopped = stop.clone();
@@ -268,7 +272,7 @@ async fn open_database(
     expected_epoch: Option<u64>,
     environment: ShardEnvironment,
     progress: Progress,
-) -> Result<(Db, Arc<PartitionRegistry>), StoreError> {
+) -> Result<OpenDatabase, StoreError> {
     let ShardEnvironment { settings, clock, cold_reads, merges, .. } = environment;
     let path = shard_path(&bucket, number);
     let registry = Arc::new(PartitionRegistry::default());
@@ -282,7 +286,7 @@ async fn open_database(
         .with_options(settings.compactor())
         .with_scheduler_supplier(merges.clone())
         .with_compaction_filter_supplier(merges);
-    let mut builder = Db::builder(path, cold_reads.queued_store(store))
+    let mut builder = Db::builder(path, cold_reads.queued_store(store.clone()))
         .with_sst_block_size(settings.block_size())
         .with_settings(settings.slatedb(bucket.local))
         .with_segment_extractor(Arc::new(SegmentPrefixExtractor))
@@ -297,10 +301,16 @@ async fn open_database(
     if let Some(expected) = expected_epoch {
         builder = builder.with_expected_epoch(expected);
     }
-    match builder.build().await {
-        Ok(db) => Ok((db, registry)),
-        Err(error) => Err(open_error(number, &error)),
-    }
+    // SlateDB reads during the check, so that a failover takes no longer. A failed check drops it before its first write.
+    let locked = store.write_lock.write().await;
+    let checking = async { check_complete(&bucket, number).await.map(|()| drop(locked)) };
+    let building = async { builder.build().await.map_err(|error| open_error(number, &error)) };
+    let db = match select(Box::pin(checking), Box::pin(building)).await {
+        Either::Left((checked, building)) => checked.map(|()| building)?.await?,
+        // The check has the better message.
+        Either::Right((built, checking)) => checking.await.and(built)?,
+    };
+    Ok(OpenDatabase { db, registry, wal_ids: store.wal_ids.subscribe() })
 }
 
 fn open_error(number: u32, error: &slatedb::Error) -> StoreError {
@@ -324,14 +334,14 @@ async fn wait_for_opening(
     progress: &Progress,
     timeout: Duration,
     number: u32,
-    mut opening: JoinHandle<Result<(Db, Arc<PartitionRegistry>), StoreError>>,
-) -> Result<(Db, Arc<PartitionRegistry>), StoreError> {
+    mut opening: JoinHandle<Result<OpenDatabase, StoreError>>,
+) -> Result<OpenDatabase, StoreError> {
     match progress.watch(number, timeout, &mut opening).await {
         Ok(Ok(opened)) => opened,
         Ok(Err(error)) => Err(unknown(format_args!("opening shard {number} failed: {error}"))),
         Err(error) => {
             tokio::spawn(async move {
-                if let Ok(Ok((db, _))) = opening.await {
+                if let Ok(Ok(OpenDatabase { db, .. })) = opening.await {
                     close_database(db, timeout).await;
                 }
             });

@@ -8,15 +8,18 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use slatedb::manifest::{Segment, VersionedManifest};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::context::ShardContext;
+use super::keys::SegmentPrefix;
 use super::settings::BucketSettings;
 
 /// Time in which the bucket should take a whole window.
@@ -31,6 +34,8 @@ const MAX_HALVINGS: f64 = 9.0;
 /// L0 files of one segment prefix above which the rate is limited, and the further ones that halve it.
 const FREE_L0_FILES: usize = 20;
 const L0_FILES_PER_HALVING: f64 = 4.0;
+/// Further L0 files of a prefix whose merge fails: slowing producers would not help. Only the prefix of headers keeps growing then.
+pub(super) const BLOCKED_L0_FILES: usize = 1024;
 /// How often the rate is halved while the memtables grow from their limit to twice as much.
 const HALVINGS_PER_MEMTABLE_LIMIT: f64 = 16.0;
 /// Time that a throttled shard may make up for. Timers are too coarse to space small requests.
@@ -155,6 +160,15 @@ impl Throttle {
 }
 
 impl ShardContext {
+    pub(super) fn count_l0_files(&self, manifest: &VersionedManifest) {
+        let backlog = |segment: &Segment| {
+            let is_blocked = SegmentPrefix::parse(segment.prefix())
+                .is_some_and(|prefix| self.registry.failing_merges.blocks(prefix));
+            segment.l0().len().saturating_sub(if is_blocked { BLOCKED_L0_FILES } else { 0 })
+        };
+        self.throttle.set_l0_files(manifest.segments().iter().map(backlog).max().unwrap_or(0));
+    }
+
     /// `None` if a request with this many bytes may append now. Otherwise it may when the future is ready.
     pub(super) fn throttle_request(self: &Arc<Self>, bytes: usize) -> Option<BoxFuture<'static, ()>> {
         if !self.throttle.has_waiting_requests() && self.has_room() && self.try_charge(bytes).is_ok() {
@@ -186,7 +200,7 @@ impl ShardContext {
             }
             match self.try_charge(bytes) {
                 Ok(()) => return,
-                Err(next) => _ = tokio::time::timeout_at(next.into(), released).await,
+                Err(next) => _ = tokio::time::timeout_at(next, released).await,
             }
         }
     }
@@ -215,6 +229,9 @@ pub(super) async fn run_manifest_refresher(shard: Arc<ShardContext>, stop: Cance
                 tokio::time::sleep(MANIFEST_REFRESH_INTERVAL.min(shard.settings.manifest_poll)).await;
                 if let Err(error) = shard.db.refresh_manifest().await {
                     tracing::debug!(%error, "manifest not read");
+                }
+                if shard.registry.failing_merges.count() > 0 {
+                    shard.count_l0_files(&shard.db.manifest());
                 }
             }
         }

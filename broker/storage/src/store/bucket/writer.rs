@@ -5,10 +5,10 @@
 //! the number of its last write. A caller that is cancelled cannot take back a write or leave it incomplete.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 use tokio::time::sleep_until;
 use tokio_util::sync::CancellationToken;
 
@@ -160,7 +160,7 @@ impl ShardWriter {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                () = sleep_until(due.unwrap_or_else(Instant::now).into()), if due.is_some() => self.flush(),
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => self.flush(),
                 count = commands.recv_many(&mut received, MAX_RECEIVED_COMMANDS) => match count {
                     0 => return,
                     _ => self.add_all(&mut received),

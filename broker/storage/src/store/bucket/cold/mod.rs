@@ -20,13 +20,14 @@ pub(super) mod scan;
 pub(super) mod warm;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use object_store::ObjectStore;
 use parking_lot::Mutex;
 use slatedb::config::ScanOptions;
 use slatedb::db_cache::{DbCache, SplitCache};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::Instant;
 
 use self::cache::ClockCache;
 use self::queue::RangeQueue;

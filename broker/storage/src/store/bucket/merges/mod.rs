@@ -7,9 +7,11 @@
 //! - [`slots`] decides which shard of the broker may merge, which bounds the memory for reading.
 //! - [`uploads`] pauses merges while the bucket lacks too much of their output, which bounds the memory for writing.
 //! - [`polls`] starts the next step as soon as there is one.
+//! - [`failures`] keeps a merge that cannot succeed from holding up the shard.
 //!
 //! [`super::retention`] connects them to SlateDB, because merges also drop deleted records.
 
+pub(super) mod failures;
 #[cfg(test)]
 mod model;
 pub(super) mod plan;

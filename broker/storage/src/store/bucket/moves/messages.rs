@@ -18,6 +18,7 @@ use crate::store::{Offset, PartitionId};
 const EXPORT: u8 = 1;
 const READ: u8 = 2;
 const LOANS: u8 = 3;
+const DAMAGE: u8 = 4;
 /// Bytes of a lent row beside its value.
 pub(super) const ROW_OVERHEAD_BYTES: usize = 12;
 
@@ -27,6 +28,8 @@ pub(super) enum Request {
     Read(LoanRead),
     /// From which offset the shard needs these loans.
     Loans(Vec<Loan>),
+    /// Which of these partitions could not be exported. Release 0.2.0 refuses it.
+    Damage(Vec<PartitionId>),
 }
 
 /// Lists have the order of the request.
@@ -35,6 +38,8 @@ pub(super) enum Response {
     Export(Vec<Result<ExportPage, String>>),
     Read(LentRows),
     Loans(Vec<Option<Offset>>),
+    /// Only the damaged ones, with the reason.
+    Damage(Vec<(PartitionId, Bytes)>),
 }
 
 /// Asks for the next page of a sealed partition.
@@ -91,6 +96,7 @@ impl Request {
             Self::Export(requests) => encode(EXPORT, requests),
             Self::Read(read) => encode(READ, read),
             Self::Loans(loans) => encode(LOANS, loans),
+            Self::Damage(ids) => encode(DAMAGE, ids),
         }
     }
 
@@ -100,12 +106,14 @@ impl Request {
             EXPORT => Self::Export(Field::read(&mut input)?),
             READ => Self::Read(Field::read(&mut input)?),
             LOANS => Self::Loans(Field::read(&mut input)?),
+            DAMAGE => Self::Damage(Field::read(&mut input)?),
             _ => return None,
         };
         let partitions = match &request {
             Self::Export(requests) => requests.len(),
             Self::Read(_) => 1,
             Self::Loans(loans) => loans.len(),
+            Self::Damage(ids) => ids.len(),
         };
         (input.is_empty() && partitions <= MAX_SHARD_REQUEST_PARTITIONS).then_some(request)
     }
@@ -117,6 +125,7 @@ impl Response {
             Self::Export(pages) => encode(EXPORT, pages),
             Self::Read(rows) => encode(READ, rows),
             Self::Loans(needed) => encode(LOANS, needed),
+            Self::Damage(damaged) => encode(DAMAGE, damaged),
         }
     }
 
@@ -126,6 +135,7 @@ impl Response {
             EXPORT => Self::Export(Field::read(&mut input)?),
             READ => Self::Read(Field::read(&mut input)?),
             LOANS => Self::Loans(Field::read(&mut input)?),
+            DAMAGE => Self::Damage(Field::read(&mut input)?),
             _ => return None,
         };
         input.is_empty().then_some(response)
@@ -377,7 +387,7 @@ mod tests {
         }
 
         fn request(&mut self) -> Request {
-            match self.0.random_range(0..3) {
+            match self.0.random_range(0..4) {
                 0 => Request::Export(self.list(|any| ExportRequest {
                     id: any.id(),
                     number: any.0.random(),
@@ -392,6 +402,7 @@ mod tests {
                     offsets: self.offset()..self.offset(),
                     max_bytes: self.0.random(),
                 }),
+                2 => Request::Damage(self.list(Self::id)),
                 _ => {
                     Request::Loans(self.list(|any| Loan { id: any.id(), home: any.home(), sealed_by: any.0.random() }))
                 }
@@ -399,12 +410,13 @@ mod tests {
         }
 
         fn response(&mut self) -> Response {
-            match self.0.random_range(0..3) {
+            match self.0.random_range(0..4) {
                 0 => Response::Export(self.list(Self::page)),
                 1 => Response::Read(LentRows {
                     rows: self.list(|any| (any.offset(), any.bytes())),
                     next_len: self.0.random(),
                 }),
+                2 => Response::Damage(self.list(|any| (any.id(), any.bytes()))),
                 _ => Response::Loans(self.list(|any| any.list(Self::offset).pop())),
             }
         }

@@ -2,6 +2,7 @@
 //!
 //! | step | shard | where |
 //! | --- | --- | --- |
+//! | damaged partitions are refused | source | [`admission`] |
 //! | the catalog stores the intent | | |
 //! | the partition's row is sealed: it takes no more writes | source | [`seal`] |
 //! | the rows are fetched in pages, and written under a new partition number | target | [`export`], [`import`] |
@@ -21,6 +22,7 @@
 //! 5. A read below the start of a loan fails.
 //! 6. No shard deletes data of another.
 
+mod admission;
 mod export;
 mod import;
 pub(super) mod loans;
@@ -146,20 +148,26 @@ fn format_6_op() -> WriteOp {
 /// A row, and the move that has made or sealed it.
 type MovedRow = (Arc<BucketPartition>, MoveNumber);
 
+impl BucketStore {
+    async fn call(&self, shard: u32, request: Request) -> Result<Response, StoreError> {
+        let remote = self.remote.get();
+        let has_lease = || remote.is_none_or(|remote| remote.has_lease(shard));
+        if let Some(local) = self.shard(shard).filter(|_| has_lease()).map(|local| local.context.clone()) {
+            let response = local.answer(request).await?;
+            return if has_lease() { Ok(response) } else { Err(rejected("its lease has expired")) };
+        }
+        let remote = remote.ok_or_else(|| rejected("it is not open here"))?;
+        let response = remote.call(shard, request.encode()).await?;
+        Response::decode(response).ok_or_else(invalid_response)
+    }
+}
+
 impl ShardContext {
     /// Asks a shard, which may be this one. Every error is `Rejected`: it says nothing about the caller's own shard.
     async fn call(&self, shard: u32, request: Request) -> Result<Response, StoreError> {
         let calling = async {
             let store = self.moves.store().ok_or_else(|| rejected("this broker is not serving"))?;
-            let remote = store.remote.get();
-            let has_lease = || remote.is_none_or(|remote| remote.has_lease(shard));
-            if let Some(local) = store.shard(shard).filter(|_| has_lease()).map(|local| local.context.clone()) {
-                let response = local.answer(request).await?;
-                return if has_lease() { Ok(response) } else { Err(rejected("its lease has expired")) };
-            }
-            let remote = remote.ok_or_else(|| rejected("it is not open here"))?;
-            let response = remote.call(shard, request.encode()).await?;
-            Response::decode(response).ok_or_else(invalid_response)
+            store.call(shard, request).await
         };
         self.with_call_timeout(calling).await.map_err(|error| match error {
             StoreError::Rejected(reason) => rejected(format_args!("request to shard {shard} failed: {reason}")),
@@ -179,6 +187,7 @@ impl ShardContext {
             let response = match request {
                 Request::Export(requests) => Response::Export(self.export(&requests).await),
                 Request::Read(read) => Response::Read(self.read_lent_rows(&read).await?),
+                Request::Damage(ids) => Response::Damage(self.answer_damage(ids).await),
                 Request::Loans(loans) => Response::Loans(self.answer_loans(&loans).await?),
             };
             self.check_usable().map(|()| response)

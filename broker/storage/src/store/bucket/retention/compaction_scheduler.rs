@@ -3,6 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use slatedb::compactor::{
@@ -25,6 +26,7 @@ impl CompactionSchedulerSupplier for ShardMerges {
             planner: Mutex::new(MergePlanner::new(self.l0_bytes)),
             slots: self.broker.slots.for_shard(self.polls.coordinator()),
             polls: self.polls.clone(),
+            start_time: options.poll_interval * 2,
             size_tiered: SizeTieredCompactionSchedulerSupplier::new().compaction_scheduler(options),
         })
     }
@@ -35,6 +37,7 @@ struct RetentionScheduler {
     planner: Mutex<MergePlanner>,
     slots: ShardSlots,
     polls: Arc<MergePolls>,
+    start_time: Duration,
     /// SlateDB's own scheduler, which checks that merges keep the order of files.
     size_tiered: Box<dyn CompactionScheduler + Send + Sync>,
 }
@@ -45,7 +48,10 @@ impl CompactionScheduler for RetentionScheduler {
         let active: Vec<_> = compactions().filter(|one| one.active()).map(|one| one.spec()).collect();
         let live_bytes = self.retention.live_bytes(state.manifest().writer_epoch());
         let prefixes = self.files_by_prefix(state, &active, live_bytes.as_ref());
-        let running: Vec<_> = active.iter().filter_map(|spec| running_kind(spec, &prefixes)).collect();
+        let unfinished = compactions().filter(|one| one.active());
+        // A merge that fails would keep its slot from all other shards.
+        let working = self.retention.registry.failing_merges.update(unfinished, self.start_time);
+        let running: Vec<_> = working.iter().filter_map(|one| running_kind(one.spec(), &prefixes)).collect();
         // Prefixes that are about to be drained are not merged.
         let (empty, kept): (Vec<_>, Vec<_>) =
             prefixes.into_iter().partition(|files| can_be_drained(files.prefix, live_bytes.as_ref()));

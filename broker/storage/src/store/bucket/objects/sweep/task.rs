@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::ObjectStoreExt;
 use parking_lot::Mutex;
 use slatedb::config::ScanOptions;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::super::layout::{BatchPointer, ObjectId, ObjectName, ObjectRow};
