@@ -7,13 +7,10 @@ use futures_util::future::BoxFuture;
 use lockgate_common::clock::Clock;
 use lockgate_storage::log::records::{NewRecord, read_records};
 use lockgate_storage::log::{LogBounds, LogConfig, LogError, LogManager, Partition, read_slice};
-use lockgate_storage::store::PartitionId;
-use uuid::Uuid;
+pub use lockgate_storage::store::local::CATALOG_PARTITION;
 
 use super::{CatalogError, CatalogLog};
 
-/// The partition of the catalog's log. No topic has this id.
-pub const CATALOG_PARTITION: PartitionId = PartitionId { topic: Uuid::from_u128(1), index: 0 };
 /// Bytes that are read at a time.
 const READ_BYTES: usize = 4 << 20;
 

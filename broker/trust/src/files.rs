@@ -125,7 +125,7 @@ impl TrustFolder {
         })
     }
 
-    /// Replaces the file.
+    /// Replaces the file. Succeeds on a full volume if it has this content already.
     pub(super) fn replace(&self, name: &str, access: FileAccess, content: &str) -> Result<(), TrustError> {
         let path = self.path(name);
         let replaced = self.write_temporary(&path, access, content).and_then(|temporary| {
@@ -133,6 +133,10 @@ impl TrustFolder {
             fs::rename(&temporary, &path)?;
             self.sync_parent(&path)
         });
+        let is_full = replaced.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull);
+        if is_full && fs::read(&path).is_ok_and(|stored| stored == content.as_bytes()) {
+            return Ok(());
+        }
         replaced.map_err(|source| TrustError::io("write", &path, source))
     }
 

@@ -13,7 +13,7 @@ use lockgate_harness::batch::{Batch, StoredBatch};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::requests::{
-    PRODUCE, commit, committed, fetch, init_producer_id, produce, produce_request, produced,
+    PRODUCE, commit, committed, fetch, init_producer_id, log_start, produce, produce_request, produced,
 };
 use lockgate_harness::segments::stored_batches;
 use lockgate_harness::volume::{NestedVolumes, Volume};
@@ -232,7 +232,8 @@ fn small_disk(reserve: u64) -> Result<Option<(tempfile::TempDir, Volume, Broker,
         }
     };
     let data = Some(volume.path().join("data"));
-    let broker = Broker::start(&Options { data, reserve_bytes: Some(reserve), ..Options::default() })?;
+    let top = vec!["maintenance_interval_ms = 500".to_owned()];
+    let broker = Broker::start(&Options { data, reserve_bytes: Some(reserve), top, ..Options::default() })?;
     let topic = Operator::of(&broker)?.topic(TOPIC, 1, &[("segment.bytes", "1048576")])?;
     Ok(Some((folder, volume, broker, topic)))
 }
@@ -259,6 +260,59 @@ fn reserve_keeps_broker_working_on_full_disk() -> Result<()> {
     exactly(&broker, &mut connection, topic, count)
 }
 
+/// Fills the volume like another program, and returns its file.
+fn take_remaining_space(volume: &Volume) -> Result<std::path::PathBuf> {
+    let filler = volume.path().join("filler");
+    let mut file = std::fs::File::options().create(true).append(true).open(&filler)?;
+    for piece in [64 << 10, 1 << 10, 1] {
+        while file.write_all(&vec![1; piece]).is_ok() {}
+        // Frees what the file system had reserved for delayed writes.
+        file.sync_all()?;
+    }
+    Ok(filler)
+}
+
+#[test]
+fn broker_starts_and_deletes_on_a_volume_that_another_file_has_filled() -> Result<()> {
+    let Some((_folder, volume, mut broker, topic)) = small_disk(32 << 20)? else { return Ok(()) };
+    let target = target(&broker)?;
+    let other = Operator::of(&broker)?.topic("other", 1, &[])?;
+    let (count, _) = fill(&mut target.connect()?, 0, 200_000)?;
+
+    // A folder of an earlier release has no ballast.
+    broker.stop()?;
+    let _ = std::fs::remove_file(broker.data().join("ballast"));
+    let filler = take_remaining_space(&volume)?;
+    broker.start_again().context("start without ballast")?;
+    exactly(&broker, &mut target.connect()?, topic, count)?;
+    broker.kill()?;
+    std::fs::remove_file(filler)?;
+    broker.start_again()?;
+
+    broker.kill()?;
+    take_remaining_space(&volume)?;
+    broker.start_again().context("start with ballast")?;
+    let (mut connection, operator) = (target.connect()?, Operator::of(&broker)?);
+    exactly(&broker, &mut connection, topic, count)?;
+    take_remaining_space(&volume)?;
+    // More than the last block of the catalog has room for.
+    for number in 0..20 {
+        operator.user(&format!("user-{number}"), "correct horse battery staple")?;
+    }
+    take_remaining_space(&volume)?;
+    operator.wait(operator.admin().delete_topics(&["other"]))?;
+    let (folder, limit) = (broker.data().join(format!("partitions/{other}-0")), Duration::from_secs(30));
+    lockgate_harness::until(limit, "the topic's files are deleted", || (!folder.exists()).then_some(()))?;
+    take_remaining_space(&volume)?;
+    let mut alter = std::process::Command::new(lockgate_harness::broker::binary("lockgate")?);
+    alter.arg("--cluster").arg(broker.data()).args(["topic", "alter", TOPIC, "--config", "retention.ms=1"]);
+    lockgate_harness::command::stdout_of(&mut alter)?;
+    lockgate_harness::until(limit, "retention deletes", || {
+        log_start(&mut connection, TOPIC).ok().filter(|at| *at > 0)
+    })?;
+    Ok(())
+}
+
 #[test]
 fn disk_without_free_space_does_not_damage_data() -> Result<()> {
     let Some((_folder, volume, mut broker, topic)) = small_disk(0)? else { return Ok(()) };
@@ -269,13 +323,7 @@ fn disk_without_free_space_does_not_damage_data() -> Result<()> {
         value[..8].copy_from_slice(&number.to_be_bytes());
         produce(&mut connection, TOPIC, 0, Batch::of([value]).encode().freeze())?;
     }
-    // Another program takes the remaining space.
-    let filler = volume.path().join("filler");
-    let mut file = std::fs::File::create(&filler)?;
-    let piece = vec![1u8; 64 << 10];
-    while file.write_all(&piece).is_ok() {}
-    while file.write_all(&[1]).is_ok() {}
-    drop(file);
+    let filler = take_remaining_space(&volume)?;
 
     let (count, error) = fill(&mut connection, 10, 100_000)?;
     ensure!(

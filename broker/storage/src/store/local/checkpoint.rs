@@ -120,6 +120,7 @@ impl LocalPartition {
     }
 
     pub(super) fn checkpoint_blocking(&self, end: Offset, mut entries: Vec<StateEntry>) -> Result<(), StoreError> {
+        self.shared.ballast.fill();
         entries.retain(|entry| !entry.value.is_empty());
         self.update_state(|state| {
             state.entries = entries;

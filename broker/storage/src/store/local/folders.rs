@@ -10,7 +10,7 @@ use super::fs::{FileSystem, Volume};
 use super::partition::{LocalPartition, write_error};
 use super::recovery::{FileTrust, first_append_ms, recover};
 use super::segment::{LOG_EXTENSION, base_of, file_path};
-use super::state::{PartitionState, read_checksummed, write_checksummed};
+use super::state::{PartitionState, overwrite_checksummed, read_checksummed, write_checksummed};
 use super::wal::{release_segments, replay};
 use super::{
     CLEAN_SHUTDOWN_FILE, LEADER_EPOCH_FILE, NEW_EXTENSION, PARTITIONS_FOLDER, PartitionEntry, StoreContext,
@@ -18,6 +18,11 @@ use super::{
 };
 use crate::descriptors::retry_while_exhausted;
 use crate::store::{LoadedLog, OpenPartition, PartitionId, PartitionOptions, StoreError};
+
+/// Leader epochs are at least the seconds since 2026-01-01, so that a restored folder repeats none (s since 1970).
+const EPOCH_ORIGIN_S: i64 = 1_767_225_600;
+/// A later clock is ignored, so that a wrong one does not use up the epochs.
+const MAX_CLOCK_EPOCH: i64 = 1 << 30;
 
 /// The latest leader epoch of all partitions.
 #[derive(Clone, Copy, Debug)]
@@ -31,16 +36,25 @@ impl StoredEpoch {
     /// With the write-ahead log, the file is one byte longer. So releases that do not know the log refuse the data folder instead of
     /// losing records.
     fn write(self, fs: &dyn FileSystem, data: &Path) -> io::Result<()> {
-        let [a, b, c, d] = self.number.to_be_bytes();
-        let body: &[u8] = if self.needs_wal { &[a, b, c, d, 1] } else { &[a, b, c, d] };
-        write_checksummed(fs, &data.join(LEADER_EPOCH_FILE), body)?;
+        write_checksummed(fs, &data.join(LEADER_EPOCH_FILE), &self.encode())?;
         fs.sync_dir(data)
     }
 
-    fn parse(bytes: &[u8]) -> Option<i32> {
-        let (number, rest) = bytes.split_first_chunk()?;
-        matches!(rest, [] | [1]).then(|| i32::from_be_bytes(*number))
+    fn encode(self) -> Vec<u8> {
+        self.number.to_be_bytes().into_iter().chain(self.needs_wal.then_some(1)).collect()
     }
+
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        let (number, rest) = bytes.split_first_chunk()?;
+        matches!(rest, [] | [1]).then(|| Self { number: i32::from_be_bytes(*number), needs_wal: !rest.is_empty() })
+    }
+}
+
+/// The leader epoch of a start. `stored`: 0 at the first one.
+fn next_epoch(stored: i32, now_ms: i64) -> Option<i32> {
+    let seconds = now_ms / 1_000 - EPOCH_ORIGIN_S;
+    let by_clock = if stored > 0 && (0..=MAX_CLOCK_EPOCH).contains(&seconds) { seconds as i32 } else { 0 };
+    Some(stored.checked_add(1)?.max(by_clock))
 }
 
 /// Prepares the data folder after a clean or unclean stop. Returns whether the stop was clean, and the leader epoch of
@@ -49,7 +63,8 @@ pub(super) fn prepare_data_folder(
     fs: &dyn FileSystem,
     volume: &dyn Volume,
     data: &Path,
-) -> Result<(bool, i32), StoreError> {
+    now_ms: i64,
+) -> Result<(bool, StoredEpoch), StoreError> {
     let failed = |error: io::Error| unknown(format_args!("the data folder {}: {error}", data.display()));
     let names = fs.read_dir(data).map_err(failed)?;
     let has = |name: &str| names.iter().any(|there| there == name);
@@ -59,23 +74,33 @@ pub(super) fn prepare_data_folder(
     let epoch = match read_checksummed(fs, &file) {
         Ok(Some(bytes)) => StoredEpoch::parse(&bytes),
         // The epoch file is created before the folder of partitions. Without that folder, this is the first start.
-        Ok(None) => (!has(PARTITIONS_FOLDER)).then_some(0),
+        Ok(None) => (!has(PARTITIONS_FOLDER)).then_some(StoredEpoch { number: 0, needs_wal: false }),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
         Err(error) => return Err(failed(error)),
     };
     let damaged = || StoreError::Corrupt(format!("{} is missing or damaged; {advice}", file.display()).into());
-    let epoch = epoch.and_then(|epoch| epoch.checked_add(1)).ok_or_else(damaged)?;
+    let stored = epoch.ok_or_else(damaged)?;
+    let mut epoch = StoredEpoch { number: next_epoch(stored.number, now_ms).ok_or_else(damaged)?, needs_wal: false };
     if !clean {
         replay(fs, data, None)?;
         // A killed process leaves bytes and names in the page cache. They become durable here, before recovery depends
         // on them.
         volume.sync().map_err(failed)?;
     }
-    let change = || -> io::Result<()> {
+    let is_unchanged = || read_checksummed(fs, &file).is_ok_and(|bytes| bytes == Some(stored.encode()));
+    let mut change = || -> io::Result<()> {
         if clean {
             fs.remove_file(&data.join(CLEAN_SHUTDOWN_FILE))?;
         }
-        StoredEpoch { number: epoch, needs_wal: false }.write(fs, data)?;
+        match epoch.write(fs, data) {
+            // The ballast is used up, or what it frees is reserved for root.
+            Err(error) if error.kind() == io::ErrorKind::StorageFull && is_unchanged() => {
+                epoch.needs_wal = stored.needs_wal;
+                overwrite_checksummed(fs, &file, &epoch.encode())?;
+                fs.sync_dir(data)?;
+            }
+            written => written?,
+        }
         release_segments(fs, data)?;
         if !has(PARTITIONS_FOLDER) {
             fs.create_dir(&data.join(PARTITIONS_FOLDER))?;
@@ -256,4 +281,21 @@ pub(super) fn move_folder(
         parents.iter().try_for_each(|parent| retry_while_exhausted(|| fs.sync_dir(parent)))
     };
     change().map_err(|error| unknown(format_args!("moving {} to {}: {error}", folder.display(), to.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn epoch_follows_a_plausible_clock_after_the_first_start() {
+        let after = |seconds| (EPOCH_ORIGIN_S + seconds) * 1_000;
+        assert_eq!(next_epoch(0, after(500)), Some(1));
+        assert_eq!(next_epoch(1, after(500)), Some(500));
+        assert_eq!(next_epoch(700, after(500)), Some(701));
+        for wrong in [i64::MIN, after(-1), after(MAX_CLOCK_EPOCH + 1), i64::MAX] {
+            assert_eq!(next_epoch(7, wrong), Some(8));
+        }
+        assert_eq!(next_epoch(i32::MAX, after(500)), None);
+    }
 }

@@ -4,6 +4,7 @@
 //! <data>/.lock                 held while a process uses the folder
 //! <data>/leader-epoch          raised once per start
 //! <data>/clean-shutdown        only between a clean stop and the next start
+//! <data>/ballast               space for a full volume; can be deleted
 //! <data>/wal/                  write-ahead log for small appends
 //! <data>/partitions/<topic uuid>-<index>/
 //!     <base offset>.log        record batches, verbatim
@@ -15,6 +16,7 @@
 //! <data>/scrub                 progress of the check of closed segments; can be deleted
 //! ```
 
+mod ballast;
 mod batch;
 mod checkpoint;
 mod flush;
@@ -60,6 +62,7 @@ use lockgate_common::clock::Clock;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use self::ballast::Ballast;
 use self::flush::Flusher;
 use self::flush_workers::FLUSH_WORKERS;
 use self::folders::{
@@ -78,6 +81,8 @@ use super::{
 };
 use crate::descriptors::DescriptorPurpose;
 
+/// The partition of the catalog's log. No topic has this id.
+pub const CATALOG_PARTITION: PartitionId = PartitionId { topic: Uuid::from_u128(1), index: 0 };
 const PARTITIONS_FOLDER: &str = "partitions";
 const STRAYS_FOLDER: &str = "strays";
 const LEADER_EPOCH_FILE: &str = "leader-epoch";
@@ -115,6 +120,7 @@ struct StoreContext {
     clock: Arc<dyn Clock>,
     durability: Durability,
     reserve: SpaceReserve,
+    ballast: Ballast,
     flusher: Flusher,
     segment_cache: OpenSegmentCache,
     leader_epoch: Mutex<StoredEpoch>,
@@ -215,7 +221,10 @@ impl LocalStore {
             )),
             _ => failed(error),
         })?;
-        let (started_clean, leader_epoch) = prepare_data_folder(&*fs, &*volume, &path)?;
+        let ballast = Ballast::new(fs.clone(), volume.clone(), &path, reserve_bytes);
+        ballast.make_room();
+        let (started_clean, leader_epoch) = prepare_data_folder(&*fs, &*volume, &path, clock.now_ms())?;
+        ballast.fill();
         let wal = match durability {
             Durability::Fsync => Some(match wal {
                 Some(wal) => wal,
@@ -230,9 +239,10 @@ impl LocalStore {
             clock,
             durability,
             reserve: SpaceReserve::new(reserve_bytes),
+            ballast,
             flusher: Flusher::default(),
             segment_cache: OpenSegmentCache::default(),
-            leader_epoch: Mutex::new(StoredEpoch { number: leader_epoch, needs_wal: false }),
+            leader_epoch: Mutex::new(leader_epoch),
             wal: WriteAheadLog::new(wal, &path),
             started_clean,
         });

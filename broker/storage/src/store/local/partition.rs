@@ -442,7 +442,9 @@ pub(super) fn write_error(doing: &str, folder: &Path, error: &io::Error) -> Stor
 
 impl PartitionStore for LocalPartition {
     fn append(&self, batch: NewBatch<'_>, flush: FlushTiming) -> Result<(), StoreError> {
-        let result = self.append_locked(&mut self.writer.lock(), &batch);
+        let append = || self.append_locked(&mut self.writer.lock(), &batch);
+        // Not for committed offsets, which would leave nothing for the deletion of a topic.
+        let result = if self.id == super::CATALOG_PARTITION { self.shared.ballast.with_room(append) } else { append() };
         match result {
             Ok(()) => {}
             Err(StoreError::Unknown(reason)) => {
@@ -548,7 +550,7 @@ impl PartitionStore for LocalPartition {
                 return Err(rejected(format_args!("the log start cannot move to {log_start}, beyond the end {end}")));
             }
             me.wait_synced(log_start).await?;
-            run_blocking(move || me.trim_blocking(log_start)).await
+            run_blocking(move || me.shared.ballast.with_room(|| me.trim_blocking(log_start))).await
         }
         .boxed()
     }

@@ -197,10 +197,21 @@ pub(super) fn replace_file(fs: &dyn FileSystem, path: &Path, parts: [&[u8]; 2]) 
 
 /// Like [`replace_file`], with a checksum for [`read_checksummed`].
 pub(super) fn write_checksummed(fs: &dyn FileSystem, path: &Path, body: &[u8]) -> io::Result<()> {
+    replace_file(fs, path, [&head_of(body), body])
+}
+
+/// Overwrites a file with a body of the same length, which needs no free space. Atomic only within one sector.
+pub(super) fn overwrite_checksummed(fs: &dyn FileSystem, path: &Path, body: &[u8]) -> io::Result<()> {
+    let file = fs.open(path)?;
+    file.write_at(0, [&head_of(body), body])?;
+    file.sync_data()
+}
+
+fn head_of(body: &[u8]) -> [u8; 8] {
     let mut head = [0; 8];
     head[..4].copy_from_slice(MAGIC);
     head[4..].copy_from_slice(&crc32c::crc32c(body).to_be_bytes());
-    replace_file(fs, path, [&head, body])
+    head
 }
 
 /// Reads a file of [`write_checksummed`]. `None` if it is missing, `InvalidData` if it is damaged.
