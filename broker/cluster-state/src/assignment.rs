@@ -6,7 +6,7 @@ use super::balance::PlacementCandidate;
 use super::message::{Epoch, Incarnation, OrderId, ShardId};
 use super::registry::{BrokerRegistration, BrokerRegistry};
 use super::time::{ActiveTime, Moment};
-use super::timing::ClusterTiming;
+use super::timing::{ClusterTiming, OPERATION_REQUESTS};
 
 /// Number of failures before attempts are delayed. After these the cause is probably not a single broker, and each
 /// attempt costs the bucket hundreds of requests.
@@ -151,6 +151,13 @@ impl Assignment {
     pub(super) fn update(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry, timing: &ClusterTiming) {
         self.apply_claims(at, shard, registry);
         self.apply_releases(at, shard, registry);
+        // The broker gives up an opening without progress. A second one would only fence it.
+        if let AssignmentPhase::Ordered { to, since, .. } = &mut self.phase
+            && registry.get(*to).is_some_and(|to| to.is_reachable() && to.heartbeat.opening.contains(&shard))
+        {
+            *since = at.active_time;
+        }
+        let release_timeout_ms = timing.failover_ms + OPERATION_REQUESTS * at.bucket_ms;
         let is_suspected = |broker| registry.get(broker).is_some_and(BrokerRegistration::is_suspected);
         self.phase = match self.phase {
             AssignmentPhase::Unknown if at.active_time >= self.free_at && self.epoch.is_some() => {
@@ -167,7 +174,7 @@ impl Assignment {
                 AssignmentPhase::Free { clean: None, avoid: None }
             }
             // Flushing may take longer than the lease lasts; the owner renews it with its own proofs.
-            AssignmentPhase::Releasing { by, since, .. } if at.active_time.since(since) >= timing.failover_ms => {
+            AssignmentPhase::Releasing { by, since, .. } if at.active_time.since(since) >= release_timeout_ms => {
                 AssignmentPhase::Free { clean: None, avoid: Some(by) }
             }
             AssignmentPhase::Ordered { to, order, clean, since, .. } => {
@@ -295,7 +302,7 @@ mod tests {
     use super::*;
 
     fn at(ms: u64) -> Moment {
-        Moment { now: ClockReading::default(), active_time: ActiveTime::default() + ms }
+        Moment { now: ClockReading::default(), active_time: ActiveTime::default() + ms, bucket_ms: 0 }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::message::{
 use super::registry::{BrokerRegistration, BrokerRegistry, HeartbeatOutcome};
 use super::suspicion::SuspicionPauses;
 use super::time::{ActiveTime, ClockReading, Moment};
-use super::timing::ClusterTiming;
+use super::timing::{ClusterTiming, OPERATION_REQUESTS};
 
 /// The read of an epoch is repeated after this time (ms).
 const EPOCH_READ_TIMEOUT_MS: u64 = 3_000;
@@ -193,8 +193,8 @@ impl ControllerState {
             // The owner should not have to wait for its next heartbeat.
             let is_ready = |by: &Incarnation| self.registry.get(*by).is_some_and(may_be_granted);
             self.answers_due.extend(assignment.awaits_grant(at).filter(is_ready));
-            let reading =
-                assignment.reading.is_some_and(|(_, since)| at.active_time.since(since) < EPOCH_READ_TIMEOUT_MS);
+            let timeout_ms = EPOCH_READ_TIMEOUT_MS + OPERATION_REQUESTS * at.bucket_ms;
+            let reading = assignment.reading.is_some_and(|(_, since)| at.active_time.since(since) < timeout_ms);
             if assignment.epoch.is_none() && !reading {
                 *requests += 1;
                 assignment.reading = Some((*requests, at.active_time));
@@ -225,9 +225,9 @@ impl ControllerState {
         self.proof.is_some_and(|proof| at.now.longest_since(proof) < limit)
     }
 
-    /// Whether the newest proof is young enough to renew leases.
+    /// Whether the newest proof is young enough to renew leases, or as young as a slow bucket allows.
     pub(super) fn is_proof_current(&self, at: &Moment) -> bool {
-        let limit = i64::try_from(self.timing.granted_lease_ms).unwrap_or(i64::MAX);
+        let limit = i64::try_from(self.timing.granted_lease_ms + at.bucket_ms).unwrap_or(i64::MAX);
         self.proof.is_some_and(|proof| at.now.longest_since(proof) < limit)
     }
 
@@ -252,8 +252,9 @@ impl ControllerState {
             .filter_map(|(shard, assignment)| Some((*shard, self.shard_view(*shard, assignment)?)));
         let mut shards: BTreeMap<_, _> = shards.collect();
         if at.active_time < self.all_registered_at {
-            self.add_unregistered(&mut brokers, &mut shards);
+            self.add_unregistered(&mut brokers);
         }
+        self.add_unchecked(&brokers, &mut shards);
         let own = self.registry.get(self.controller.incarnation).and_then(BrokerRegistration::id);
         let same = self.view.controller == self.controller.epoch
             && self.view.brokers == brokers
@@ -272,11 +273,7 @@ impl ControllerState {
 
     /// Keeps brokers from the previous view that have not registered yet: most of them still run, and clients should
     /// keep using them.
-    fn add_unregistered(
-        &self,
-        brokers: &mut BTreeMap<BrokerId, BrokerView>,
-        shards: &mut BTreeMap<ShardId, ShardView>,
-    ) {
+    fn add_unregistered(&self, brokers: &mut BTreeMap<BrokerId, BrokerView>) {
         let gone = |broker: &BrokerView| {
             let known = |registration: &BrokerRegistration| registration.heartbeat.broker.address == broker.address;
             Some(broker.incarnation) == self.predecessor
@@ -285,6 +282,10 @@ impl ControllerState {
         for (id, broker) in self.previous_view.brokers.iter().filter(|(_, broker)| !gone(broker)) {
             brokers.entry(*id).or_insert_with(|| broker.clone());
         }
+    }
+
+    /// Keeps owners from the previous view until their claims are checked, which takes long on a slow bucket.
+    fn add_unchecked(&self, brokers: &BTreeMap<BrokerId, BrokerView>, shards: &mut BTreeMap<ShardId, ShardView>) {
         for (shard, before) in &self.previous_view.shards {
             let unclaimed =
                 self.assignments.get(shard).is_some_and(|assignment| assignment.phase == AssignmentPhase::Unknown);

@@ -17,7 +17,7 @@ use super::event::Effect;
 use super::message::{Address, CATALOG_SHARD, ControllerRef, Epoch, Incarnation, Message, View};
 use super::suspicion::ControllerSuspicion;
 use super::time::{ActiveTime, Moment};
-use super::timing::ClusterTiming;
+use super::timing::{ClusterTiming, OPENING_REQUESTS, OPERATION_REQUESTS};
 
 /// Additional time for responses of the bucket (ms).
 const BUCKET_TIMEOUT_MS: u64 = 5_000;
@@ -248,7 +248,9 @@ impl ControllerElection {
                 let bucket = pre_vote.listed && pre_vote.epoch.is_some();
                 let peers = pre_vote.peers.values().all(|answered| *answered) || at.active_time >= pre_vote.until;
                 // A slow bucket delays the decision only for a limited time.
-                if !(bucket && peers) && at.active_time < pre_vote.until + BUCKET_TIMEOUT_MS {
+                if !(bucket && peers)
+                    && at.active_time < pre_vote.until + BUCKET_TIMEOUT_MS + OPERATION_REQUESTS * at.bucket_ms
+                {
                     return None;
                 }
                 self.decide(at, candidacy, view, own_address)
@@ -378,7 +380,9 @@ impl ControllerElection {
             return true;
         }
         match self.unannounced {
-            Some((seen, since)) if seen == epoch => at.active_time.since(since) >= UNANNOUNCED_TIMEOUT_MS,
+            Some((seen, since)) if seen == epoch => {
+                at.active_time.since(since) >= UNANNOUNCED_TIMEOUT_MS + OPENING_REQUESTS * at.bucket_ms
+            }
             _ => {
                 self.unannounced = Some((epoch, at.active_time));
                 false
@@ -448,6 +452,10 @@ impl ControllerElection {
     /// Whether this broker is opening shard 0, or has not announced it yet.
     pub(super) fn is_taking_over(&self) -> bool {
         matches!(self.step, ElectionStep::Opening | ElectionStep::Creating { .. })
+    }
+
+    pub(super) fn is_opening(&self) -> bool {
+        matches!(self.step, ElectionStep::Opening)
     }
 
     pub(super) fn is_creating(&self) -> bool {

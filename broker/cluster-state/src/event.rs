@@ -86,6 +86,10 @@ pub enum Event {
         wall_ms: Option<i64>,
     },
 
+    /// The usual duration of a request to the bucket has changed.
+    BucketLatency {
+        ms: u64,
+    },
     /// This broker has applied the catalog up to this version.
     CatalogApplied {
         version: u64,
@@ -129,8 +133,8 @@ pub enum Effect {
         shard: ShardId,
         request: u64,
     },
-    /// Open the shard if the epoch in its manifest is `expected`. Ends with `ShardOpened` or `ShardOpenFailed` within
-    /// a time limit. There is at most one opening per shard at a time.
+    /// Open the shard if the epoch in its manifest is `expected`. Ends with `ShardOpened` or `ShardOpenFailed` unless
+    /// it makes progress. There is at most one opening per shard at a time.
     OpenShard {
         shard: ShardId,
         expected: Epoch,

@@ -6,6 +6,9 @@ use super::time::ClockReading;
 /// leases end too early.
 pub(super) const SET_BACK_MS: i64 = 400;
 
+/// Requests wait for leases while a late one has arrived within this time, and at most this long (ms).
+pub const LATE_LEASE_MS: u64 = 6_000;
+
 /// Permission for a limited time, which counts from the proof that it is based on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
@@ -49,6 +52,42 @@ impl Lease {
     }
 }
 
+/// The newest lease that arrived after the one before it had expired, as on a slow bucket. It may have expired itself.
+///
+/// It still shows that no other broker served the shard before its end, so requests that had arrived by then can be
+/// answered. This is Raft's ReadIndex, with a wait that is shorter by the length of the lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LateLease {
+    lease: Lease,
+    received: ClockReading,
+}
+
+impl LateLease {
+    /// Keeps `lease` if it is recent and ends later. A controller without new proofs repeats the last one.
+    pub(super) fn update(newest: &mut Option<Self>, lease: Lease, received: ClockReading) {
+        let end = |lease: Lease| lease.proven.monotonic.as_millis().saturating_add(lease.length_ms);
+        let is_recent = received.longest_since(lease.proven) < LATE_LEASE_MS as i64;
+        if is_recent && newest.is_none_or(|newest| end(lease) > end(newest.lease)) {
+            *newest = Some(Self { lease, received });
+        }
+    }
+
+    /// Whether more are expected, so that it is worth waiting.
+    pub(super) fn is_recent(&self, now: ClockReading) -> bool {
+        now.longest_since(self.received) < LATE_LEASE_MS as i64
+    }
+
+    /// Whether a request that arrived then may be answered. Only waiting ones count: for a later one, a wall clock that
+    /// was set back could make the lease valid again.
+    pub fn covers(&self, arrived: ClockReading) -> bool {
+        self.received.monotonic > arrived.monotonic && (self.counts_after(arrived) || self.lease.holds(arrived))
+    }
+
+    pub fn counts_after(&self, moment: ClockReading) -> bool {
+        self.lease.counts_after(moment)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::time::MonotonicTime;
@@ -56,6 +95,18 @@ mod tests {
 
     fn at(monotonic: u64, wall_ms: i64) -> ClockReading {
         ClockReading { monotonic: MonotonicTime::from_millis(monotonic), wall_ms }
+    }
+
+    #[test]
+    fn late_lease_covers_requests_that_arrived_before_its_end() {
+        let mut late = None;
+        LateLease::update(&mut late, Lease::new(at(1_000, 1_000), 50), at(3_000, 3_000));
+        LateLease::update(&mut late, Lease::new(at(1_000, 1_000), 50), at(4_000, 4_000));
+        let late = late.expect("recent");
+        assert!(late.covers(at(1, 1)) && late.covers(at(1_049, 1_049)));
+        assert!(!late.covers(at(1_050, 1_050)));
+        assert!(!late.covers(at(1_001, 2_900)), "the machine was suspended");
+        assert!(!late.is_recent(at(9_000, 9_000)), "a repetition is no sign of more");
     }
 
     #[test]

@@ -10,7 +10,8 @@
 //! * The bucket decides who writes: opening a shard raises its writer epoch, which fences all earlier owners.
 //! * A broker serves a shard only after a controller has confirmed it with an ownership proof that is younger than the
 //!   opening, and after every lease of earlier owners has expired.
-//! * A broker answers reads only under a [`Lease`]. Leases count from a proof that no other broker had opened the shard.
+//! * A broker answers reads only under a [`Lease`], or after a [`LateLease`] that lasted until they arrived.
+//!   Leases count from a proof that no other broker had opened the shard.
 //! * Of a machine's two clocks, giving something up follows the one that shows more elapsed time, and taking something
 //!   over the one that shows less.
 //! * A suspicion starts a takeover early, and shortens no wait for a lease.
@@ -44,7 +45,7 @@ mod simulation;
 
 pub use event::{Effect, Event};
 pub use features::{BrokerFeatures, Feature, FeatureSet};
-pub use lease::Lease;
+pub use lease::{LATE_LEASE_MS, LateLease, Lease};
 pub use liveness::{LivenessNote, LivenessObject};
 pub use message::{
     Action, Address, Answer, BrokerId, BrokerView, CATALOG_SHARD, Claim, ControllerRef, Epoch, Heartbeat, Identity,
@@ -54,4 +55,4 @@ pub use node::ClusterNode;
 pub use status::ClusterDescription;
 pub use suspicion::SuspicionCause;
 pub use time::{ActiveTime, ClockReading, MonotonicTime};
-pub use timing::{ClusterTiming, UnsafeTiming};
+pub use timing::{ClusterTiming, OPERATION_REQUESTS, SLOW_BUCKET_MS, UnsafeTiming};

@@ -7,7 +7,7 @@
 use super::event::Effect;
 use super::message::{Address, Identity, Incarnation, Message};
 use super::time::{ActiveTime, Moment};
-use super::timing::ClusterTiming;
+use super::timing::{ClusterTiming, OPERATION_REQUESTS};
 
 /// Minimum time between two reports of isolated brokers (ms).
 const REPORT_INTERVAL_MS: u64 = 60_000;
@@ -93,7 +93,7 @@ impl Liveness {
             self.inquiry = None;
             return;
         }
-        let response_timeout = self.response_timeout_ms();
+        let response_timeout = self.response_timeout_ms(at);
         let inquiry = self.inquiry.get_or_insert_default();
         if at.active_time >= inquiry.next_read {
             let regular = at.active_time + self.timing.list_interval_ms;
@@ -105,8 +105,9 @@ impl Liveness {
 
     /// The first request times out before an election is due, so that it delays none. An isolated broker waits until
     /// the others have had time to restart, and to replace a failed controller.
-    fn response_timeout_ms(&self) -> u64 {
-        if self.note.isolated { 5 * self.timing.failover_ms } else { self.timing.failover_ms * 2 / 3 }
+    fn response_timeout_ms(&self, at: &Moment) -> u64 {
+        let usual = if self.note.isolated { 5 * self.timing.failover_ms } else { self.timing.failover_ms * 2 / 3 };
+        usual + OPERATION_REQUESTS * at.bucket_ms
     }
 
     fn write(&mut self, object: LivenessObject) -> Effect {
@@ -122,13 +123,13 @@ impl Liveness {
         silent_ms: u64,
         effects: &mut Vec<Effect>,
     ) {
-        let response_timeout = self.response_timeout_ms();
+        let response_timeout = self.response_timeout_ms(at);
         let Some(inquiry) = &mut self.inquiry else { return };
         if response.is_some() && inquiry.response.as_ref().is_some_and(|before| *before != response) {
             inquiry.requested_at = None;
             inquiry.brokers = response.as_ref().map_or(0, |response| response.brokers);
             // An earlier response may be from just before the controller failed.
-            self.note.isolated |= silent_ms >= self.timing.failover_ms;
+            self.note.isolated |= silent_ms >= self.timing.failover_ms + OPERATION_REQUESTS * at.bucket_ms;
         }
         inquiry.response = Some(response);
         inquiry.is_unanswered =

@@ -85,7 +85,7 @@ pub enum Message {
     /// To a peer: asks whether it hears the controller.
     Ask { round: u64, controller: Epoch },
     /// `heard`: whether this peer got an answer from the controller, or a newer one, within half the failover time,
-    /// and does not suspect it.
+    /// and does not suspect it; or is opening shard 0 itself.
     Heard { round: u64, heard: bool, newest: Option<ControllerRef> },
     /// To the broker that has to become controller now, because the sender has stopped writing to shard 0.
     Resign { controller: Epoch },
@@ -122,6 +122,8 @@ pub struct Heartbeat {
     pub shard_lease_ms: Option<u64>,
     /// The last order to open each shard that failed.
     pub failed_orders: Vec<(ShardId, OrderId)>,
+    /// The shards that the broker is opening. Empty from releases that give an opening up before its order times out.
+    pub opening: Vec<ShardId>,
 }
 
 /// A shard that a broker has open.

@@ -8,7 +8,7 @@ use super::controller::ControllerState;
 use super::election::ControllerElection;
 use super::event::{Effect, Event};
 use super::features::FeatureSet;
-use super::lease::Lease;
+use super::lease::{LateLease, Lease};
 use super::liveness::{Liveness, LivenessObject};
 use super::message::{BrokerId, CATALOG_SHARD, ControllerRef, Epoch, Identity, Message, ShardId, View};
 use super::ownership::ShardOwnership;
@@ -40,6 +40,8 @@ pub struct ClusterNode {
     pub(super) no_successor_since: Option<ActiveTime>,
     pub(super) heartbeat_due: ActiveTime,
     pub(super) broker_lease: Option<Lease>,
+    pub(super) late_broker_lease: Option<LateLease>,
+    bucket_ms: u64,
     pub(super) catalog_version: u64,
     data_shards: u32,
     shard_sizes: Arc<BTreeMap<ShardId, u64>>,
@@ -75,6 +77,8 @@ impl ClusterNode {
             no_successor_since: None,
             heartbeat_due: ActiveTime::default(),
             broker_lease: None,
+            late_broker_lease: None,
+            bucket_ms: 0,
             catalog_version: 0,
             data_shards,
             shard_sizes: Arc::default(),
@@ -101,6 +105,7 @@ impl ClusterNode {
         let set_back = self.clock.was_set_back();
         self.ownership.end_leases(now, set_back);
         self.broker_lease = self.broker_lease.filter(|lease| lease.holds(now) && !set_back);
+        self.late_broker_lease = self.late_broker_lease.filter(|late| late.is_recent(now) && !set_back);
         if !self.stopped {
             self.apply_event(&at, event, &mut effects);
             self.tick(&at, &mut effects);
@@ -123,12 +128,13 @@ impl ClusterNode {
     }
 
     pub(super) fn moment(&mut self, now: ClockReading) -> Moment {
-        self.active_time.advance(now)
+        Moment { bucket_ms: self.bucket_ms, ..self.active_time.advance(now) }
     }
 
     fn apply_event(&mut self, at: &Moment, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Tick => {}
+            Event::BucketLatency { ms } => self.bucket_ms = ms,
             Event::Received { from, message } => self.receive(at, from, message, effects),
             Event::ControllerReached => self.liveness.delivered(at),
             Event::PeerSuspected { address } => match &mut self.controller_state {
@@ -376,6 +382,12 @@ impl ClusterNode {
     /// The lease behind [`has_lease`](Self::has_lease). A copy is valid until the next effect.
     pub fn catalog_lease(&self) -> Option<Lease> {
         self.broker_lease.filter(|_| !self.stopped)
+    }
+
+    /// The shards whose leases arrive late, with their epochs. Shard 0 in epoch 0 stands for the lease on the catalog.
+    pub fn late_leases(&self) -> impl Iterator<Item = ((ShardId, Epoch), LateLease)> {
+        let catalog = self.late_broker_lease.map(|late| ((CATALOG_SHARD, 0), late));
+        catalog.into_iter().chain(self.ownership.late_leases()).filter(|_| !self.stopped)
     }
 
     /// The cluster's time (ms since 1970).

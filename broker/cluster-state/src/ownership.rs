@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::event::Effect;
-use super::lease::Lease;
+use super::lease::{LateLease, Lease};
 use super::message::{Action, CATALOG_SHARD, Claim, Epoch, Order, OrderId, ShardId, View};
 use super::time::{ActiveTime, ClockReading, Moment, MonotonicTime};
 use super::timing::ClusterTiming;
@@ -41,6 +41,7 @@ struct OpenShard {
     stopping: bool,
     granted: Option<Lease>,
     proven: Option<Lease>,
+    late: Option<LateLease>,
     proof_asked: Option<ActiveTime>,
     undurable_since: Option<MonotonicTime>,
 }
@@ -57,8 +58,16 @@ impl OpenShard {
             stopping: false,
             granted: None,
             proven: None,
+            late: None,
             proof_asked: None,
             undurable_since: None,
+        }
+    }
+
+    /// To be called before the lease is stored.
+    fn note_if_late(&mut self, lease: Lease, now: ClockReading) {
+        if self.active && self.lease_left_ms(now) == 0 {
+            LateLease::update(&mut self.late, lease, now);
         }
     }
 
@@ -212,6 +221,7 @@ impl ShardOwnership {
     pub(super) fn proved(&mut self, at: &Moment, shard: ShardId, epoch: Epoch, began: ClockReading) {
         let lease = Lease::new(began, self.timing.proven_lease_ms);
         if let Some(open) = self.open_mut(shard, epoch) {
+            open.note_if_late(lease, at.now);
             open.proven = Lease::longer(open.proven, lease, at.now);
         }
     }
@@ -243,6 +253,7 @@ impl ShardOwnership {
         debug_assert!(from.monotonic <= proof.monotonic, "a shard lease never starts after its proof");
         for (shard, epoch) in granted {
             if let Some(open) = self.open_mut(*shard, *epoch) {
+                open.note_if_late(Lease::new(from, lease_ms), at.now);
                 open.granted = Lease::longer(open.granted, Lease::new(from, lease_ms), at.now);
                 open.order = None;
                 open.confirmed |= proof.monotonic > open.opened.monotonic;
@@ -262,6 +273,7 @@ impl ShardOwnership {
         for handle in self.handles.values_mut() {
             if let ShardHandle::Open(open) = handle {
                 open.granted = open.granted.filter(|lease| lease.holds(now) && !all);
+                open.late = open.late.filter(|late| late.is_recent(now) && !all);
                 open.proven = open.proven.filter(|lease| lease.holds(now) && !all);
             }
         }
@@ -318,6 +330,17 @@ impl ShardOwnership {
 
     pub(super) fn failed_orders(&self) -> Vec<(ShardId, OrderId)> {
         self.failed.iter().map(|(shard, order)| (*shard, *order)).collect()
+    }
+
+    pub(super) fn opening(&self) -> Vec<ShardId> {
+        self.shards().filter(|shard| matches!(self.handles[shard], ShardHandle::Opening { .. })).collect()
+    }
+
+    pub(super) fn late_leases(&self) -> impl Iterator<Item = ((ShardId, Epoch), LateLease)> {
+        self.handles.iter().filter_map(|(shard, handle)| match handle {
+            ShardHandle::Open(open) if *shard != CATALOG_SHARD => Some(((*shard, open.epoch), open.late?)),
+            _ => None,
+        })
     }
 
     /// Shards that are open, being opened, or not closed yet.
@@ -405,7 +428,7 @@ mod tests {
 
     #[test]
     fn shard_that_fails_before_the_controller_has_seen_its_claim_fails_its_order() {
-        let at = Moment { now: ClockReading::default(), active_time: ActiveTime::default() };
+        let at = Moment { now: ClockReading::default(), active_time: ActiveTime::default(), bucket_ms: 0 };
         let failed_after = |between: &dyn Fn(&mut ShardOwnership)| {
             let mut ownership = ShardOwnership::new(ClusterTiming::default());
             ownership.follow(&at, &[own(1)], true, &mut Vec::new());

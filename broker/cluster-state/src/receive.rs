@@ -1,7 +1,7 @@
 //! Handles messages from other brokers.
 
 use super::event::Effect;
-use super::lease::Lease;
+use super::lease::{LateLease, Lease};
 use super::message::{Address, Answer, Heartbeat, Message, RegistrationState};
 use super::node::ClusterNode;
 use super::time::Moment;
@@ -22,7 +22,8 @@ impl ClusterNode {
             Message::Ask { round, controller } => {
                 let heard = match &self.controller_state {
                     Some(state) => state.is_proof_current(at),
-                    None => self.election.hears_controller(at, controller),
+                    // A second candidate would fence this one, and on a slow bucket none would ever finish.
+                    None => self.election.is_opening() || self.election.hears_controller(at, controller),
                 };
                 let message = Message::Heard { round, heard, newest: self.election.controller.clone() };
                 effects.push(Effect::Send { to: from, message });
@@ -99,7 +100,7 @@ impl ClusterNode {
         self.answered_sequence = self.answered_sequence.max(answer.sequence);
         let proof = sent.offset(answer.proof_offset_ms);
         let age = at.now.longest_since(proof);
-        if age < i64::try_from(self.timing.granted_lease_ms).unwrap_or(i64::MAX) {
+        if age < i64::try_from(self.timing.granted_lease_ms + at.bucket_ms).unwrap_or(i64::MAX) {
             self.election.controller_answered(at);
             self.liveness.controller_answered();
         }
@@ -112,6 +113,9 @@ impl ClusterNode {
         if let RegistrationState::Registered(_) = answer.registration {
             let from = sent.offset(answer.proof_offset_ms.min(answer.catalog_offset_ms).min(0));
             debug_assert!(from.monotonic <= proof.monotonic, "a catalog lease never starts after its proof");
+            if self.broker_lease.is_none() {
+                LateLease::update(&mut self.late_broker_lease, Lease::new(from, catalog_ms), at.now);
+            }
             self.broker_lease = Lease::longer(self.broker_lease, Lease::new(from, catalog_ms), at.now);
             if !own {
                 self.election.registered();

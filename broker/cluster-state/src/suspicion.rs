@@ -8,7 +8,7 @@ use std::fmt;
 
 use super::controller::ControllerState;
 use super::event::Effect;
-use super::message::{Address, ControllerRef};
+use super::message::{ControllerRef, Incarnation};
 use super::registry::BrokerRegistration;
 use super::time::{ActiveTime, Moment};
 use super::timing::ClusterTiming;
@@ -34,21 +34,21 @@ impl fmt::Display for SuspicionCause {
     }
 }
 
-/// Addresses whose suspicion has started a takeover recently. For them only the failover time counts, so that an
-/// unsteady link does not move shards all the time.
+/// Processes whose suspicion has started a takeover recently. For them only the failover time counts, so that an
+/// unsteady link does not move shards all the time. A restarted broker that fails again is no sign of that.
 #[derive(Debug, Default)]
 pub(super) struct SuspicionPauses {
-    until: BTreeMap<Address, ActiveTime>,
+    until: BTreeMap<Incarnation, ActiveTime>,
 }
 
 impl SuspicionPauses {
-    fn start(&mut self, at: &Moment, address: Address, timing: &ClusterTiming) {
+    fn start(&mut self, at: &Moment, broker: Incarnation, timing: &ClusterTiming) {
         self.until.retain(|_, until| at.active_time < *until);
-        self.until.insert(address, at.active_time + timing.suspicion_pause_ms);
+        self.until.insert(broker, at.active_time + timing.suspicion_pause_ms);
     }
 
-    fn contains(&self, at: &Moment, address: &Address) -> bool {
-        self.until.get(address).is_some_and(|until| at.active_time < *until)
+    fn contains(&self, at: &Moment, broker: Incarnation) -> bool {
+        self.until.get(&broker).is_some_and(|until| at.active_time < *until)
     }
 }
 
@@ -74,13 +74,13 @@ impl ControllerSuspicion {
 
     /// Whether the controller may be replaced before the failover time has passed.
     pub(super) fn allows_election(&self, at: &Moment, controller: &ControllerRef, timing: &ClusterTiming) -> bool {
-        self.is_suspected(at, timing) && !self.pauses.contains(at, &controller.address)
+        self.is_suspected(at, timing) && !self.pauses.contains(at, controller.incarnation)
     }
 
     /// `previous` is no longer the controller.
     pub(super) fn controller_changed(&mut self, at: &Moment, previous: Option<&ControllerRef>, timing: &ClusterTiming) {
         if let Some(previous) = previous.filter(|previous| self.allows_election(at, previous, timing)) {
-            self.pauses.start(at, previous.address.clone(), timing);
+            self.pauses.start(at, previous.incarnation, timing);
         }
         (self.is_refused, self.answer_at) = (false, None);
     }
@@ -108,7 +108,7 @@ impl ControllerState {
             let Some(broker) = self.registry.get_mut(incarnation) else { continue };
             broker.suspect();
             let address = broker.heartbeat.broker.address.clone();
-            self.suspicion_pauses.start(at, address.clone(), &self.timing);
+            self.suspicion_pauses.start(at, incarnation, &self.timing);
             effects.push(Effect::BrokerSuspected { address, cause });
         }
     }
@@ -116,10 +116,12 @@ impl ControllerState {
     fn suspicion_of(&self, at: &Moment, broker: &BrokerRegistration) -> Option<SuspicionCause> {
         let cause = match broker.sign {
             Some((cause, since)) if at.active_time.since(since) >= GATHER_MS => cause,
+            // Replaying shards can starve a broker with little CPU, and another one would have to start again.
+            _ if !broker.heartbeat.opening.is_empty() => return None,
             _ if broker.silent_ms(at) >= self.timing.suspect_after_ms => SuspicionCause::Silent,
             _ => return None,
         };
-        let is_paused = self.suspicion_pauses.contains(at, &broker.heartbeat.broker.address);
+        let is_paused = self.suspicion_pauses.contains(at, broker.heartbeat.broker.incarnation);
         (broker.is_reachable() && !is_paused).then_some(cause)
     }
 }

@@ -117,6 +117,7 @@ impl ClusterNode {
             shards: self.ownership.claims(at),
             shard_lease_ms: Some(self.timing.shard_lease_ms),
             failed_orders: self.ownership.failed_orders(),
+            opening: self.ownership.opening(),
         };
         match &mut self.controller_state {
             Some(state) => state.heartbeat(at, heartbeat, false, effects),

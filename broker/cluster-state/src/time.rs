@@ -86,6 +86,8 @@ impl ClockReading {
 pub(super) struct Moment {
     pub(super) now: ClockReading,
     pub(super) active_time: ActiveTime,
+    /// Latency of the bucket (ms). Time limits grow by it for each request in a row that they wait for; leases never do.
+    pub(super) bucket_ms: u64,
 }
 
 /// Assumed time between two events when the process was paused (ms).
@@ -110,7 +112,7 @@ impl ActiveClock {
         let gap = now.monotonic.since(self.last);
         self.last = self.last.max(now.monotonic);
         self.active_time = self.active_time + if gap > self.longest_gap_ms { USUAL_GAP_MS } else { gap };
-        Moment { now, active_time: self.active_time }
+        Moment { now, active_time: self.active_time, bucket_ms: 0 }
     }
 }
 

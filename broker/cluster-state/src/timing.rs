@@ -8,6 +8,12 @@ const LEASE_MARGIN_MS: u64 = 500;
 /// The controller is suspected this much later than another broker, because replacing it affects all of them (ms).
 const CONTROLLER_GRACE_MS: u64 = 500;
 
+/// Requests to the bucket in a row, with a margin: of a short operation such as reading an epoch, and of opening a shard.
+pub const OPERATION_REQUESTS: u64 = 6;
+pub(super) const OPENING_REQUESTS: u64 = 40;
+/// A bucket counts as slow from this latency on (ms). Opening a shard then takes a quarter of a minute.
+pub const SLOW_BUCKET_MS: u64 = 500;
+
 /// Durations in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterTiming {
@@ -17,7 +23,7 @@ pub struct ClusterTiming {
     pub failover_ms: u64,
     /// A broker that was silent for this time is suspected. Without effect from `failover_ms` on.
     pub suspect_after_ms: u64,
-    /// Minimum time between two takeovers that suspicions of one address have started.
+    /// Minimum time between two takeovers that suspicions of one process have started.
     pub suspicion_pause_ms: u64,
     /// Length of leases on the catalog. Leases from the controller count from its proof, or from the heartbeat if that
     /// is older.
@@ -41,7 +47,7 @@ pub struct ClusterTiming {
     pub catalog_bound_ms: u64,
     /// A shard is moved when a write waits longer than this to become durable.
     pub undurable_limit_ms: u64,
-    /// An order to open a shard goes to another broker after this time.
+    /// An order to open a shard goes to another broker when no heartbeat has shown the opening for this time.
     pub order_timeout_ms: u64,
     /// Time between the registration of a broker and the first move to it.
     pub join_delay_ms: u64,

@@ -2,6 +2,7 @@
 //! alike.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::{Duration, Instant};
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use kafka_protocol::protocol::StrBytes;
 
-use crate::{Address, BrokerId, BrokerView, CATALOG_SHARD, Feature, ShardId, View};
+use crate::{Address, BrokerId, BrokerView, CATALOG_SHARD, Epoch, Feature, ShardId, View};
 
 /// An alert names at most this many.
 const REMEMBERED_LOST_BROKERS: usize = 32;
@@ -35,6 +36,16 @@ pub struct Leader {
 /// complete enough to rely on.
 pub type LeaseCheck = Arc<dyn Fn(ShardId) -> bool + Send + Sync>;
 
+/// The [late leases](crate::LateLease) of this broker. Shard 0 stands for the catalog.
+pub trait LateLeases: Send + Sync {
+    /// The shards whose leases arrive late, with their epochs; usually none.
+    fn late_shards(&self) -> Vec<(ShardId, Epoch)>;
+    /// Waits for a limited time, and returns those of `shards` that a lease has covered at the call or later.
+    fn confirm(&self, shards: Vec<(ShardId, Epoch)>) -> Confirmation<'_>;
+}
+
+pub type Confirmation<'a> = Pin<Box<dyn Future<Output = Vec<(ShardId, Epoch)>> + Send + 'a>>;
+
 /// The brokers of the cluster.
 pub struct Membership {
     id: AtomicI32,
@@ -47,6 +58,7 @@ struct ClusterView {
     departures: ArcSwap<Departures>,
     zones: ArcSwap<zones::ShardZones>,
     may_read: LeaseCheck,
+    late: Option<Arc<dyn LateLeases>>,
 }
 
 /// Brokers that have left the view.
@@ -97,9 +109,13 @@ impl Membership {
 
     /// A broker in a cluster, without a view yet.
     pub fn in_cluster(may_read: LeaseCheck) -> Arc<Self> {
+        Self::with_late_leases(may_read, None)
+    }
+
+    pub fn with_late_leases(may_read: LeaseCheck, late: Option<Arc<dyn LateLeases>>) -> Arc<Self> {
         let departures =
             ArcSwap::from_pointee(Departures { last: Instant::now(), listed: BTreeMap::new(), lost: Vec::new() });
-        let cluster = ClusterView { view: ArcSwap::default(), departures, zones: ArcSwap::default(), may_read };
+        let cluster = ClusterView { view: ArcSwap::default(), departures, zones: ArcSwap::default(), may_read, late };
         Arc::new(Self { id: AtomicI32::new(-1), cluster: Some(cluster) })
     }
 
@@ -167,9 +183,38 @@ impl Membership {
         self.cluster.as_ref().map(|cluster| cluster.view.load_full())
     }
 
-    /// `None` for a single broker, which needs no leases.
-    pub fn lease_check(&self) -> Option<LeaseCheck> {
-        self.cluster.as_ref().map(|cluster| cluster.may_read.clone())
+    /// [`Self::is_serving`]; `None` for a single broker, which needs no leases.
+    pub fn lease_check(self: &Arc<Self>) -> Option<LeaseCheck> {
+        let membership = self.clone();
+        self.cluster.as_ref().map(|_| Arc::new(move |shard| membership.is_serving(shard)) as LeaseCheck)
+    }
+
+    /// Whether reads of a shard are answered, at once or after a wait for a late lease. It permits no read.
+    pub fn is_serving(&self, shard: ShardId) -> bool {
+        self.may_read(shard) || self.late_shards().iter().any(|(late, _)| *late == shard)
+    }
+
+    pub fn late_shards(&self) -> Vec<(ShardId, Epoch)> {
+        self.late().map(LateLeases::late_shards).unwrap_or_default()
+    }
+
+    /// [`LateLeases::confirm`] for the wanted ones of the shards whose leases arrive late.
+    pub async fn confirm(&self, is_wanted: impl Fn(ShardId) -> bool) -> Vec<(ShardId, Epoch)> {
+        let mut shards = self.late_shards();
+        shards.retain(|(shard, _)| is_wanted(*shard));
+        match self.late() {
+            Some(late) if !shards.is_empty() => late.confirm(shards).await,
+            _ => Vec::new(),
+        }
+    }
+
+    /// [`Self::has_current_catalog`] as of the call, after a wait if leases arrive late.
+    pub async fn confirm_catalog(&self) -> bool {
+        self.has_current_catalog() || !self.confirm(|shard| shard == CATALOG_SHARD).await.is_empty()
+    }
+
+    fn late(&self) -> Option<&dyn LateLeases> {
+        self.cluster.as_ref()?.late.as_deref()
     }
 
     /// Whether the response to a read may be sent: no other broker can have written to the shard. To be checked after

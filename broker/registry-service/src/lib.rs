@@ -197,7 +197,7 @@ impl Exchange<'_> {
 
     async fn answer_without_leader(&mut self, turn: &mut Turn<'_>) -> Option<String> {
         // With an old catalog, the user may have lost its rights.
-        let is_usable = self.services.cluster.membership.has_current_catalog() && self.registry.replica.is_loaded();
+        let is_usable = self.services.cluster.membership.confirm_catalog().await && self.registry.replica.is_loaded();
         if !is_usable || !self.request.has_lasting_answer() {
             return None;
         }

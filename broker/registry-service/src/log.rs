@@ -74,7 +74,7 @@ impl SchemaLog {
         if is_appended && self.last_conflict.lock().is_some_and(|at| at.elapsed() < COMPETITION_TIME) {
             tokio::time::sleep(YIELD_PAUSE).await;
         }
-        services.cluster.check_lease(&topic, 0)?;
+        services.cluster.confirm_lease(&topic, 0).await?;
         Ok(SchemaLogResponse { batches, next_offset, high_watermark })
     }
 

@@ -110,7 +110,7 @@ impl Replica {
             return Ok(());
         }
         let began = Instant::now();
-        if !services.cluster.membership.has_current_catalog() {
+        if !services.cluster.membership.confirm_catalog().await {
             return Err("the cluster's controller is unreachable".to_owned());
         }
         let topic = services.cluster.catalog.image().topic(SCHEMAS_TOPIC).map(|topic| topic.id);

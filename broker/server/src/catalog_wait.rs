@@ -1,10 +1,11 @@
-//! Lets new connections wait while a new controller is elected.
+//! Lets new connections wait while a new controller is elected, or for a lease that arrives late.
 //!
 //! Without a lease on the catalog, a broker may not know that a user was deleted, so it must not serve new connections.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use lockgate_cluster_state::CATALOG_SHARD;
 use lockgate_cluster_state::view::Membership;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -29,7 +30,7 @@ impl CatalogWait {
     /// Notices the start of an outage, also while no client connects. Never returns.
     pub(super) async fn monitor(&self) {
         while !self.membership.is_single_broker() {
-            if self.membership.has_current_catalog() {
+            if self.membership.is_serving(CATALOG_SHARD) {
                 self.leased_at.send_replace(Some(Instant::now()));
             }
             sleep(MONITOR_INTERVAL).await;
@@ -40,7 +41,7 @@ impl CatalogWait {
     /// Whether the broker has a lease, or gets one in time.
     pub(super) async fn wait(&self) -> bool {
         let latest = Instant::now() + CATALOG_WAIT;
-        while !self.membership.has_current_catalog() {
+        while !self.membership.confirm_catalog().await {
             let leased_at = *self.leased_at.borrow();
             if leased_at.is_none_or(|leased_at| Instant::now() >= latest.min(leased_at + CATALOG_OUTAGE)) {
                 return false;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use lockgate_catalog::CatalogImage;
 use lockgate_cluster::runtime::ClusterObserver;
+use lockgate_cluster_state::{CATALOG_SHARD, SLOW_BUCKET_MS};
 use lockgate_console::ConsoleSource;
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group::CommittedOffset;
@@ -75,8 +76,12 @@ impl ServerObserver {
             StartStage::Started => None,
         };
         let isolation = self.cluster.as_ref().and_then(ClusterObserver::isolation);
+        let latency_ms = self.requests.as_ref().map_or(0, |requests| requests.latency().as_millis() as u64);
         let no_contact = match isolation {
             Some(reason) => &format!("{NO_CONTACT}: {reason}"),
+            None if latency_ms >= SLOW_BUCKET_MS => &format!(
+                "the bucket is slow ({latency_ms} ms per request), which delays the controller or its election"
+            ),
             None => NO_CONTACT,
         };
         let reasons = [
@@ -91,7 +96,7 @@ impl ServerObserver {
                 self.cluster.as_ref().is_some_and(|cluster| !cluster.trusts_clock()),
                 "the system clock is wrong or not checked yet, so the broker accepts no shards",
             ),
-            (!self.services.cluster.membership.has_current_catalog(), no_contact),
+            (!self.services.cluster.membership.is_serving(CATALOG_SHARD), no_contact),
             (starting.is_some(), starting.unwrap_or_default()),
         ];
         let found = reasons.into_iter().find(|(holds, _)| *holds).map(|(_, reason)| reason);

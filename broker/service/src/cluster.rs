@@ -3,6 +3,8 @@
 //! Partitions are read and coordinators answer under a lease. Without it another broker may have taken over, and this one would
 //! return stale state.
 
+mod late_leases;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,7 +99,8 @@ impl ClusterServices {
         if self.membership.is_single_broker() {
             return Ok(());
         }
-        let leased = topic.shard(index).is_some_and(|shard| self.membership.may_read(shard));
+        let leased =
+            topic.shard(index).is_some_and(|shard| self.membership.may_read(shard) || self.is_confirmed(shard));
         if leased { Ok(()) } else { Err(LogError::NotLeader) }
     }
 
@@ -209,9 +212,10 @@ impl ClusterServices {
         key: CoordinatorKey<'_>,
         result: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        let check_again = self.check_coordinator(key)?;
+        let confirmed = self.confirm_leases_once().await;
+        let check_again = confirmed.sync_scope(|| self.check_coordinator(key))?;
         let result = result.await;
-        check_again()?;
+        confirmed.sync_scope(check_again)?;
         result
     }
 

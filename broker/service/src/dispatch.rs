@@ -29,6 +29,20 @@ impl From<EncodedResponse> for ThrottledResponse {
 /// request's share of the memory budget.
 pub async fn dispatch<M: Send>(
     services: Arc<Services>,
+    context: RequestContext,
+    request: EncodedRequest,
+    memory: Option<M>,
+) -> Result<ThrottledResponse, ProtocolError> {
+    let confirmed = match request.api.key {
+        // They need no lease, and clients find other brokers with them.
+        ApiKey::Metadata | ApiKey::FindCoordinator => Default::default(),
+        _ => services.cluster.confirm_leases().await,
+    };
+    confirmed.scope(dispatch_confirmed(services, context, request, memory)).await
+}
+
+async fn dispatch_confirmed<M: Send>(
+    services: Arc<Services>,
     mut context: RequestContext,
     request: EncodedRequest,
     memory: Option<M>,

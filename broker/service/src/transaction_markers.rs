@@ -38,7 +38,9 @@ impl LocalMarkerWriter {
         }
         let image = self.cluster.catalog.image();
         let (is_former, index) = (parse_id_alias(topic).is_some(), partition);
-        let topic = find_topic(&image, topic, index).ok_or_else(|| self.missing_partition_error())?;
+        let Some(topic) = find_topic(&image, topic, index) else {
+            return Err(self.missing_partition_error(topic, index).await);
+        };
         let found = self.cluster.logs.get(PartitionId { topic: topic.id, index });
         let partition = match found {
             // A peer leads it, or this broker is opening it: its transaction is still open.
@@ -52,7 +54,7 @@ impl LocalMarkerWriter {
             let bounds = self.cluster.partition(topic, index)?.bounds();
             let is_open = |one: &ActiveProducer| one.producer_id == marker.producer_id && one.transaction_start >= 0;
             if bounds.last_stable == bounds.log_end && !partition.active_producers()?.iter().any(is_open) {
-                return self.cluster.check_lease(topic, index);
+                return self.cluster.confirm_lease(topic, index).await;
             }
         }
         partition.append_marker(marker)?.wait_until_durable().await
@@ -60,8 +62,9 @@ impl LocalMarkerWriter {
 
     /// The error for a partition that the catalog does not have. A catalog that may be out of date does not prove that the
     /// partition was deleted.
-    fn missing_partition_error(&self) -> LogError {
-        match self.cluster.membership.has_current_catalog() && self.cluster.catalog.is_usable() {
+    async fn missing_partition_error(&self, topic: &str, index: i32) -> LogError {
+        let is_current = self.cluster.membership.confirm_catalog().await && self.cluster.catalog.is_usable();
+        match is_current && find_topic(&self.cluster.catalog.image(), topic, index).is_none() {
             true => LogError::UnknownPartition,
             false => LogError::NotLeader,
         }

@@ -72,6 +72,10 @@ impl Services {
 
     /// The transactions of these producers that this broker coordinates.
     pub async fn find_transactions(&self, producer_ids: Vec<i64>) -> FoundTransactions {
+        self.cluster.confirm_leases().await.scope(self.find_leased_transactions(producer_ids)).await
+    }
+
+    async fn find_leased_transactions(&self, producer_ids: Vec<i64>) -> FoundTransactions {
         let topic = self.cluster.catalog.image().topic(CoordinatorKind::Transaction.topic().name).cloned();
         let Some(topic) = topic else { return FoundTransactions::default() };
         // Also before the search: a state may be from the shard that its partition has just left.

@@ -9,8 +9,8 @@ use super::bucket::{Bucket, RecordNumber};
 pub(super) struct InvariantChecker {
     acknowledged: BTreeMap<ShardId, BTreeMap<usize, RecordNumber>>,
     /// End of the records that any reader has seen or any producer was promised, by shard.
-    known: BTreeMap<ShardId, usize>,
-    served: BTreeMap<ShardId, Epoch>,
+    pub(super) known: BTreeMap<ShardId, usize>,
+    pub(super) served: BTreeMap<ShardId, Epoch>,
     opened: BTreeMap<(ShardId, Epoch), usize>,
     controllers: BTreeMap<Epoch, usize>,
     /// Epoch of the controller that each process knows, by host and process number.

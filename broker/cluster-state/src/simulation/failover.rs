@@ -180,3 +180,15 @@ fn long_leases_of_an_earlier_release_are_waited_for() {
     let times = take_over(&mut cluster, failed, ScenarioAction::Kill);
     assert!((5_500..=6_500).contains(&times.last_shard_ms), "{times:?}");
 }
+
+#[test]
+fn restarted_broker_that_is_killed_again_is_replaced_as_fast() {
+    let mut cluster = start_stable(0, 3);
+    let failed = follower(&cluster);
+    for _ in 0..2 {
+        let times = take_over(&mut cluster, failed, ScenarioAction::Kill);
+        assert!(times.last_shard_ms <= 3_000, "{times:?}");
+        cluster.schedule(0, ScenarioAction::Start(failed));
+        cluster.run_for(15_000);
+    }
+}

@@ -37,7 +37,7 @@ use super::journal_reader::PeerJournalReader;
 use super::peers::PeerClient;
 use crate::rpc::{BucketCheck, JournalFolder, JournalKeeper, PeerError, PeerMesh, PeerTls};
 
-/// Below the time after which the controller orders another broker to open the shard.
+/// An opening without progress fails after this time, so that another broker can try.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How clients and monitoring reach this broker.
@@ -110,6 +110,7 @@ impl ClusterBootstrap {
             // The number comes with the catalog.
             data_shards: 0,
             bucket: self.bucket,
+            requests: self.requests.clone(),
             environment: environment.clone(),
             clock: self.clock.clone(),
             peers: Arc::new(PeerClient(mesh.clone())),
@@ -255,10 +256,8 @@ fn bucket_store(catalog: Arc<Catalog>) -> Arc<BucketStore> {
 }
 
 fn membership(handle: DriverHandle) -> Arc<Membership> {
-    Membership::in_cluster(Arc::new(move |shard| match shard {
-        CATALOG_SHARD => handle.has_catalog_lease(),
-        _ => handle.may_read(shard),
-    }))
+    let late = Arc::new(handle.clone());
+    Membership::with_late_leases(Arc::new(move |shard| handle.has_lease(shard)), Some(late))
 }
 
 /// The clock for timestamps and retention of records: the cluster's time, which does not follow jumps of this machine's

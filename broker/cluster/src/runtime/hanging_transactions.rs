@@ -112,9 +112,10 @@ impl HangingTransactionCheck {
     }
 
     async fn end(&self, open: &OpenTransaction, commit: bool) {
+        let leased = self.services.cluster.confirm_lease(&open.topic, open.index).await;
         // The transaction may have ended in the usual way while the coordinators were asked.
         let is_unchanged = self.open_producers(&open.topic, open.index).contains(&open.producer);
-        if !is_unchanged || self.services.cluster.check_lease(&open.topic, open.index).is_err() {
+        if !is_unchanged || leased.is_err() {
             return;
         }
         let ActiveProducer { producer_id, producer_epoch, coordinator_epoch, transaction_start, .. } = open.producer;

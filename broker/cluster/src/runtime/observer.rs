@@ -43,7 +43,7 @@ impl ClusterObserver {
             is_controller: status.controller_epoch.is_some(),
             unserved_shards: status.unserved_shards,
             skew_seconds: status.skew_seconds,
-            catalog_trusted: self.handle.has_catalog_lease(),
+            catalog_trusted: self.handle.is_catalog_trusted(),
             journal_bytes: self.journal_keeper.bytes() as u64,
             journal_folder_failures: self.journal_keeper.folder_failures(),
             journals_lost: self.journal_reader.lost.load(Ordering::Relaxed),

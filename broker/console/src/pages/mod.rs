@@ -127,7 +127,7 @@ pub(super) async fn respond(
         let route = route.ok_or_else(|| PageError::new(404, "The console has no such page."))?;
         let _permit = console.pages.acquire().await;
         // The user may have been deleted at another broker.
-        if !services.cluster.membership.has_current_catalog() {
+        if !services.cluster.membership.confirm_catalog().await {
             return Err(PageError::unavailable(
                 "This broker cannot reach the cluster's controller. See LockgateCatalogUntrusted in the alerts' runbooks.",
             ));

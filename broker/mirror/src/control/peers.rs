@@ -54,7 +54,7 @@ pub(super) async fn answer(control: &Control, query: &[u8]) -> Result<Bytes, Str
     let services = &control.services;
     let query = serde_json::from_slice(query).map_err(|error| format!("invalid query about mirrors: {error}"))?;
     Ok(match query {
-        Query::Progress { id, name } => to_json(&own_progress(control, id, &name)),
+        Query::Progress { id, name } => to_json(&own_progress(control, id, &name).await),
         Query::Ends { topics, sealed, version } => to_json(&own_ends(services, &topics, sealed, version).await),
         Query::StoreOffsets(request) => to_json(&answer_store_offsets(services, request).await),
     })
@@ -96,15 +96,16 @@ pub(crate) async fn store_offsets(
 pub(super) async fn progress(control: &Control, mirror: &Mirror) -> MirrorProgress {
     let query = Query::Progress { id: mirror.id, name: mirror.name.clone() };
     let others = ask_others::<MirrorProgress>(&control.services, query).await;
-    others.into_iter().fold(own_progress(control, mirror.id, &mirror.name), |mut all, other| {
+    others.into_iter().fold(own_progress(control, mirror.id, &mirror.name).await, |mut all, other| {
         all.partitions.extend(other.partitions);
         MirrorProgress { partitions: all.partitions, report: all.report.or(other.report) }
     })
 }
 
-fn own_progress(control: &Control, id: Uuid, name: &str) -> MirrorProgress {
+async fn own_progress(control: &Control, id: Uuid, name: &str) -> MirrorProgress {
+    let leases = control.services.cluster.confirm_leases().await;
     let report = control.reports.lock().get(&id).filter(|_| control.services.cluster.catalog.leads()).cloned();
-    MirrorProgress { partitions: control.fetchers.progress(name), report }
+    MirrorProgress { partitions: leases.sync_scope(|| control.fetchers.progress(name)), report }
 }
 
 /// The high watermarks of all partitions whose leader answers. With `sealed`, only ends that are final and stored.
@@ -134,5 +135,5 @@ async fn own_end(services: &Services, topic: &Topic, index: i32, sealed: bool) -
         // A partition that is not open has no bounds.
         false => partition.check_epoch(-1).ok().map(|()| partition.bounds().high_watermark)?,
     };
-    services.cluster.check_lease(topic, index).ok().map(|()| (topic.id, index, end))
+    services.cluster.confirm_lease(topic, index).await.ok().map(|()| (topic.id, index, end))
 }

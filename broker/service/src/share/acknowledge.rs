@@ -8,6 +8,7 @@ use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
 use lockgate_messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use lockgate_share::{AcknowledgeType, Acknowledgement};
 use lockgate_storage::store::PartitionId;
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 
 use super::live::{Confirmation, LivePartition};
@@ -141,24 +142,27 @@ fn apply_to_partition(
 impl Applied {
     pub(super) async fn confirm(self, services: &Services) -> Outcomes {
         let (mut outcomes, deadline) = (Outcomes::default(), Instant::now() + SHARE_STATE_TIMEOUT);
+        let mut written = Vec::new();
         for (id, applied) in self.0 {
-            outcomes.of(id).acknowledge_error = match applied {
-                Ok(Some((live, confirmation))) => confirm(services, &live, confirmation, deadline).await.err(),
-                Ok(None) => None,
-                Err(error) => Some(error),
-            };
+            let outcome = outcomes.of(id);
+            match applied {
+                Ok(Some((live, confirmation))) => {
+                    written.push((id, live, timeout_at(deadline, confirmation.wait()).await))
+                }
+                other => outcome.acknowledge_error = other.err(),
+            }
+        }
+        if !written.is_empty() {
+            let leases = services.cluster.confirm_leases().await;
+            for (id, live, is_stored) in written {
+                outcomes.of(id).acknowledge_error = leases.sync_scope(|| confirm(services, &live, is_stored)).err();
+            }
         }
         outcomes
     }
 }
 
-async fn confirm(
-    services: &Services,
-    live: &LivePartition,
-    confirmation: Confirmation,
-    deadline: Instant,
-) -> Result<(), ShareError> {
-    let is_stored = timeout_at(deadline, confirmation.wait()).await;
+fn confirm(services: &Services, live: &LivePartition, is_stored: Result<bool, Elapsed>) -> Result<(), ShareError> {
     // Checked after the write: another broker may have loaded the state before it.
     live.log.check(&services.cluster)?;
     match is_stored {

@@ -13,5 +13,6 @@ mod lost_coordinator;
 mod moves;
 mod operating;
 mod share_backlog;
+mod slow;
 mod store_proxy;
 mod url;

@@ -62,6 +62,7 @@ fn heartbeat() -> Message {
         shards: Vec::new(),
         shard_lease_ms: None,
         failed_orders: Vec::new(),
+        opening: Vec::new(),
     }))
 }
 

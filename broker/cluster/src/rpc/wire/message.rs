@@ -215,6 +215,7 @@ impl WireFormat for Heartbeat {
             active_flags: self.active_flags.flags(),
             shards: self.shards.iter().map(WireFormat::encode).collect(),
             shard_lease_ms: self.shard_lease_ms,
+            opening: self.opening.clone(),
             failed_orders: failed
                 .map(|(shard, order)| proto::FailedOrder { shard: *shard, order: Some(order.encode()) })
                 .collect(),
@@ -236,6 +237,7 @@ impl WireFormat for Heartbeat {
             active_flags: FeatureSet::from_flags(proto.active_flags),
             shards: list("shards", proto.shards, limits::PEER_SHARDS, Claim::decode)?,
             shard_lease_ms: proto.shard_lease_ms,
+            opening: list("opening", proto.opening, limits::PEER_SHARDS, Ok)?,
             failed_orders: list("failed_orders", proto.failed_orders, limits::PEER_SHARDS, |failed| {
                 Ok((failed.shard, OrderId::decode(present("failed_orders.order", failed.order)?)?))
             })?,

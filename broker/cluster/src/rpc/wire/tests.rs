@@ -67,6 +67,7 @@ fn heartbeat() -> Heartbeat {
             })
             .collect(),
         shard_lease_ms: Some(2_000),
+        opening: vec![0, 4],
         failed_orders: vec![(3, OrderId { controller: 9, number: 8 }), (3, OrderId { controller: 0, number: 0 })],
     }
 }

@@ -12,8 +12,6 @@ use uuid::Uuid;
 
 use super::handle::DriverHandle;
 
-/// Limit for one operation; the state machine repeats it.
-const TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of objects that are read, newest first.
 const MAX_READ_OBJECTS: usize = 10;
 /// Number of objects that are kept. More than are read, so that no object is deleted while another broker reads it.
@@ -38,7 +36,7 @@ struct ControllerObject {
 pub(super) fn list(bucket: &Bucket, handle: &DriverHandle) {
     let (bucket, handle) = (bucket.clone(), handle.clone());
     tokio::spawn(async move {
-        let event = match timeout(TIMEOUT, newest(&bucket)).await {
+        let event = match timeout(handle.bucket_timeout(), newest(&bucket)).await {
             Ok(Ok(found)) => Event::ControllersListed(found),
             Ok(Err(error)) => {
                 tracing::warn!(%error, "controller objects not listed");
@@ -91,7 +89,7 @@ pub(super) fn create(bucket: &Bucket, handle: &DriverHandle, object: ControllerR
     let (bucket, handle) = (bucket.clone(), handle.clone());
     tokio::spawn(async move {
         let epoch = object.epoch;
-        let event = match timeout(TIMEOUT, created(&bucket, object)).await {
+        let event = match timeout(handle.bucket_timeout(), created(&bucket, object)).await {
             Ok(Ok(object)) => Event::ControllerCreated { object },
             Ok(Err(error)) => {
                 tracing::warn!(%error, "controller object not created");
@@ -156,7 +154,7 @@ pub(super) fn read_clock(bucket: &Bucket, handle: &DriverHandle, incarnation: In
             bucket.store.put(&path, PutPayload::from_static(b"clock")).await?;
             Ok::<_, Error>(bucket.store.head(&path).await?.last_modified.timestamp_millis())
         };
-        let wall_ms = match timeout(TIMEOUT, read).await {
+        let wall_ms = match timeout(handle.bucket_timeout(), read).await {
             Ok(Ok(at)) => Some(at),
             Ok(Err(error)) => {
                 tracing::warn!(%error, "bucket clock not read");

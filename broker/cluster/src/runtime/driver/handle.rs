@@ -2,22 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use lockgate_cluster_state::view::{Confirmation, LateLeases};
 use lockgate_cluster_state::{
-    Address, BrokerId, ClockReading, ClusterDescription, ClusterNode, ControllerRef, Epoch, Event, Lease, Message,
-    ShardId, View,
+    Address, BrokerId, CATALOG_SHARD, ClockReading, ClusterDescription, ClusterNode, ControllerRef, Epoch, Event,
+    LATE_LEASE_MS, LateLease, Lease, Message, OPERATION_REQUESTS, ShardId, View,
 };
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::{broadcast, mpsc, oneshot, watch};
-use tokio::time::sleep;
+use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
+use tokio::time::{sleep, timeout};
 
 use super::DriverInput;
 use super::clocks::MachineClocks;
 
 /// Interval at which a pending lease is checked.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// Limit for a short operation on a fast bucket; the state machine repeats it.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(5);
 /// Messages from other brokers that wait for the driver. The protocol tolerates lost messages, so more are dropped.
 const MAX_PENDING_MESSAGES: usize = 1_024;
 
@@ -33,6 +37,9 @@ struct DriverState {
     messages: mpsc::Sender<(Address, Message)>,
     leases: ArcSwap<BTreeMap<ShardId, Lease>>,
     catalog_lease: ArcSwapOption<Lease>,
+    late_leases: ArcSwap<BTreeMap<(ShardId, Epoch), LateLease>>,
+    late_leases_changed: Notify,
+    bucket_ms: AtomicU64,
     status: watch::Sender<DriverStatus>,
 }
 
@@ -75,6 +82,9 @@ impl DriverHandle {
             messages,
             leases: ArcSwap::default(),
             catalog_lease: ArcSwapOption::empty(),
+            late_leases: ArcSwap::default(),
+            late_leases_changed: Notify::new(),
+            bucket_ms: AtomicU64::new(0),
             status: watch::Sender::default(),
         };
         (Self { shared: Arc::new(shared) }, DriverInboxes { inputs: input_inbox, messages: message_inbox })
@@ -144,13 +154,61 @@ impl DriverHandle {
     /// Waits until the local catalog contains everything that was committed before this call.
     pub async fn wait_for_current_catalog(&self) {
         let now = self.shared.clocks.now();
-        while !self.shared.catalog_lease.load().as_ref().is_some_and(|lease| lease.counts_after(now)) {
+        let has_late =
+            || self.shared.late_leases.load().get(&(CATALOG_SHARD, 0)).is_some_and(|late| late.counts_after(now));
+        while !has_late() && !self.shared.catalog_lease.load().as_ref().is_some_and(|lease| lease.counts_after(now)) {
             sleep(LEASE_CHECK_INTERVAL).await;
         }
     }
 
+    /// [`Self::may_read`], or for shard 0 [`Self::has_catalog_lease`].
+    pub fn has_lease(&self, shard: ShardId) -> bool {
+        if shard == CATALOG_SHARD { self.has_catalog_lease() } else { self.may_read(shard) }
+    }
+
+    /// Whether the local catalog is relied on, at once or after a wait for a late lease.
+    pub fn is_catalog_trusted(&self) -> bool {
+        self.has_catalog_lease() || self.shared.late_leases.load().contains_key(&(CATALOG_SHARD, 0))
+    }
+
+    /// Limit for a few requests to the bucket in a row.
+    pub(super) fn bucket_timeout(&self) -> Duration {
+        BUCKET_TIMEOUT + Duration::from_millis(OPERATION_REQUESTS * self.shared.bucket_ms.load(Ordering::Relaxed))
+    }
+
+    /// Returns the previous latency.
+    pub(super) fn set_bucket_ms(&self, ms: u64) -> u64 {
+        self.shared.bucket_ms.swap(ms, Ordering::Relaxed)
+    }
+
     pub fn status(&self) -> watch::Receiver<DriverStatus> {
         self.shared.status.subscribe()
+    }
+}
+
+impl LateLeases for DriverHandle {
+    fn late_shards(&self) -> Vec<(ShardId, Epoch)> {
+        self.shared.late_leases.load().keys().copied().collect()
+    }
+
+    fn confirm(&self, mut waiting: Vec<(ShardId, Epoch)>) -> Confirmation<'_> {
+        let (arrived, mut confirmed) = (self.shared.clocks.now(), Vec::new());
+        Box::pin(async move {
+            let all_decided = async {
+                loop {
+                    let changed = self.shared.late_leases_changed.notified();
+                    let late = self.shared.late_leases.load_full();
+                    waiting.retain(|key| late.contains_key(key));
+                    confirmed.extend(waiting.extract_if(.., |key| self.has_lease(key.0) || late[key].covers(arrived)));
+                    if waiting.is_empty() {
+                        return;
+                    }
+                    changed.await;
+                }
+            };
+            let _ = timeout(Duration::from_millis(LATE_LEASE_MS), all_decided).await;
+            confirmed
+        })
     }
 }
 
@@ -174,6 +232,11 @@ impl StatusPublisher {
         let catalog_lease = node.catalog_lease();
         if shared.catalog_lease.load().as_deref() != catalog_lease.as_ref() {
             shared.catalog_lease.store(catalog_lease.map(Arc::new));
+        }
+        let late_leases: BTreeMap<_, _> = node.late_leases().collect();
+        if **shared.late_leases.load() != late_leases {
+            shared.late_leases.store(Arc::new(late_leases));
+            shared.late_leases_changed.notify_waiters();
         }
         let status = DriverStatus {
             id: node.id(),

@@ -1,7 +1,5 @@
 //! The liveness request and its response in the bucket. Failures have no event: the state machine repeats both.
 
-use std::time::Duration;
-
 use lockgate_bucket::Bucket;
 use lockgate_cluster_state::{Event, Incarnation, LivenessNote, LivenessObject};
 use object_store::path::Path;
@@ -12,8 +10,6 @@ use uuid::Uuid;
 
 use super::handle::DriverHandle;
 
-/// Limit for one operation.
-const TIMEOUT: Duration = Duration::from_secs(5);
 /// Larger objects are ignored (bytes).
 const MAX_OBJECT_BYTES: u64 = 4 << 10;
 
@@ -66,7 +62,7 @@ pub(super) fn write(bucket: &Bucket, handle: &DriverHandle, object: LivenessObje
 fn spawn(handle: &DriverHandle, operation: impl Future<Output = anyhow::Result<Event>> + Send + 'static) {
     let handle = handle.clone();
     tokio::spawn(async move {
-        match timeout(TIMEOUT, operation).await {
+        match timeout(handle.bucket_timeout(), operation).await {
             Ok(Ok(event)) => handle.send_event(event),
             Ok(Err(error)) => tracing::debug!(%error, "liveness object not read or written"),
             Err(_) => {}

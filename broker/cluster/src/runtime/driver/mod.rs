@@ -19,16 +19,18 @@ use std::time::Duration;
 
 use lockgate_bucket::Bucket;
 use lockgate_common::clock::Clock;
+use lockgate_storage::store::bucket::requests::RequestStats;
 use lockgate_storage::store::bucket::{Shard, ShardEnvironment};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use self::clocks::MachineClocks;
 pub use self::handle::{DriverHandle, DriverStatus};
 
 use lockgate_cluster_state::{
-    Address, ClusterDescription, ClusterNode, ClusterTiming, Effect, Epoch, Event, Identity, Message, ShardId,
+    Address, ClusterDescription, ClusterNode, ClusterTiming, Effect, Epoch, Event, Identity, Message, SLOW_BUCKET_MS,
+    ShardId,
 };
 
 use self::handle::{DriverInboxes, StatusPublisher};
@@ -36,6 +38,11 @@ use self::isolation::Isolation;
 use self::shards::OpenShards;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
+/// Latencies are rounded down to this, so that those of a healthy bucket change no time limit (ms).
+const LATENCY_STEP_MS: u64 = 100;
+/// Time limits grow up to this latency (ms). Beyond it, the controller's proofs are too old to count.
+const MAX_LATENCY_MS: u64 = 5_000;
+const SLOW_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Sends messages to other brokers. Messages may be lost.
 pub trait PeerSender: Send + Sync + 'static {
@@ -74,6 +81,7 @@ pub struct DriverConfig {
     /// Known number of data shards.
     pub data_shards: u32,
     pub bucket: Bucket,
+    pub requests: Arc<RequestStats>,
     pub environment: ShardEnvironment,
     /// This machine's wall clock.
     pub clock: Arc<dyn Clock>,
@@ -96,6 +104,7 @@ pub fn start(
         shards: OpenShards::new(config.bucket.clone(), config.environment.clone(), handle.clone()),
         publisher: StatusPublisher::new(handle.clone()),
         isolation: Isolation::default(),
+        warned_of_latency: None,
         handle: handle.clone(),
         clocks,
         notices,
@@ -123,6 +132,7 @@ struct Driver {
     shards: OpenShards,
     publisher: StatusPublisher,
     isolation: Isolation,
+    warned_of_latency: Option<Instant>,
     notices: mpsc::UnboundedSender<DriverNotice>,
 }
 
@@ -164,7 +174,20 @@ impl Driver {
             self.handle(event);
         }
         self.check_contact();
+        self.check_latency();
         self.handle(Event::Tick);
+    }
+
+    fn check_latency(&mut self) {
+        let latency_ms = self.config.requests.latency().as_millis() as u64;
+        let ms = (latency_ms - latency_ms % LATENCY_STEP_MS).min(MAX_LATENCY_MS);
+        if self.handle.set_bucket_ms(ms) != ms {
+            self.handle(Event::BucketLatency { ms });
+        }
+        if ms >= SLOW_BUCKET_MS && self.warned_of_latency.is_none_or(|at| at.elapsed() >= SLOW_WARNING_INTERVAL) {
+            self.warned_of_latency = Some(Instant::now());
+            tracing::warn!(latency_ms, "bucket slow: requests and failovers take longer, and shards are not balanced");
+        }
     }
 
     fn check_contact(&mut self) {

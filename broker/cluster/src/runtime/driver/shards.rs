@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use lockgate_bucket::Bucket;
-use lockgate_cluster_state::{Epoch, Event, MonotonicTime, ShardId};
+use lockgate_cluster_state::{CATALOG_SHARD, Epoch, Event, MonotonicTime, ShardId};
 use lockgate_storage::store::StoreError;
 use lockgate_storage::store::bucket::{Shard, ShardEnvironment, stored_epoch};
 use tokio::time::timeout;
@@ -15,12 +15,14 @@ use super::DriverInput;
 use super::clocks::MachineClocks;
 use super::handle::DriverHandle;
 
-/// Limit for reading a manifest; the controller repeats the request.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit for flushing memory before a move; the next owner replays the rest. Well below the failover time, after which
 /// the controller stops waiting.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 const PROOF_DELAY: Duration = Duration::from_millis(2);
+/// While proofs are slow, further ones start at these intervals (ms): reads wait for one that began late enough. All leases
+/// from the controller depend on those of shard 0, which are requested every 400 ms.
+const CATALOG_OVERLAP_MS: u64 = 350;
+const DATA_OVERLAP_MS: u64 = 1_000;
 
 pub(super) struct OpenShards {
     bucket: Bucket,
@@ -35,8 +37,10 @@ struct OpenShard {
     shard: Arc<Shard>,
     /// Whether the state machine was told of pending writes.
     has_pending_writes: bool,
-    /// Number of requested proofs. At most one runs at a time, to spare a slow store.
+    /// Number of requested proofs. SlateDB runs one at a time.
     requested_proofs: Arc<AtomicU64>,
+    /// Start of the running series of proofs, or of the last proof beside it.
+    proof_began: MonotonicTime,
 }
 
 impl OpenShards {
@@ -55,13 +59,16 @@ impl OpenShards {
     pub(super) fn read_epoch(&self, shard: ShardId, request: u64) {
         let (bucket, handle) = (self.bucket.clone(), self.handle.clone());
         tokio::spawn(async move {
-            let epoch = match timeout(READ_TIMEOUT, stored_epoch(&bucket, shard)).await {
+            let epoch = match timeout(handle.bucket_timeout(), stored_epoch(&bucket, shard)).await {
                 Ok(Ok(epoch)) => Some(epoch.unwrap_or(0)),
                 Ok(Err(error)) => {
                     tracing::warn!(shard, %error, "shard epoch not read");
                     None
                 }
-                Err(_) => None,
+                Err(_) => {
+                    tracing::warn!(shard, "shard epoch not read: the bucket did not answer in time");
+                    None
+                }
             };
             handle.send_event(Event::EpochRead { request, epoch });
         });
@@ -101,17 +108,36 @@ impl OpenShards {
         });
         self.open.insert(
             (shard, epoch),
-            OpenShard { shard: opened, has_pending_writes: false, requested_proofs: Arc::default() },
+            OpenShard {
+                shard: opened,
+                has_pending_writes: false,
+                requested_proofs: Arc::default(),
+                proof_began: MonotonicTime::default(),
+            },
         );
         Event::ShardOpened { shard, epoch }
     }
 
-    pub(super) fn prove(&self, shard: ShardId, epoch: Epoch, clocks: &MachineClocks) {
-        let Some(open) = self.open.get(&(shard, epoch)) else { return };
+    pub(super) fn prove(&mut self, shard: ShardId, epoch: Epoch, clocks: &MachineClocks) {
+        let Some(open) = self.open.get_mut(&(shard, epoch)) else { return };
+        let now = clocks.now();
         if open.requested_proofs.fetch_add(1, Ordering::AcqRel) > 0 {
             // A proof is running, and the next one starts after it.
+            let interval_ms = if shard == CATALOG_SHARD { CATALOG_OVERLAP_MS } else { DATA_OVERLAP_MS };
+            if now.monotonic.since(open.proof_began) >= interval_ms {
+                open.proof_began = now.monotonic;
+                let (open, bucket, handle) = (open.shard.clone(), self.bucket.clone(), self.handle.clone());
+                tokio::spawn(async move {
+                    // The running proofs report failures.
+                    if let Ok(Ok(())) = timeout(handle.bucket_timeout(), open.prove_ownership_by_listing(&bucket)).await
+                    {
+                        handle.send_event(Event::OwnershipProved { shard, epoch, began: now });
+                    }
+                });
+            }
             return;
         }
+        open.proof_began = now.monotonic;
         let (handle, clocks) = (self.handle.clone(), clocks.clone());
         let (open, requested_proofs) = (open.shard.clone(), open.requested_proofs.clone());
         tokio::spawn(async move {

@@ -101,8 +101,16 @@ impl Broker {
         let peers = Arc::new(Port { own: address.clone(), network: network.clone() });
         let timing = timing();
         timing.check().expect("safe");
-        let config =
-            DriverConfig { identity, timing, data_shards: DATA_SHARDS, bucket, environment, clock: wall, peers };
+        let config = DriverConfig {
+            identity,
+            timing,
+            data_shards: DATA_SHARDS,
+            bucket,
+            requests: Arc::default(),
+            environment,
+            clock: wall,
+            peers,
+        };
         let stop = CancellationToken::new();
         let (handle, notices, task) = start(config, stop.clone());
         network.reachable.lock().insert(address.clone(), handle.clone());

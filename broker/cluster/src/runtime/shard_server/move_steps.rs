@@ -7,6 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lockgate_catalog::CatalogImage;
 use lockgate_cluster_state::ShardId;
+use lockgate_cluster_state::view::LateLeases as _;
 use lockgate_storage::store::bucket::{PartitionMove, Shard};
 use lockgate_storage::store::{PartitionId, StoreError};
 use tokio::time::timeout;
@@ -24,10 +25,10 @@ impl MoveHandler for ShardServer {
 
     fn call_shard(&self, number: ShardId, request: Bytes) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         async move {
-            let shard = self.leased_shard(number)?;
+            let shard = self.leased_shard(number).await?;
             let response = shard.serve(request).await;
             // Another broker may have taken the shard over while it was read, and then given it back.
-            match Arc::ptr_eq(&self.leased_shard(number)?, &shard) {
+            match Arc::ptr_eq(&self.leased_shard(number).await?, &shard) {
                 true => response,
                 false => Err(not_served(number)),
             }
@@ -48,8 +49,11 @@ fn in_progress(image: &CatalogImage, batch: &MoveBatch, (id, number): (Partition
 }
 
 impl ShardServer {
-    fn leased_shard(&self, number: ShardId) -> Result<Arc<Shard>, StoreError> {
-        self.store.shard(number).filter(|_| self.handle.may_read(number)).ok_or_else(|| not_served(number))
+    async fn leased_shard(&self, number: ShardId) -> Result<Arc<Shard>, StoreError> {
+        let shard = self.store.shard(number).ok_or_else(|| not_served(number))?;
+        let is_leased =
+            self.handle.may_read(number) || !self.handle.confirm(vec![(number, shard.epoch() as u64)]).await.is_empty();
+        if is_leased { Ok(shard) } else { Err(not_served(number)) }
     }
 
     /// The results are about the bucket, so they stay true if the lease ends meanwhile.
@@ -59,7 +63,7 @@ impl ShardServer {
         if timeout(limits::MOVE_STEP_TIMEOUT, current).await != Ok(true) {
             return Err(StoreError::Rejected("this broker's catalog does not have the move yet".into()));
         }
-        let (shard, image) = (self.leased_shard(step.shard(&batch))?, self.catalog.image());
+        let (shard, image) = (self.leased_shard(step.shard(&batch)).await?, self.catalog.image());
         let known: Vec<_> = batch.moves.iter().map(|one| in_progress(&image, &batch, *one)).collect();
         let moves: Vec<_> = known.iter().flatten().copied().collect();
         let done = match step {

@@ -45,6 +45,6 @@ impl Lookup {
             })
         };
         let found = with_schemas(console, access, read).await?;
-        services.cluster.check_lease(&topic, self.partition).and(found).map_err(PageError::unavailable)
+        services.cluster.confirm_lease(&topic, self.partition).await.and(found).map_err(PageError::unavailable)
     }
 }

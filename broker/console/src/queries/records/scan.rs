@@ -111,7 +111,7 @@ impl Scan {
                     .await?
             }
         };
-        services.cluster.check_lease(&topic, index).and(scanned).map_err(PageError::unavailable)
+        services.cluster.confirm_lease(&topic, index).await.and(scanned).map_err(PageError::unavailable)
     }
 
     fn readable(&self, partition: &Partition) -> Range<i64> {
