@@ -95,7 +95,9 @@ spec:
       nodeSelector: {}
       tolerations: []
       imagePullSecrets: []
-      volumes: []
+      volumes:
+        # Keeps journal records while the container restarts. Only the used part counts as its memory.
+        - { name: lockgate-journal, emptyDir: { medium: Memory, sizeLimit: 256Mi } }
       containers:
         - name: broker
           image: localhost/lockgate:0.2.0
@@ -130,6 +132,8 @@ spec:
               value: "0.0.0.0:9644"
             - name: LOCKGATE_HTTP__TLS
               value: "true"
+            - name: LOCKGATE_JOURNAL_FOLDER
+              value: "/run/lockgate-journal"
             - name: LOCKGATE_LISTENERS__0__ADVERTISED
               value: "$(POD_IP):9093"
             - name: LOCKGATE_LOG__FORMAT
@@ -162,4 +166,5 @@ spec:
             requests:
               cpu: 250m
               memory: 1Gi
-          volumeMounts: []
+          volumeMounts:
+            - { name: lockgate-journal, mountPath: /run/lockgate-journal }
