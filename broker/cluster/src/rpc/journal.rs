@@ -18,6 +18,7 @@ use lockgate_cluster_state::{Epoch, Incarnation, ShardId, View};
 use lockgate_common::limits;
 use parking_lot::Mutex;
 use thiserror::Error;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status, Streaming};
 
@@ -29,6 +30,8 @@ use super::wire::{self, JOURNAL_PROTOCOL, JournalMembership, WireFormat, proto};
 /// An owner that still has its shard this long after it has stopped sending to a member has made the member's writes
 /// durable: it would have lost the shard otherwise. Also longer than a view with a lease can show a failed owner.
 const OWNER_FLUSH_TIME: Duration = Duration::from_secs(12);
+/// Files whose writes the bucket has are reused for this long at most, and are then deleted.
+const SHRINK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The writes that this broker keeps as a journal member, for the owners of other shards.
 pub struct JournalKeeper {
@@ -46,10 +49,14 @@ pub struct JournalKeeper {
 struct OwnerStream {
     keeper: Arc<JournalKeeper>,
     membership: JournalMembership,
+    /// Only with a journal folder.
+    shrinking: Option<JoinHandle<()>>,
 }
 
 impl Drop for OwnerStream {
     fn drop(&mut self) {
+        self.shrinking.iter().for_each(JoinHandle::abort);
+        self.keeper.with_folder(|folder| folder.shrink(self.membership.shard));
         let mut memberships = self.keeper.memberships.lock();
         if let Some((_, ended)) = memberships.get_mut(&self.membership.shard).filter(|known| known.0 == self.membership)
         {
@@ -177,7 +184,7 @@ impl JournalKeeper {
         self.with_folder(|folder| folder.join(membership)).transpose().map_err(|error| folder_failure(&error))?;
         memberships.insert(membership.shard, (membership, None));
         drop((tails, memberships));
-        Ok(OwnerStream { keeper: self, membership })
+        Ok(OwnerStream { keeper: self, membership, shrinking: None })
     }
 
     /// Keeps writes, and returns the last one that is kept.
@@ -202,12 +209,21 @@ impl JournalKeeper {
         let first = first.ok_or_else(|| Status::invalid_argument("the first request has no membership"))?;
         wire::check_version(first.version)?;
         let membership = JournalMembership::decode(first).map_err(wire::refusal)?;
-        let answers = stream::try_unfold((self.join(membership)?, requests), |(owner, mut requests)| async move {
+        let mut owner = self.clone().join(membership)?;
+        owner.shrinking = self.has_folder().then(|| tokio::spawn(self.shrink_regularly(membership.shard)));
+        let answers = stream::try_unfold((owner, requests), |(owner, mut requests)| async move {
             let Some(request) = requests.message().await? else { return Ok(None) };
             let held = owner.keeper.keep(&owner.membership, request)?;
             Ok(Some((proto::KeepWritesResponse { held }, (owner, requests))))
         });
         Ok(answers.boxed())
+    }
+
+    async fn shrink_regularly(self: Arc<Self>, shard: ShardId) {
+        loop {
+            tokio::time::sleep(SHRINK_INTERVAL).await;
+            self.with_folder(|folder| folder.shrink(shard));
+        }
     }
 
     pub(super) fn read_writes(

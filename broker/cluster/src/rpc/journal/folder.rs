@@ -128,6 +128,15 @@ impl JournalFolder {
         kept
     }
 
+    /// Frees the space of the writes that the bucket has.
+    pub(super) fn shrink(&mut self, shard: ShardId) {
+        if let Some(&mut (membership, Some(ref mut files))) = self.own.get_mut(&shard)
+            && let Err(error) = files.shrink()
+        {
+            self.fail(membership, &error);
+        }
+    }
+
     /// The owner `epoch` serves the shard, so the files for earlier ones are not needed any more.
     pub(super) fn forget_before(&mut self, shard: ShardId, epoch: Epoch) {
         self.unrecovered.remove(&shard);

@@ -75,7 +75,7 @@ impl TailFiles {
         }
         if self.last() > before {
             self.stream.flush()?;
-            self.header_file.write_all_at(&self.header.encode(), 0)?;
+            self.write_header()?;
         }
         Ok(self.last())
     }
@@ -90,19 +90,27 @@ impl TailFiles {
             return Err(io::Error::new(io::ErrorKind::NotFound, "the files were deleted"));
         }
         let count = (durable.min(self.last()) - self.header.durable) as usize;
-        let (header, segments) = (&mut self.header, self.stream.get_mut());
-        header.start = self.ends.drain(..count).next_back().unwrap_or(header.start);
-        header.durable = durable;
-        // Segments wait for reuse until the next trim. Without records, there may be no next one.
-        let mut first_kept = segments.first_needed;
-        if self.ends.is_empty() {
-            first_kept = header.end.div_ceil(SEGMENT_BYTES);
-            (segments.position, segments.current) = (first_kept * SEGMENT_BYTES, None);
-            (header.start, header.end) = (segments.position, segments.position);
+        self.header.start = self.ends.drain(..count).next_back().unwrap_or(self.header.start);
+        self.header.durable = durable;
+        self.write_header()
+    }
+
+    /// Deletes the segments that wait for reuse.
+    pub(super) fn shrink(&mut self) -> io::Result<()> {
+        if self.ends.is_empty() && self.stream.get_mut().current.take().is_some() {
+            let next = self.header.end.next_multiple_of(SEGMENT_BYTES);
+            (self.header.start, self.header.end, self.stream.get_mut().position) = (next, next, next);
+            self.write_header()?;
         }
-        self.header_file.write_all_at(&header.encode(), 0)?;
-        (segments.oldest..first_kept).try_for_each(|number| fs::remove_file(segment(&segments.folder, number)))?;
-        (segments.oldest, segments.first_needed) = (first_kept, header.start / SEGMENT_BYTES);
+        let Segments { folder, oldest, first_needed, .. } = self.stream.get_mut();
+        let mut spare = std::mem::replace(oldest, *first_needed)..*first_needed;
+        spare.try_for_each(|number| fs::remove_file(segment(folder, number)))
+    }
+
+    /// A segment is free only when the stored header does not need it.
+    fn write_header(&mut self) -> io::Result<()> {
+        self.header_file.write_all_at(&self.header.encode(), 0)?;
+        self.stream.get_mut().first_needed = self.header.start / SEGMENT_BYTES;
         Ok(())
     }
 }

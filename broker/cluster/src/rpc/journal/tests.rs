@@ -82,11 +82,15 @@ fn files_have_the_kept_writes_after_every_request_and_do_not_grow() {
         last = *sequences.end();
         let writes: Vec<_> = sequences.map(|sequence| write(sequence, sizes[random.random_range(0..5)])).collect();
         assert_eq!(keep(&owner, durable, &writes), Some(last));
+        let shrinks = random.random_bool(0.3);
+        if shrinks {
+            owner.keeper.with_folder(|folder| folder.shrink(SHARD));
+        }
         let (_, stored) = tail_files::read(&files(&folder), b"boot 1").expect("complete");
         let in_memory = owner.keeper.tails.lock().read(SHARD, OWNER, durable).expect("kept");
         assert!((stored.durable + 1..).zip(stored.writes).eq(in_memory));
         let count = fs::read_dir(files(&folder)).expect("a folder").count();
-        assert!(if durable == last { count == 1 } else { count < 10 }, "{count} files");
+        assert!(if shrinks && durable == last { count == 1 } else { count < 10 }, "{count} files");
     }
 }
 
