@@ -16,6 +16,7 @@ mod mutation;
 mod network;
 mod newcomer;
 mod scenarios;
+mod slow;
 mod suspicions;
 mod upgrade;
 mod workload;
