@@ -6,7 +6,7 @@ use super::balance::PlacementCandidate;
 use super::message::{Epoch, Incarnation, OrderId, ShardId};
 use super::registry::{BrokerRegistration, BrokerRegistry};
 use super::time::{ActiveTime, Moment};
-use super::timing::{ClusterTiming, OPERATION_REQUESTS};
+use super::timing::ClusterTiming;
 
 /// Number of failures before attempts are delayed. After these the cause is probably not a single broker, and each
 /// attempt costs the bucket hundreds of requests.
@@ -157,7 +157,7 @@ impl Assignment {
         {
             *since = at.active_time;
         }
-        let release_timeout_ms = timing.failover_ms + OPERATION_REQUESTS * at.bucket_ms;
+        let release_timeout_ms = at.extended(timing.failover_ms);
         let is_suspected = |broker| registry.get(broker).is_some_and(BrokerRegistration::is_suspected);
         self.phase = match self.phase {
             AssignmentPhase::Unknown if at.active_time >= self.free_at && self.epoch.is_some() => {

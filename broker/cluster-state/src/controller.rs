@@ -15,7 +15,7 @@ use super::message::{
 use super::registry::{BrokerRegistration, BrokerRegistry, HeartbeatOutcome};
 use super::suspicion::SuspicionPauses;
 use super::time::{ActiveTime, ClockReading, Moment};
-use super::timing::{ClusterTiming, OPERATION_REQUESTS};
+use super::timing::ClusterTiming;
 
 /// The read of an epoch is repeated after this time (ms).
 const EPOCH_READ_TIMEOUT_MS: u64 = 3_000;
@@ -193,7 +193,7 @@ impl ControllerState {
             // The owner should not have to wait for its next heartbeat.
             let is_ready = |by: &Incarnation| self.registry.get(*by).is_some_and(may_be_granted);
             self.answers_due.extend(assignment.awaits_grant(at).filter(is_ready));
-            let timeout_ms = EPOCH_READ_TIMEOUT_MS + OPERATION_REQUESTS * at.bucket_ms;
+            let timeout_ms = at.extended(EPOCH_READ_TIMEOUT_MS);
             let reading = assignment.reading.is_some_and(|(_, since)| at.active_time.since(since) < timeout_ms);
             if assignment.epoch.is_none() && !reading {
                 *requests += 1;

@@ -17,7 +17,7 @@ use super::event::Effect;
 use super::message::{Address, CATALOG_SHARD, ControllerRef, Epoch, Incarnation, Message, View};
 use super::suspicion::ControllerSuspicion;
 use super::time::{ActiveTime, Moment};
-use super::timing::{ClusterTiming, OPENING_REQUESTS, OPERATION_REQUESTS};
+use super::timing::{ClusterTiming, OPENING_REQUESTS};
 
 /// Additional time for responses of the bucket (ms).
 const BUCKET_TIMEOUT_MS: u64 = 5_000;
@@ -156,7 +156,7 @@ impl ControllerElection {
     fn is_early(&self, at: &Moment) -> bool {
         let allows = |known| self.suspicion.allows_election(at, known, &self.timing);
         self.doublings == 0
-            && self.silent_ms(at) < self.timing.failover_ms
+            && self.silent_ms(at) < at.extended(self.timing.failover_ms)
             && self.controller.as_ref().is_some_and(allows)
     }
 
@@ -183,7 +183,7 @@ impl ControllerElection {
     pub(super) fn hears_controller(&self, at: &Moment, controller: Epoch) -> bool {
         // Half of the failover time: otherwise, the first broker that misses a dead controller would hear from its
         // peers that it still lives.
-        let limit = self.timing.failover_ms / 2;
+        let limit = at.extended(self.timing.failover_ms) / 2;
         let recently = self.last_answer.is_some_and(|heard| at.active_time.since(heard) < limit);
         recently && self.controller_epoch() >= controller && !self.suspicion.is_suspected(at, &self.timing)
     }
@@ -248,9 +248,7 @@ impl ControllerElection {
                 let bucket = pre_vote.listed && pre_vote.epoch.is_some();
                 let peers = pre_vote.peers.values().all(|answered| *answered) || at.active_time >= pre_vote.until;
                 // A slow bucket delays the decision only for a limited time.
-                if !(bucket && peers)
-                    && at.active_time < pre_vote.until + BUCKET_TIMEOUT_MS + OPERATION_REQUESTS * at.bucket_ms
-                {
+                if !(bucket && peers) && at.active_time < pre_vote.until + at.extended(BUCKET_TIMEOUT_MS) {
                     return None;
                 }
                 self.decide(at, candidacy, view, own_address)
@@ -296,7 +294,7 @@ impl ControllerElection {
     }
 
     fn is_due(&self, at: &Moment, own_address: &Address, may_be_early: bool) -> bool {
-        let silent = at.active_time.since(self.silent_since) >= self.timing.failover_ms << self.doublings;
+        let silent = at.active_time.since(self.silent_since) >= at.extended(self.timing.failover_ms) << self.doublings;
         let is_missing = silent || (may_be_early && self.is_early(at)) || self.is_surely_gone(own_address);
         self.first_listed.is_some() && at.active_time >= self.not_before && is_missing
     }
@@ -345,7 +343,7 @@ impl ControllerElection {
         let is_early = self.is_early(at);
         if is_early {
             // An early attempt must not delay the regular one.
-            self.not_before = self.not_before.min(self.silent_since + self.timing.failover_ms);
+            self.not_before = self.not_before.min(self.silent_since + at.extended(self.timing.failover_ms));
         }
         let epoch = pre_vote.epoch.filter(|_| pre_vote.listed && candidacy != Candidacy::None)?;
         let reached = 1 + pre_vote.peers.values().filter(|answered| **answered).count();

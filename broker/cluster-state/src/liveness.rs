@@ -7,7 +7,7 @@
 use super::event::Effect;
 use super::message::{Address, Identity, Incarnation, Message};
 use super::time::{ActiveTime, Moment};
-use super::timing::{ClusterTiming, OPERATION_REQUESTS};
+use super::timing::ClusterTiming;
 
 /// Minimum time between two reports of isolated brokers (ms).
 const REPORT_INTERVAL_MS: u64 = 60_000;
@@ -107,7 +107,7 @@ impl Liveness {
     /// the others have had time to restart, and to replace a failed controller.
     fn response_timeout_ms(&self, at: &Moment) -> u64 {
         let usual = if self.note.isolated { 5 * self.timing.failover_ms } else { self.timing.failover_ms * 2 / 3 };
-        usual + OPERATION_REQUESTS * at.bucket_ms
+        at.extended(usual)
     }
 
     fn write(&mut self, object: LivenessObject) -> Effect {
@@ -129,7 +129,7 @@ impl Liveness {
             inquiry.requested_at = None;
             inquiry.brokers = response.as_ref().map_or(0, |response| response.brokers);
             // An earlier response may be from just before the controller failed.
-            self.note.isolated |= silent_ms >= self.timing.failover_ms + OPERATION_REQUESTS * at.bucket_ms;
+            self.note.isolated |= silent_ms >= at.extended(self.timing.failover_ms);
         }
         inquiry.response = Some(response);
         inquiry.is_unanswered =

@@ -8,7 +8,7 @@ use super::balance::{self, PlacementCandidate};
 use super::controller::ControllerState;
 use super::message::{CATALOG_SHARD, Incarnation, ShardId};
 use super::time::Moment;
-use super::timing::{OPERATION_REQUESTS, SLOW_BUCKET_MS};
+use super::timing::SLOW_BUCKET_MS;
 
 /// Number of concurrent moves. Each interrupts its shard for about a second.
 const MAX_CONCURRENT_MOVES: usize = 2;
@@ -106,7 +106,7 @@ impl ControllerState {
     /// A shard with a write that does not become durable, if another broker can write. Otherwise the bucket has
     /// stalled, and moves would only add load.
     fn next_stalled_shard(&self, at: &Moment, candidates: &[PlacementCandidate]) -> Option<ShardId> {
-        let limit = self.timing.undurable_limit_ms + OPERATION_REQUESTS * at.bucket_ms;
+        let limit = at.extended(self.timing.undurable_limit_ms);
         let worst = |broker: Incarnation| {
             let registration = self.registry.get(broker);
             registration

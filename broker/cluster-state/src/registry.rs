@@ -247,9 +247,9 @@ impl BrokerRegistry {
     /// Removes brokers that were silent for the failover time. Brokers that answers do not reach lose their id, but
     /// stay registered: they may have leases from the last answers.
     pub(super) fn expire(&mut self, at: &Moment, timing: &ClusterTiming) {
-        self.by_incarnation.retain(|_, registration| registration.silent_ms(at) < timing.failover_ms);
+        self.by_incarnation.retain(|_, registration| registration.silent_ms(at) < at.extended(timing.failover_ms));
         for registration in self.by_incarnation.values_mut() {
-            if at.active_time.since(registration.last_reachable) >= timing.failover_ms {
+            if at.active_time.since(registration.last_reachable) >= at.extended(timing.failover_ms) {
                 (registration.is_unreachable, registration.state) = (true, RegistrationState::Waiting);
             }
         }

@@ -68,7 +68,7 @@ impl ControllerSuspicion {
     }
 
     pub(super) fn is_suspected(&self, at: &Moment, timing: &ClusterTiming) -> bool {
-        let limit = timing.suspect_controller_after_ms();
+        let limit = at.extended(timing.suspect_controller_after_ms());
         self.is_refused || self.answer_at.is_some_and(|answer| at.active_time.since(answer) >= limit)
     }
 
@@ -118,7 +118,7 @@ impl ControllerState {
             Some((cause, since)) if at.active_time.since(since) >= GATHER_MS => cause,
             // Replaying shards can starve a broker with little CPU, and another one would have to start again.
             _ if !broker.heartbeat.opening.is_empty() => return None,
-            _ if broker.silent_ms(at) >= self.timing.suspect_after_ms => SuspicionCause::Silent,
+            _ if broker.silent_ms(at) >= at.extended(self.timing.suspect_after_ms) => SuspicionCause::Silent,
             _ => return None,
         };
         let is_paused = self.suspicion_pauses.contains(at, broker.heartbeat.broker.incarnation);

@@ -2,6 +2,8 @@
 
 use std::ops::Add;
 
+use super::timing::OPERATION_REQUESTS;
+
 /// A machine's monotonic clock (ms). It should continue while the machine is suspended, as `CLOCK_BOOTTIME` does on
 /// Linux. Otherwise the wall clock shows the suspension.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,6 +90,14 @@ pub(super) struct Moment {
     pub(super) active_time: ActiveTime,
     /// Latency of the bucket (ms). Time limits grow by it for each request in a row that they wait for; leases never do.
     pub(super) bucket_ms: u64,
+}
+
+impl Moment {
+    /// A time limit, extended for a few requests to the bucket. That includes limits for silence: with little CPU, messages
+    /// are as late as the bucket's responses, and on a slow bucket a needless takeover costs much.
+    pub(super) fn extended(&self, limit_ms: u64) -> u64 {
+        limit_ms.saturating_add(OPERATION_REQUESTS * self.bucket_ms)
+    }
 }
 
 /// Assumed time between two events when the process was paused (ms).

@@ -72,14 +72,16 @@ impl SlowCluster {
                     host.handles[&shard].high_watermark as u64,
                 ),
             };
-            let new = WaitingRead { process_number, arrived: now, deadline: cluster.time + LATE_LEASE_MS, served, known };
+            let new =
+                WaitingRead { process_number, arrived: now, deadline: cluster.time + LATE_LEASE_MS, served, known };
             let read = self.waiting.entry((index, (shard, epoch))).or_insert(new);
             if !late.covers(read.arrived) {
                 continue;
             }
             checker.last_read.insert(shard, cluster.time);
             if epoch < read.served || shown < read.known {
-                cluster.check(Err(format!("stale read after a late lease: host {index}, shard {shard}, epoch {epoch}")));
+                cluster
+                    .check(Err(format!("stale read after a late lease: host {index}, shard {shard}, epoch {epoch}")));
             }
             self.waiting.remove(&(index, (shard, epoch)));
             self.late_reads += 1;
@@ -92,7 +94,8 @@ impl SlowCluster {
         (0..(wait_ms + limit_ms) / STEP_MS).any(|_| {
             self.step();
             let checker = &self.cluster.checker;
-            (1..=self.cluster.data_shards).all(|shard| checker.last_read[&shard].min(checker.last_write[&shard]) > began)
+            (1..=self.cluster.data_shards)
+                .all(|shard| checker.last_read[&shard].min(checker.last_write[&shard]) > began)
         })
     }
 }

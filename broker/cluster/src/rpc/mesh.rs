@@ -37,6 +37,8 @@ const LASTING_OUTAGE: Duration = Duration::from_secs(20);
 const OUTAGE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// After this time without an attempt, the next failure begins a new outage.
 const OUTAGE_GAP: Duration = Duration::from_secs(5);
+/// For this time after a slow delivery, the next ones may take longer: new handshakes would starve a broker with little CPU.
+const SLOW_DELIVERY_TIME: Duration = Duration::from_secs(30);
 
 /// Time limits for messages and requests.
 #[derive(Clone, Copy, Debug)]
@@ -302,6 +304,7 @@ impl Shared {
 
     /// Delivers queued messages in order, until the connections are removed.
     async fn deliver(&self, peer: &RemoteBroker) {
+        let mut slow_until = Instant::now();
         let mut outage = PeerOutage::default();
         loop {
             if timeout(self.timeouts.unused, peer.queue.filled()).await.is_err() {
@@ -311,7 +314,12 @@ impl Shared {
                 continue;
             }
             peer.is_sending.store(true, Ordering::Release);
-            let delivered = self.deliver_next(peer).await;
+            let began = Instant::now();
+            let limit = if began < slow_until { self.timeouts.tell + self.timeouts.ask } else { self.timeouts.tell };
+            let delivered = self.deliver_next(peer, limit).await;
+            if began.elapsed() >= self.timeouts.tell / 3 {
+                slow_until = Instant::now() + SLOW_DELIVERY_TIME;
+            }
             peer.is_sending.store(false, Ordering::Release);
             *peer.last_delivery.lock() = Some(delivered.as_ref().map(drop).map_err(|reason| reason.as_str().into()));
             match delivered {
@@ -325,7 +333,7 @@ impl Shared {
     }
 
     /// Fails if the broker cannot be reached.
-    async fn deliver_next(&self, peer: &RemoteBroker) -> Result<(), String> {
+    async fn deliver_next(&self, peer: &RemoteBroker, limit: Duration) -> Result<(), String> {
         let connection = peer.messages.connection().await.map_err(|error| match error {
             PeerError::Unreachable { reason, .. } => reason,
             error => error.to_string(),
@@ -337,7 +345,7 @@ impl Shared {
             return Ok(());
         };
         let mut client = connection.client();
-        let reason = match timeout(self.timeouts.tell, client.tell(request)).await {
+        let reason = match timeout(limit, client.tell(request)).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(status)) if refused(&status) => {
                 tracing::warn!(%to, reason = status.message(), "peer message refused");

@@ -23,6 +23,7 @@ impl MessageQueue {
     /// Adds a message. A full queue drops the oldest one.
     pub(super) fn push(&self, message: Message) {
         let mut waiting = self.waiting.lock();
+        waiting.retain(|(_, older)| !supersedes(&message, older));
         if waiting.len() >= limits::PEER_QUEUE {
             waiting.pop_front();
         }
@@ -51,6 +52,15 @@ impl MessageQueue {
 
     pub(super) fn drop_expired(&self) {
         drop_expired(&mut self.waiting.lock());
+    }
+}
+
+/// Heartbeats and answers describe a whole state. On a slow connection, older ones would only delay the newest.
+fn supersedes(newer: &Message, older: &Message) -> bool {
+    match (newer, older) {
+        (Message::Heartbeat(_), Message::Heartbeat(_)) => true,
+        (Message::Answer(newer), Message::Answer(older)) => newer.to == older.to,
+        _ => false,
     }
 }
 

@@ -31,6 +31,11 @@ fn start(brokers: usize) -> Result<Cluster> {
     Ok(cluster)
 }
 
+/// Writes to all partitions all the time.
+fn start_producer(cluster: &Cluster) -> Result<SequenceProducer> {
+    SequenceProducer::start(&cluster.kcat(&cluster.bootstrap())?.with("sticky.partitioning.linger.ms=0"), TOPIC)
+}
+
 fn set_latency(cluster: &Cluster, ms: u64) {
     let faults = Faults { latency: Duration::from_millis(ms), ..Faults::default() };
     cluster.proxies.iter().for_each(|proxy| proxy.set(faults.clone()));
@@ -77,11 +82,11 @@ fn clients_connect_produce_and_consume_with_2_s_per_request() -> Result<()> {
     // All leases from before have expired then.
     thread::sleep(Duration::from_secs(8));
     let kcat = cluster.kcat(&cluster.bootstrap())?;
-    let (producer, consumer) = (SequenceProducer::start(&kcat, TOPIC)?, Consumer::start(&cluster)?);
+    let (producer, consumer) = (start_producer(&cluster)?, Consumer::start(&cluster)?);
     consumer.gets_new_records(&cluster, FLOW_TIMEOUT, "after the clients' start")?;
     for broker in &cluster.brokers {
         until(FLOW_TIMEOUT, "it is ready", || broker.health("/readyz").ok().filter(|(status, _)| *status == 200))?;
-        ensure!(broker.log_text().contains("bucket slow"), "{}", broker.log_tail());
+        until(FLOW_TIMEOUT, "the log names the bucket", || broker.log_text().contains("bucket slow").then_some(()))?;
     }
     ensure!(cluster.controller()? == controller, "the controller was replaced: {}", cluster.log_tails());
     set_latency(&cluster, 0);
@@ -94,7 +99,7 @@ fn fail_over(latency_ms: u64) -> Result<()> {
     let mut cluster = start(3)?;
     set_latency(&cluster, latency_ms);
     let kcat = cluster.kcat(&cluster.bootstrap())?;
-    let (producer, consumer) = (SequenceProducer::start(&kcat, TOPIC)?, Consumer::start(&cluster)?);
+    let (producer, consumer) = (start_producer(&cluster)?, Consumer::start(&cluster)?);
     consumer.gets_new_records(&cluster, FLOW_TIMEOUT, "after the clients' start")?;
     consumer.gets_new_records(&cluster, FLOW_TIMEOUT, "from producer to consumer")?;
     let controller = cluster.controller()?;
@@ -145,7 +150,7 @@ fn stopped_cluster_starts_with_2_s_per_request() -> Result<()> {
             .with_context(|| cluster.log_tails())?;
     }
     println!("ready: {:.1} s", began.elapsed().as_secs_f64());
-    let producer = SequenceProducer::start(&cluster.kcat(&cluster.bootstrap())?, TOPIC)?;
+    let producer = start_producer(&cluster)?;
     Consumer::start(&cluster)?.gets_new_records(&cluster, FAILOVER_TIMEOUT, "after the clients' start")?;
     producer.finish().map(drop)
 }
@@ -154,7 +159,7 @@ fn stopped_cluster_starts_with_2_s_per_request() -> Result<()> {
 #[ignore = "measures time, and takes 2 minutes"]
 fn repeated_kills_on_a_fast_store_are_all_noticed_at_once() -> Result<()> {
     let mut cluster = start(3)?;
-    let producer = SequenceProducer::start(&cluster.kcat(&cluster.bootstrap())?, TOPIC)?;
+    let producer = start_producer(&cluster)?;
     let consumer = Consumer::start(&cluster)?;
     let controller = cluster.controller()?;
     let follower = (controller + 1) % 3;
@@ -204,7 +209,7 @@ fn failovers_end_with_a_twentieth_of_a_core() -> Result<()> {
             std::fs::write(limit.0.join("cgroup.procs"), broker.process_id()?.to_string())?;
         }
         let kcat = cluster.kcat(&cluster.bootstrap())?;
-        let (producer, consumer) = (SequenceProducer::start(&kcat, TOPIC)?, Consumer::start(&cluster)?);
+        let (producer, consumer) = (start_producer(&cluster)?, Consumer::start(&cluster)?);
         consumer.gets_new_records(&cluster, FLOW_TIMEOUT, "after the clients' start")?;
         let killed = (cluster.controller()? + after_controller) % 3;
         cluster.brokers[killed].kill()?;

@@ -42,6 +42,8 @@ const TICK_INTERVAL: Duration = Duration::from_millis(100);
 const LATENCY_STEP_MS: u64 = 100;
 /// Time limits grow up to this latency (ms). Beyond it, the controller's proofs are too old to count.
 const MAX_LATENCY_MS: u64 = 5_000;
+/// A request needs about this many turns of the scheduler. If they explain its latency, the cause is not the bucket.
+const TURNS_PER_REQUEST: u32 = 16;
 const SLOW_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Sends messages to other brokers. Messages may be lost.
@@ -105,6 +107,7 @@ pub fn start(
         publisher: StatusPublisher::new(handle.clone()),
         isolation: Isolation::default(),
         warned_of_latency: None,
+        tick_delay: Duration::ZERO,
         handle: handle.clone(),
         clocks,
         notices,
@@ -133,6 +136,8 @@ struct Driver {
     publisher: StatusPublisher,
     isolation: Isolation,
     warned_of_latency: Option<Instant>,
+    /// Moving average of the time by which ticks are late.
+    tick_delay: Duration,
     notices: mpsc::UnboundedSender<DriverNotice>,
 }
 
@@ -146,7 +151,7 @@ impl Driver {
                 () = stop.cancelled() => break,
                 Some(input) = inboxes.inputs.recv() => self.handle_input(input),
                 Some((from, message)) = inboxes.messages.recv() => self.handle(Event::Received { from, message }),
-                _ = ticks.tick() => self.tick(),
+                due = ticks.tick() => {self.tick_delay = (7 * self.tick_delay + due.elapsed()) / 8; self.tick();}
             }
         }
         self.shards.stopping.store(true, Ordering::Release);
@@ -184,9 +189,16 @@ impl Driver {
         if self.handle.set_bucket_ms(ms) != ms {
             self.handle(Event::BucketLatency { ms });
         }
+        self.shards.lacks_cpu = ms > 0 && TURNS_PER_REQUEST * self.tick_delay >= Duration::from_millis(latency_ms);
         if ms >= SLOW_BUCKET_MS && self.warned_of_latency.is_none_or(|at| at.elapsed() >= SLOW_WARNING_INTERVAL) {
             self.warned_of_latency = Some(Instant::now());
-            tracing::warn!(latency_ms, "bucket slow: requests and failovers take longer, and shards are not balanced");
+            let cause = if self.shards.lacks_cpu { "broker short of CPU" } else { "bucket slow" };
+            let scheduling_delay_ms = self.tick_delay.as_millis() as u64;
+            tracing::warn!(
+                latency_ms,
+                scheduling_delay_ms,
+                "{cause}: requests and failovers take longer, and shards are not balanced"
+            );
         }
     }
 

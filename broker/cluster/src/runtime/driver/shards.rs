@@ -31,6 +31,8 @@ pub(super) struct OpenShards {
     open: HashMap<(ShardId, Epoch), OpenShard>,
     /// The broker is stopping: all shards are released, also those with unfinished operations.
     pub(super) stopping: Arc<AtomicBool>,
+    /// Requests are slow because this broker is, so further proofs would only slow it more.
+    pub(super) lacks_cpu: bool,
 }
 
 struct OpenShard {
@@ -45,7 +47,7 @@ struct OpenShard {
 
 impl OpenShards {
     pub(super) fn new(bucket: Bucket, environment: ShardEnvironment, handle: DriverHandle) -> Self {
-        Self { bucket, environment, handle, open: HashMap::new(), stopping: Arc::default() }
+        Self { bucket, environment, handle, open: HashMap::new(), stopping: Arc::default(), lacks_cpu: false }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -124,7 +126,7 @@ impl OpenShards {
         if open.requested_proofs.fetch_add(1, Ordering::AcqRel) > 0 {
             // A proof is running, and the next one starts after it.
             let interval_ms = if shard == CATALOG_SHARD { CATALOG_OVERLAP_MS } else { DATA_OVERLAP_MS };
-            if now.monotonic.since(open.proof_began) >= interval_ms {
+            if now.monotonic.since(open.proof_began) >= interval_ms && !self.lacks_cpu {
                 open.proof_began = now.monotonic;
                 let (open, bucket, handle) = (open.shard.clone(), self.bucket.clone(), self.handle.clone());
                 tokio::spawn(async move {

@@ -337,13 +337,15 @@ impl Store for LocalStore {
     }
 
     fn delete(&self, id: PartitionId) -> BoxFuture<'_, Result<(), StoreError>> {
-        let (fs, entry, folder) = (self.shared.fs.clone(), self.entry(id), self.folder(id));
+        let (shared, entry, folder) = (self.shared.clone(), self.entry(id), self.folder(id));
         async move {
             let partitions = self.partitions();
             let deleted = run_blocking(move || {
                 let away = folder.with_added_extension(&DELETED_EXTENSION[1..]);
-                move_folder(&*fs, &entry, &folder, &away, [&partitions, &partitions])?;
-                remove_folder(&*fs, &away).unwrap_or_else(|error| {
+                // The longer name may need another block.
+                shared.ballast.make_room();
+                move_folder(&*shared.fs, &entry, &folder, &away, [&partitions, &partitions])?;
+                remove_folder(&*shared.fs, &away).unwrap_or_else(|error| {
                     tracing::warn!(folder = %away.display(), %error, "deleted partition folder not removed: it is removed at the next start");
                 });
                 Ok(())
