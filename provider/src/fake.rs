@@ -178,6 +178,7 @@ impl ClusterAdmin for FakeCluster {
             brokers: contents.brokers.clone(),
             shards: Vec::new(),
             balancer: None,
+            damage: Vec::new(),
         })
     }
 

@@ -81,6 +81,46 @@ tests:
             exp_annotations: {summary: "bad took over 2 shards without their newest records"}
   - interval: 1m
     input_series:
+      - {series: 'lockgate_shards_damaged{host="bad"}', values: '0x10 2x20'}
+      - {series: 'lockgate_shards_damaged{host="good"}', values: '0x30'}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: LockgateShardDamaged
+        exp_alerts:
+          - exp_labels: {host: "bad", severity: "critical"}
+            exp_annotations: {summary: "bad cannot open 2 damaged shards"}
+  - interval: 1m
+    input_series:
+      - {series: 'lockgate_bucket_missing_objects{host="bad"}', values: '0x10 2x20'}
+      - {series: 'lockgate_bucket_missing_objects{host="good"}', values: '0x30'}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: LockgateObjectsMissing
+        exp_alerts:
+          - exp_labels: {host: "bad", severity: "critical"}
+            exp_annotations: {summary: "bad misses 2 objects in the bucket"}
+  - interval: 1m
+    input_series:
+      - {series: 'lockgate_partitions_unreadable{host="bad"}', values: '0x10 2x20'}
+      - {series: 'lockgate_partitions_unreadable{host="good"}', values: '0x30'}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: LockgateRecordsUnreadable
+        exp_alerts:
+          - exp_labels: {host: "bad", severity: "critical"}
+            exp_annotations: {summary: "bad cannot read missing or corrupt records in 2 partitions"}
+  - interval: 1m
+    input_series:
+      - {series: 'lockgate_merges_failing{host="bad"}', values: '0x10 2x20'}
+      - {series: 'lockgate_merges_failing{host="good"}', values: '0x30'}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: LockgateMergesFailing
+        exp_alerts:
+          - exp_labels: {host: "bad", severity: "warning"}
+            exp_annotations: {summary: "bad has 2 merges that keep failing"}
+  - interval: 1m
+    input_series:
       - {series: 'lockgate_cluster_clock_skew_seconds{host="bad"}', values: '-40x30'}
       - {series: 'lockgate_cluster_clock_skew_seconds{host="good"}', values: '2x30'}
       - {series: 'lockgate_clock_timestamp_seconds{host="alone"}', values: '-100+60x30'}

@@ -103,7 +103,7 @@ impl Access {
         self.is_super_user() || self.acls.index().allows_any(principal, self.session.host, operation, resource)
     }
 
-    fn is_super_user(&self) -> bool {
+    pub fn is_super_user(&self) -> bool {
         self.super_users.contains(&self.session.principal)
     }
 }

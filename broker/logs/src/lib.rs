@@ -6,6 +6,7 @@
 //! 4. [`run_retention`] deletes old objects.
 
 mod buffer;
+mod direct;
 mod layer;
 mod limits;
 pub mod object;
@@ -16,6 +17,7 @@ mod tests;
 mod uploader;
 
 pub use buffer::LogBuffer;
+pub use direct::audit_direct_change;
 pub use layer::LogLayer;
 pub use reader::{LogReadError, LogReader};
 pub use retention::run_retention;

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::AtomicU64;
 
+use lockgate_common::extensions::NoticedDamage;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -35,7 +36,38 @@ pub struct ObservedCluster {
     pub journal_folder_failures: u64,
     pub shards: Vec<ObservedShard>,
     pub moves: ObservedMoves,
+    pub damage: Vec<NoticedDamage>,
 }
+
+impl ObservedCluster {
+    pub fn count_damage(&self, kind: &str) -> usize {
+        self.damage.iter().filter(|one| one.kind == kind).map(|one| one.count).sum()
+    }
+}
+
+/// Each kind of damage, with the name and description of its gauge.
+const DAMAGE_GAUGES: [(&str, &str, &str); 4] = [
+    (
+        NoticedDamage::OFFLINE,
+        "lockgate_shards_damaged",
+        "Shards that this broker could not open because they are damaged",
+    ),
+    (
+        NoticedDamage::MISSING_OBJECTS,
+        "lockgate_bucket_missing_objects",
+        "Objects that this broker's shards need and the bucket lacks",
+    ),
+    (
+        NoticedDamage::UNREADABLE,
+        "lockgate_partitions_unreadable",
+        "Partitions in which a read has met missing or corrupt records",
+    ),
+    (
+        NoticedDamage::FAILING_MERGES,
+        "lockgate_merges_failing",
+        "Merges of files that keep failing in this broker's shards",
+    ),
+];
 
 /// A shard that this broker owns.
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +93,7 @@ impl Default for ObservedCluster {
             journal_folder_failures: 0,
             shards: Vec::new(),
             moves: ObservedMoves::default(),
+            damage: Vec::new(),
         }
     }
 }
@@ -82,6 +115,7 @@ pub(super) struct ClusterGauges {
     leases: Family<ShardLabels, SecondsGauge>,
     undurable: Family<ShardLabels, SecondsGauge>,
     moves: MoveGauges,
+    damage: [Gauge; DAMAGE_GAUGES.len()],
 }
 
 impl ClusterGauges {
@@ -112,6 +146,9 @@ impl ClusterGauges {
         let help = "Age of the oldest write of a shard that is not durable yet";
         registry.register_with_unit("lockgate_shard_undurable", help, seconds, self.undurable.clone());
         self.moves.register(registry);
+        for ((_, name, help), metric) in DAMAGE_GAUGES.into_iter().zip(&self.damage) {
+            registry.register(name, help, metric.clone());
+        }
     }
 
     pub(super) fn set(&self, observed: &ObservedCluster) {
@@ -125,6 +162,9 @@ impl ClusterGauges {
         self.journals_lost.set(gauge(observed.journals_lost));
         self.journal_folder_failures.set(gauge(observed.journal_folder_failures));
         self.moves.set(&observed.moves);
+        for ((kind, ..), metric) in DAMAGE_GAUGES.into_iter().zip(&self.damage) {
+            metric.set(gauge(observed.count_damage(kind) as u64));
+        }
         self.epochs.clear();
         self.leases.clear();
         self.undurable.clear();

@@ -368,6 +368,7 @@ mod tests {
                 journal_folder_failures: 2,
                 shards: vec![ObservedShard { shard: 2, epoch: 7, lease_ms: 1_400, undurable_ms: 250 }],
                 moves: ObservedMoves::default(),
+                damage: Vec::new(),
             },
             authority_validity: (1_788_220_800, 2_000_000_000),
             clock_ms: 1_800_000_000_500,

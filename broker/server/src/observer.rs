@@ -84,8 +84,10 @@ impl ServerObserver {
             ),
             None => NO_CONTACT,
         };
+        let damage = self.cluster.as_ref().and_then(ClusterObserver::catalog_damage);
         let reasons = [
             (self.services.stopping.is_cancelled(), "the broker is shutting down"),
+            (damage.is_some(), damage.as_deref().unwrap_or_default()),
             (unanswered.is_some_and(|waited| waited >= BUCKET_TIMEOUT), "the bucket does not answer"),
             (
                 undurable.max(refused).is_some_and(|waited| waited >= BUCKET_TIMEOUT),

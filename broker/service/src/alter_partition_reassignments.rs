@@ -17,7 +17,7 @@ use lockgate_cluster_state::view::Membership;
 use lockgate_cluster_state::{BrokerId, View};
 use lockgate_storage::store::PartitionId;
 
-use super::{MoveError, RequestContext, RequestHandler, Services, topics};
+use super::{MoveError, RequestContext, RequestHandler, Services, damage, topics};
 
 /// Characters of a principal that the catalog stores with a move.
 const PRINCIPAL_CHARACTERS: usize = 256;
@@ -98,11 +98,15 @@ async fn reassign(
     let principal: String = context.session.principal.as_str().chars().take(PRINCIPAL_CHARACTERS).collect();
     let reason = format!("requested by {principal}");
     let start_move = services.cluster.admit_moves(checked.iter().flatten().map(|one| one.partition).collect()).await;
+    let offline = damage::offline_shards(services, &view).await;
     let planned = services.cluster.plan_moves(services.clock.now_ms(), |image, plan| {
         let start = |one: &Result<Reassignment, Refusal>| {
             let Reassignment { partition, broker } = one.clone()?;
             let reason = reason.clone();
             let Some(broker) = broker else { return plan.cancel(partition, reason).map_err(refusal) };
+            if let Some(damage) = image.shard_of(partition).and_then(|shard| offline.get(&shard)) {
+                return Err(refusal(MoveRefusal::Damaged(damage.clone())));
+            }
             let to = choose_shard(image, &view, partition, broker).ok_or_else(|| {
                 let message =
                     format!("broker {broker} got no shard in time; see `lockgate cluster status`, and try again");

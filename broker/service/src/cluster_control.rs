@@ -14,7 +14,8 @@ use lockgate_catalog::Catalog;
 use lockgate_cluster_state::BrokerId;
 use lockgate_common::clock::Clock;
 use lockgate_common::extensions::{
-    BrokerStatus, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, ROTATION_TAG, RebalanceRequest, Rotation,
+    BrokerStatus, ClusterStatus, DamageProgress, DamageRequest, FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, ROTATION_TAG,
+    RebalanceRequest, Rotation,
 };
 use lockgate_trust::{ClusterTrust, TrustError};
 use serde::Serialize;
@@ -29,6 +30,9 @@ pub struct ControlError {
     pub reason: String,
 }
 
+/// Writes the audit entry for the repair of a resource.
+pub type RepairAudit = Box<dyn Fn(&str) + Send + Sync>;
+
 /// Commands about the cluster. Every broker accepts them.
 pub trait ClusterControl: Send + Sync + 'static {
     /// A [`ClusterStatus`] as JSON.
@@ -39,6 +43,13 @@ pub trait ClusterControl: Send + Sync + 'static {
     fn forget_broker(&self, address: &str) -> BoxFuture<'_, Result<(), ControlError>>;
     /// Plans moves of partitions, and starts them unless it is a dry run. Returns the plan as JSON.
     fn rebalance(&self, dry_run: bool) -> BoxFuture<'_, Result<Bytes, ControlError>>;
+    /// Starts a check or a repair of the bucket, and waits some seconds for its end.
+    fn check_or_repair(
+        &self,
+        request: DamageRequest,
+        audit: RepairAudit,
+    ) -> BoxFuture<'_, Result<DamageProgress, ControlError>>;
+
     /// Rotates a secret, or does one step of a rotation. Returns the result as JSON, if there is any.
     fn rotate(&self, rotation: Rotation) -> BoxFuture<'_, Result<Bytes, ControlError>>;
 }
@@ -96,7 +107,7 @@ async fn drain(control: &dyn ClusterControl, field: &[u8]) -> Result<(), Control
     }
 }
 
-fn invalid(reason: String) -> ControlError {
+pub(super) fn invalid(reason: String) -> ControlError {
     ControlError { code: ResponseError::InvalidRequest, reason }
 }
 
@@ -120,7 +131,7 @@ pub async fn rotate_secret(trust: &ClusterTrust, catalog: &Catalog, rotation: Ro
     })
 }
 
-fn to_json(result: &impl Serialize) -> Bytes {
+pub(super) fn to_json(result: &impl Serialize) -> Bytes {
     serde_json::to_vec(result).expect("strings and numbers serialize to JSON").into()
 }
 
@@ -159,6 +170,7 @@ impl ClusterControl for SingleBrokerControl {
             brokers: vec![broker],
             shards: Vec::new(),
             balancer: None,
+            damage: Vec::new(),
         };
         ready(encode_status(&status)).boxed()
     }
@@ -170,6 +182,11 @@ impl ClusterControl for SingleBrokerControl {
 
     fn forget_broker(&self, _: &str) -> BoxFuture<'_, Result<(), ControlError>> {
         ready(Err(invalid("cannot forget a broker: this is a single broker, not a cluster".to_owned()))).boxed()
+    }
+
+    fn check_or_repair(&self, _: DamageRequest, _: RepairAudit) -> BoxFuture<'_, Result<DamageProgress, ControlError>> {
+        let reason = "this is a single broker, not a cluster: it checks its segments in the background, see the metric lockgate_segments_damaged";
+        ready(Err(invalid(reason.to_owned()))).boxed()
     }
 
     fn rebalance(&self, _: bool) -> BoxFuture<'_, Result<Bytes, ControlError>> {

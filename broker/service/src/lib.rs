@@ -23,6 +23,7 @@ mod conversions;
 mod create_acls;
 mod create_partitions;
 mod create_topics;
+mod damage;
 mod dead_letter_config;
 mod dead_letter_sources;
 mod delete_acls;
@@ -117,7 +118,9 @@ use tokio_util::task::TaskTracker;
 pub use api_versions::{api_versions, check_expected_broker};
 pub use cluster::ClusterServices;
 pub use cluster::LeaderLocation;
-pub use cluster_control::{ClusterControl, ControlError, SingleBrokerControl, encode_status, rotate_secret};
+pub use cluster_control::{
+    ClusterControl, ControlError, RepairAudit, SingleBrokerControl, encode_status, rotate_secret,
+};
 pub use connection_id::ConnectionId;
 pub use dead_letter_config::DeadLetterTopicError;
 pub use deleted_topics::purge_deleted_topics;

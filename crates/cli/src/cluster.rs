@@ -12,6 +12,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::connection::ConnectionArgs;
+use super::damage::{self, BucketAccess};
 use super::failure::{CliError, CliResult};
 use super::output::{Output, Table, join_list, or_dash};
 use super::{rebalance, rollout, rotate};
@@ -35,6 +36,18 @@ pub enum ClusterCommand {
     /// at once, and also spreads idle partitions by their number. No records are copied. It ends when the moves have
     /// finished.
     Rebalance(rebalance::RebalanceArgs),
+    /// Find missing and corrupt objects in the bucket, and print the offsets that cannot be read
+    ///
+    /// It only reads. The exit status is 1 if there is damage. A broker does the work, which needs Alter on the cluster.
+    /// With --cluster it also works on a copy of the bucket or while no broker runs, with the brokers' rights on the
+    /// bucket.
+    Check(damage::CheckArgs),
+    /// Accept the loss of damaged records, so that the others can be read again
+    ///
+    /// Lost offsets become gaps that consumers skip, and damaged objects are copied to set-aside/ in the bucket. Try to
+    /// restore the objects first: afterwards that no longer helps. Needs a super user, or --cluster and the brokers'
+    /// rights on the bucket.
+    Repair(damage::RepairArgs),
     /// Print the certificate authorities that clients have to trust, as PEM
     Ca,
     /// Print the token that other machines need to read the brokers' metrics
@@ -104,10 +117,17 @@ async fn print_metrics_token(connection: &ConnectionArgs, output: Output) -> Cli
     Ok(output.print_line(&MetricsTokenView { token: token.expose() }, token.expose())?)
 }
 
-pub(super) async fn run(command: ClusterCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
+pub(super) async fn run(
+    command: ClusterCommand,
+    connection: &ConnectionArgs,
+    bucket: &dyn BucketAccess,
+    output: Output,
+) -> CliResult {
     let args = match command {
         ClusterCommand::Status(args) => args,
         ClusterCommand::Rebalance(args) => return rebalance::run(args, connection, output).await,
+        ClusterCommand::Check(args) => return damage::check(args, connection, bucket, output).await,
+        ClusterCommand::Repair(args) => return damage::repair(args, connection, bucket, output).await,
         ClusterCommand::Ca => return print_authorities(connection, output).await,
         ClusterCommand::MetricsToken => return print_metrics_token(connection, output).await,
         ClusterCommand::RotateCa(step) => return rotate::rotate_authority(step, connection, output).await,
@@ -179,6 +199,9 @@ fn text(status: &ClusterStatus) -> String {
     }
     if status.shards.iter().any(|shard| !shard.waits_for.is_empty()) {
         let _ = write!(text, "\n{}", journal_waits(status));
+    }
+    if !status.damage.is_empty() {
+        let _ = write!(text, "\n{}", damage::status_text(&status.damage));
     }
     text
 }
@@ -305,6 +328,7 @@ mod tests {
             waits_for: Vec::new(),
         };
         ClusterStatus {
+            damage: Vec::new(),
             cluster_id: "y5mPfUQvTAm0mMxkqzrmJg".to_owned(),
             controller: Some(1),
             balanced: true,

@@ -8,6 +8,7 @@ mod cluster;
 mod config;
 mod connection;
 mod consume;
+mod damage;
 mod delete_records;
 mod deleted_topics;
 mod escapes;
@@ -47,6 +48,7 @@ use clap::{Args, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 
 pub use connection::ConnectionArgs;
+pub use damage::{BucketAccess, CliFuture};
 pub use failure::{CliError, CliResult};
 pub use output::Output;
 
@@ -61,7 +63,7 @@ pub struct GlobalArgs {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// The cluster as a whole: status, ca, metrics-token, rotate-ca, rotate-password
+    /// The cluster as a whole: status, check, repair, ca, metrics-token, rotate-ca, rotate-password
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Brokers of a cluster: drain, resume, forget
@@ -137,12 +139,12 @@ pub const NO_CLUSTER: &str = "this command does not connect to a cluster, so it 
 const IN_FILE: &str = "the fleet file names the cluster and its hosts, so this command takes no connection settings";
 
 /// Runs the command, and returns the exit status.
-pub fn run(global: GlobalArgs, command: Command) -> ExitCode {
+pub fn run(global: GlobalArgs, command: Command, bucket: &dyn BucketAccess) -> ExitCode {
     let output = Output::new(global.json);
     match command {
         Command::Init(args) => global.refuse_connection(NO_CLUSTER).unwrap_or_else(|| report(init::run(args, output))),
         Command::Fleet(args) => global.refuse_connection(IN_FILE).unwrap_or_else(|| fleet::run(args, output)),
-        command => report(block_on(run_client_command(global, command))),
+        command => report(block_on(run_client_command(global, command, bucket))),
     }
 }
 
@@ -172,7 +174,7 @@ pub fn block_on<T>(work: impl Future<Output = CliResult<T>>) -> CliResult<T> {
     outcome
 }
 
-async fn run_client_command(global: GlobalArgs, command: Command) -> CliResult {
+async fn run_client_command(global: GlobalArgs, command: Command, bucket: &dyn BucketAccess) -> CliResult {
     let output = Output::new(global.json);
     let connection = &global.connection;
     match command {
@@ -184,7 +186,7 @@ async fn run_client_command(global: GlobalArgs, command: Command) -> CliResult {
     }
     let work = async {
         match command {
-            Command::Cluster(command) => cluster::run(command, connection, output).await,
+            Command::Cluster(command) => cluster::run(command, connection, bucket, output).await,
             Command::Broker(command) => broker::run(command, connection, output).await,
             Command::Logs(args) => logs::run_logs(args, connection, output).await,
             Command::Audit(args) => logs::run_audit(args, connection, output).await,

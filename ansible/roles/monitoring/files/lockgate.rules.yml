@@ -71,6 +71,23 @@ groups:
         expr: lockgate_journals_lost > 0
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.host }} took over {{ $value }} shards without their newest records"}
+      - alert: LockgateShardDamaged
+        expr: lockgate_shards_damaged > 0
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.host }} cannot open {{ $value }} damaged shards"}
+      - alert: LockgateObjectsMissing
+        expr: lockgate_bucket_missing_objects > 0
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.host }} misses {{ $value }} objects in the bucket"}
+      - alert: LockgateRecordsUnreadable
+        expr: lockgate_partitions_unreadable > 0
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.host }} cannot read missing or corrupt records in {{ $value }} partitions"}
+      - alert: LockgateMergesFailing
+        expr: lockgate_merges_failing > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.host }} has {{ $value }} merges that keep failing"}
       - alert: LockgateClockSkew
         expr: >-
           abs(lockgate_cluster_clock_skew_seconds) > 20

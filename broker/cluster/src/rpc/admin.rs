@@ -6,6 +6,7 @@ use bytes::Bytes;
 use lockgate_auth::quota::{QuotaShare, QuotaUsage};
 use lockgate_cluster_state::journal::{AwaitedMember, MemberReport};
 use lockgate_cluster_state::{Address, Incarnation};
+use lockgate_common::extensions::NoticedDamage;
 use lockgate_service::RelayedRequest;
 use lockgate_service::schemas::{SchemaLogRequest, SchemaLogResponse};
 use lockgate_storage::store::{Offset, PartitionId};
@@ -23,6 +24,17 @@ impl PeerMesh {
         let request = proto::DescribeStatusRequest { version: PROTOCOL };
         let ask = |mut client: ClusterClient<PeerConnection>| async move { client.describe_status(request).await };
         Ok(self.ask(to, ask).await?.status)
+    }
+
+    /// Empty from a release without this request.
+    pub async fn describe_damage(&self, to: &Address, saves_memory: bool) -> Result<Vec<NoticedDamage>, PeerError> {
+        let request = proto::DescribeDamageRequest { version: PROTOCOL, saves_memory };
+        let ask = |mut client: ClusterClient<PeerConnection>| async move {
+            if_implemented(client.describe_damage(request).await)
+        };
+        let Some(response) = self.ask(to, ask).await? else { return Ok(Vec::new()) };
+        serde_json::from_slice(&response.damage)
+            .map_err(|error| PeerError::Broken { address: to.clone(), reason: error.to_string() })
     }
 
     /// Drains another broker, or lets it accept shards again. The inner error is the reason for a refusal.

@@ -85,6 +85,8 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     fn find_transactions(&self, producer_ids: Vec<i64>) -> BoxFuture<'_, FoundTransactions>;
     /// The cluster's status (JSON); `None` if this broker is not the controller.
     fn describe_status(&self) -> BoxFuture<'_, Option<Bytes>>;
+    /// The damage that this broker has noticed (JSON).
+    fn describe_damage(&self, saves_memory: bool) -> BoxFuture<'_, Bytes>;
     /// Drains this broker, or lets it accept shards again. An error is the reason for a refusal.
     fn drain(&self, drain: bool) -> BoxFuture<'_, Result<(), String>>;
     /// As the controller, assigns parts of quotas to a broker. Must not block.
@@ -346,6 +348,16 @@ impl Cluster for PeerService {
         wire::check_version(request.into_inner().version)?;
         let status = self.answer_in_time(self.handler.describe_status()).await?;
         Ok(Response::new(proto::DescribeStatusResponse { status }))
+    }
+
+    async fn describe_damage(
+        &self,
+        request: Request<proto::DescribeDamageRequest>,
+    ) -> Result<Response<proto::DescribeDamageResponse>, Status> {
+        let request = request.into_inner();
+        wire::check_version(request.version)?;
+        let damage = self.answer_in_time(self.handler.describe_damage(request.saves_memory)).await?;
+        Ok(Response::new(proto::DescribeDamageResponse { damage }))
     }
 
     async fn drain(&self, request: Request<proto::DrainRequest>) -> Result<Response<proto::DrainResponse>, Status> {

@@ -13,11 +13,12 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::Catalog;
 use lockgate_cluster_state::journal::AwaitedMember;
 use lockgate_cluster_state::{Address, BrokerId, Event};
-use lockgate_common::extensions::{ClusterStatus, Rotation};
-use lockgate_service::{ClusterControl, ControlError, encode_status, rotate_secret};
+use lockgate_common::extensions::{ClusterStatus, DamageProgress, DamageRequest, Rotation};
+use lockgate_service::{ClusterControl, ControlError, RepairAudit, encode_status, rotate_secret};
 use lockgate_trust::ClusterTrust;
 
 use super::balancing::Balancing;
+use super::damage::DamageService;
 use super::journal_reader::PeerJournalReader;
 use crate::rpc::{PeerError, PeerMesh};
 use crate::runtime::driver::{DriverHandle, DriverStatus};
@@ -32,6 +33,7 @@ pub(super) struct ClusterAdmin {
     pub(super) trust: Arc<ClusterTrust>,
     pub(super) journal_reader: Arc<PeerJournalReader>,
     pub(super) balancing: Arc<Balancing>,
+    pub(super) damage: Arc<DamageService>,
     /// The process is stopping, so it can no longer accept shards.
     pub(super) stopping: AtomicBool,
 }
@@ -56,6 +58,7 @@ impl ClusterAdmin {
             brokers: described.brokers,
             shards: described.shards,
             balancer: Some(self.balancing.status(&view)),
+            damage: self.damage.ask_all(false).await,
         };
         Some(encode_status(&status))
     }
@@ -172,6 +175,14 @@ impl ClusterControl for ClusterAdmin {
 
     fn rebalance(&self, dry_run: bool) -> BoxFuture<'_, Result<Bytes, ControlError>> {
         self.balancing.command(dry_run).boxed()
+    }
+
+    fn check_or_repair(
+        &self,
+        request: DamageRequest,
+        audit: RepairAudit,
+    ) -> BoxFuture<'_, Result<DamageProgress, ControlError>> {
+        self.damage.respond(request, audit).boxed()
     }
 
     fn rotate(&self, rotation: Rotation) -> BoxFuture<'_, Result<Bytes, ControlError>> {

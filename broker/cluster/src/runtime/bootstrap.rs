@@ -31,6 +31,7 @@ use uuid::Uuid;
 use super::admin::ClusterAdmin;
 use super::balancing::Balancing;
 use super::catalog_follower::ControllerProposals;
+use super::damage::DamageService;
 use super::driver::{self, DriverConfig, DriverHandle};
 use super::joined::JoinedCluster;
 use super::journal_reader::PeerJournalReader;
@@ -109,7 +110,7 @@ impl ClusterBootstrap {
             timing: timing(config),
             // The number comes with the catalog.
             data_shards: 0,
-            bucket: self.bucket,
+            bucket: self.bucket.clone(),
             requests: self.requests.clone(),
             environment: environment.clone(),
             clock: self.clock.clone(),
@@ -132,7 +133,17 @@ impl ClusterBootstrap {
             logs: logs.clone(),
             peers: Some(Arc::new(PeerClient(mesh.clone()))),
         };
+        let damage = Arc::new(DamageService {
+            bucket: self.bucket,
+            handle: handle.clone(),
+            mesh: mesh.clone(),
+            store: store.clone(),
+            environment: environment.clone(),
+            jobs: Default::default(),
+        });
+        tokio::spawn(disconnect.clone().run_until_cancelled_owned(damage.clone().follow_view()));
         let admin = Arc::new(ClusterAdmin {
+            damage,
             balancing: Balancing::new(
                 handle.clone(),
                 mesh.clone(),

@@ -160,6 +160,7 @@ impl JoinedCluster {
             journal_keeper: self.journal_keeper.clone(),
             journal_reader: self.journal_reader.clone(),
             watermarks: Arc::default(),
+            damage: self.admin.damage.clone(),
             balancing: self.admin.balancing.clone(),
         }
     }

@@ -8,6 +8,7 @@ mod balancing;
 mod bootstrap;
 mod catalog_follower;
 mod catalog_leader;
+mod damage;
 pub mod driver;
 mod hanging_transactions;
 mod joined;

@@ -5,11 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use lockgate_cluster_state::CATALOG_SHARD;
+use lockgate_common::extensions::NoticedDamage;
 use lockgate_metrics::{ObservedCluster, ObservedRecords, ObservedShard};
 use lockgate_storage::store::bucket::{BucketStore, ShardEnvironment};
 use lockgate_storage::store::{Offset, PartitionId};
 
 use super::balancing::Balancing;
+use super::damage::DamageService;
 use super::journal_reader::PeerJournalReader;
 use super::watermarks::RemoteWatermarks;
 use crate::rpc::{JournalKeeper, PeerTls};
@@ -25,10 +28,12 @@ pub struct ClusterObserver {
     pub(super) journal_reader: Arc<PeerJournalReader>,
     pub(super) watermarks: Arc<RemoteWatermarks>,
     pub(super) balancing: Arc<Balancing>,
+    pub(super) damage: Arc<DamageService>,
 }
 
 impl ClusterObserver {
     pub fn observe(&self) -> ObservedCluster {
+        let damage = self.damage.noticed();
         let status = self.handle.status();
         let status = status.borrow();
         let shards = self.store.shards();
@@ -48,6 +53,7 @@ impl ClusterObserver {
             journal_folder_failures: self.journal_keeper.folder_failures(),
             journals_lost: self.journal_reader.lost.load(Ordering::Relaxed),
             shards: shards.collect(),
+            damage,
             moves: self.balancing.observe(status.controller_epoch.is_some()),
         }
     }
@@ -68,6 +74,14 @@ impl ClusterObserver {
             loans: loans.iter().map(|usage| usage.loans).sum(),
             loan_bytes: loans.iter().map(|usage| usage.bytes).sum(),
         }
+    }
+
+    /// Why the cluster has no catalog, if that is damage.
+    pub fn catalog_damage(&self) -> Option<String> {
+        let stops_catalog = |kind: &str| [NoticedDamage::OFFLINE, NoticedDamage::UNREADABLE].contains(&kind);
+        let found =
+            self.damage.noticed().into_iter().find(|one| one.shard == CATALOG_SHARD && stops_catalog(&one.kind))?;
+        Some(format!("the catalog's shard is damaged: {}", found.detail))
     }
 
     /// Whether the wall clock agrees with the cluster's time. Otherwise this broker has no shards.

@@ -116,6 +116,10 @@ impl PeerRequestHandler for BrokerRequestHandler {
         async move { self.admin.status_as_controller().await?.ok() }.boxed()
     }
 
+    fn describe_damage(&self, saves_memory: bool) -> BoxFuture<'_, Bytes> {
+        async move { serde_json::json!(self.admin.damage.answer(saves_memory).await).to_string().into() }.boxed()
+    }
+
     fn drain(&self, drain: bool) -> BoxFuture<'_, Result<(), String>> {
         self.admin.set_draining(drain).boxed()
     }

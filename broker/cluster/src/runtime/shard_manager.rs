@@ -99,9 +99,15 @@ impl ShardManager {
             if let Some(previous) = previous {
                 let _ = previous.await;
             }
-            match shard.number() {
-                CATALOG_SHARD => leader.run(shard, stopped).await,
-                _ => server.run(shard, stopped).await,
+            let serving = async {
+                match shard.number() {
+                    CATALOG_SHARD => leader.run(shard.clone(), stopped).await,
+                    _ => server.run(shard.clone(), stopped).await,
+                }
+            };
+            tokio::select! {
+                () = serving => {}
+                () = shard.search_regularly() => {}
             }
         });
         ShardTask { epoch, stop, task }

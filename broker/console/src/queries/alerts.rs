@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lockgate_common::extensions::NoticedDamage;
 use lockgate_metrics::{ObservedShare, ObservedState};
 use lockgate_service::Services;
 use serde::{Deserialize, Serialize};
@@ -36,7 +37,7 @@ impl Alert {
 }
 
 /// The thresholds are those of `lockgate.rules.yml`.
-fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool); 15] {
+fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool); 19] {
     let mean = |minutes: usize, of: fn(&Sample) -> f64| {
         let count = minutes * 60_000 / SAMPLE_MS as usize;
         history.newest(count).iter().map(of).sum::<f64>() / count as f64
@@ -48,6 +49,10 @@ fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool)
         ("LockgateShardUnserved", cluster.unserved_shards > 0),
         ("LockgateBucketSlow", cluster.shards.iter().any(|shard| shard.undurable_ms > 5_000)),
         ("LockgateJournalLost", cluster.journals_lost > 0),
+        ("LockgateShardDamaged", cluster.count_damage(NoticedDamage::OFFLINE) > 0),
+        ("LockgateObjectsMissing", cluster.count_damage(NoticedDamage::MISSING_OBJECTS) > 0),
+        ("LockgateRecordsUnreadable", cluster.count_damage(NoticedDamage::UNREADABLE) > 0),
+        ("LockgateMergesFailing", cluster.count_damage(NoticedDamage::FAILING_MERGES) > 0),
         ("LockgateClockSkew", cluster.skew_seconds.abs() > 20),
         ("LockgatePartitionOffline", state.partitions_offline > 0),
         ("LockgateSegmentDamaged", state.scrubbed.damaged_segments > 0),

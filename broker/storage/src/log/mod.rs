@@ -16,6 +16,7 @@ pub mod header;
 mod leader_epochs;
 mod legacy_lz4;
 mod log_manager;
+pub(crate) mod lost_batches;
 mod maintenance;
 mod marker;
 #[cfg(test)]

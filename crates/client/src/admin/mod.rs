@@ -7,6 +7,7 @@ mod acls;
 mod client;
 mod cluster;
 mod configs;
+mod damage;
 mod deleted_topics;
 mod group_offsets;
 mod groups;

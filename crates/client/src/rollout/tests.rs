@@ -31,6 +31,7 @@ fn cluster(revisions: &str) -> ClusterStatus {
         brokers: (0..).zip(revisions.split(' ')).map(broker).collect(),
         shards: vec![shard],
         balancer: None,
+        damage: Vec::new(),
     }
 }
 

@@ -3,6 +3,7 @@
 //! Other brokers and clients ignore tagged fields that they do not know. `docs/protocol-extensions.md` describes each.
 
 mod balancing;
+mod damage;
 mod deleted_topics;
 mod logs;
 mod mirror;
@@ -10,6 +11,10 @@ mod rotation;
 mod status;
 
 pub use balancing::{BalancerStatus, BrokerTraffic, MoveStatus, PlannedMove, RebalancePlan, RebalanceRequest};
+pub use damage::{
+    DamageProgress, DamageReport, DamageRequest, DamageTask, DamagedObject, DamagedShard, NoticedDamage,
+    UnreadableRecords,
+};
 pub use deleted_topics::{DeletedTopicStatus, DeletedTopicsRequest};
 pub use logs::{LogEntry, LogLevel, LogPage, LogPosition, LogQuery, LogStream, LogValue};
 pub use mirror::{
@@ -54,6 +59,8 @@ tagged_fields! {
     MIRROR_TAG = 10_009;
     /// In DescribeCluster: a [`DeletedTopicsRequest`] as JSON.
     DELETED_TOPICS_TAG = 10_010;
+    /// In DescribeCluster: a [`DamageRequest`] as JSON.
+    DAMAGE_TAG = 10_011;
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::BalancerStatus;
+use super::{BalancerStatus, NoticedDamage};
 
 /// A cluster as its controller knows it, or a broker that is its whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +22,9 @@ pub struct ClusterStatus {
     /// `None` for a single broker, and from a controller of an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balancer: Option<BalancerStatus>,
+    /// By shard.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub damage: Vec<NoticedDamage>,
 }
 
 /// Raised once every broker of the cluster supports more.

@@ -3,6 +3,7 @@
 mod acknowledgement;
 mod balancing;
 mod bucket;
+mod damage;
 mod dead_letters;
 mod failover;
 mod faults;

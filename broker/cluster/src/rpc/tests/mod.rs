@@ -155,6 +155,10 @@ impl PeerRequestHandler for TestHandler {
         ready(self.status.lock().clone()).boxed()
     }
 
+    fn describe_damage(&self, _: bool) -> BoxFuture<'_, Bytes> {
+        ready(Bytes::new()).boxed()
+    }
+
     fn drain(&self, drain: bool) -> BoxFuture<'_, Result<(), String>> {
         ready(if drain { Ok(()) } else { Err("it was not drained".to_owned()) }).boxed()
     }

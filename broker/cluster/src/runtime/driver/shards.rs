@@ -59,19 +59,22 @@ impl OpenShards {
     }
 
     pub(super) fn read_epoch(&self, shard: ShardId, request: u64) {
+        let offline = self.environment.offline.clone();
         let (bucket, handle) = (self.bucket.clone(), self.handle.clone());
         tokio::spawn(async move {
-            let epoch = match timeout(handle.bucket_timeout(), stored_epoch(&bucket, shard)).await {
-                Ok(Ok(epoch)) => Some(epoch.unwrap_or(0)),
-                Ok(Err(error)) => {
-                    tracing::warn!(shard, %error, "shard epoch not read");
-                    None
-                }
-                Err(_) => {
-                    tracing::warn!(shard, "shard epoch not read: the bucket did not answer in time");
-                    None
-                }
-            };
+            let epoch =
+                match timeout(handle.bucket_timeout(), offline.attempt(shard, stored_epoch(&bucket, shard))).await {
+                    Ok(Ok(epoch)) => Some(epoch.unwrap_or(0)),
+                    Ok(Err(StoreError::Corrupt(_))) => None,
+                    Ok(Err(error)) => {
+                        tracing::warn!(shard, %error, "shard epoch not read");
+                        None
+                    }
+                    Err(_) => {
+                        tracing::warn!(shard, "shard epoch not read: the bucket did not answer in time");
+                        None
+                    }
+                };
             handle.send_event(Event::EpochRead { request, epoch });
         });
     }
@@ -80,7 +83,12 @@ impl OpenShards {
         debug_assert!(self.open.keys().all(|(open, _)| *open != shard), "a shard is closed before it is opened again");
         let (bucket, environment, handle) = (self.bucket.clone(), self.environment.clone(), self.handle.clone());
         tokio::spawn(async move {
-            match Shard::open(&bucket, shard, Some(expected), environment).await {
+            match environment
+                .offline
+                .clone()
+                .attempt(shard, Shard::open(&bucket, shard, Some(expected), environment))
+                .await
+            {
                 Ok(opened) => {
                     debug_assert!(opened.epoch() as Epoch > expected, "opening a shard raises its epoch");
                     // Runs while the shard waits for the leases of its previous owner.
@@ -90,6 +98,7 @@ impl OpenShards {
                 Err(error) => {
                     match error {
                         StoreError::NotOwner(_) => tracing::info!(shard, %error, "shard opened by another broker"),
+                        StoreError::Corrupt(_) => {}
                         _ => tracing::warn!(shard, %error, "shard not opened"),
                     }
                     handle.send_event(Event::ShardOpenFailed { shard });

@@ -9,6 +9,7 @@ use slatedb::Db;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::check::health::ShardHealth;
 use super::clock::ClusterClock;
 use super::cold::ShardReads;
 use super::journal::{MAX_UNDURABLE_AGE, ShardJournal};
@@ -33,6 +34,7 @@ pub(super) struct ShardContext {
     pub(super) objects: DataObjects,
     pub(super) moves: ShardMoves,
     pub(super) reads: ShardReads,
+    pub(super) health: ShardHealth,
     pub(super) memory: ShardMemory,
     pub(super) throttle: Throttle,
     pub(super) stats: Arc<WriteStats>,
@@ -69,6 +71,7 @@ impl ShardContext {
             epoch,
             clock,
             registry,
+            health: ShardHealth::default(),
             reads: ShardReads::new(cold_reads, objects.store.clone()),
             objects,
             moves,

@@ -41,6 +41,7 @@ impl BucketPartitionHandle {
             batches.truncate(index);
             return Ok((batches, false));
         }
+        self.shard.health.read_succeeded(self.partition.number, from, &batches);
         Ok((batches, has_all))
     }
 

@@ -139,7 +139,7 @@ pub(super) struct SegmentPrefix {
 }
 
 impl SegmentPrefix {
-    const META: Self = Self { class: RetentionClass::META, time_span: 0 };
+    pub(super) const META: Self = Self { class: RetentionClass::META, time_span: 0 };
 
     /// `None` for an unknown prefix.
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {

@@ -106,7 +106,8 @@ impl Shard {
             self.context.wait_durable().await?;
         }
         let handle = BucketPartitionHandle::new(self.context.clone(), partition, generation);
-        let state = self.preloaded.take_or_read(&handle, has_writes).await?;
+        let state = self.preloaded.take_or_read(&handle, has_writes).await;
+        let state = self.context.health.state_read(handle.partition.number, state)?;
         let loaded = {
             let mut log = handle.partition.log.lock();
             log.finish_opening(generation)?;

@@ -14,6 +14,7 @@
 //! Invariant: a shard has one owner, the broker that opened it last. Opening fences every earlier owner.
 
 mod acknowledger;
+mod check;
 mod checkpoint;
 pub mod clock;
 mod cold;
@@ -42,6 +43,7 @@ mod progress;
 mod proof;
 mod reading;
 mod registry;
+mod repair;
 mod replace;
 pub mod requests;
 mod retention;
@@ -68,6 +70,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::RwLock;
 
+pub use self::check::{Fault, PartitionOffsets, ShardReport, check, read_catalog_batches};
 pub use self::cold::ColdReads;
 pub use self::cold::filter::fuzz_offset_filter;
 pub use self::journal::{JournalReader, ShardJournal, fuzz_journal_write};
@@ -78,6 +81,7 @@ pub use self::moves::messages::fuzz_shard_messages;
 pub use self::moves::{MoveNumber, PartitionMove, PartitionPlacement, RemoteShards};
 pub use self::objects::layout::fuzz_object_layout;
 pub use self::objects::sweep::DataObjectUsage;
+pub use self::repair::{RepairedShard, repair};
 pub use self::settings::{BucketSettings, ShardEnvironment};
 pub use self::shard::{Shard, stored_epoch};
 pub use self::stats::WriteStats;

@@ -83,7 +83,10 @@ impl BucketPartitionHandle {
             Ok(result) => result,
             Err(_) => Err(rejected(format_args!("reading timed out after {} s", timeout.as_secs()))),
         };
-        result.inspect_err(|error| self.shard.reads.broker.warn(self.partition.id, offset, error))
+        result.inspect_err(|error| {
+            self.shard.health.read_failed(self.partition.number, offset, error);
+            self.shard.reads.broker.warn(self.partition.id, offset, error);
+        })
     }
 
     /// The whole stored state, by the callers' keys.
@@ -119,6 +122,7 @@ impl ShardContext {
 pub(super) fn read_error(error: slatedb::Error) -> StoreError {
     match error.kind() {
         slatedb::ErrorKind::Closed(_) => unknown(format_args!("the shard is closed: {error}")),
+        slatedb::ErrorKind::Data => corrupt(format_args!("a file is missing or corrupt: {error}")),
         _ => StoreError::Rejected(Arc::from(format!("reading from the bucket failed: {error}"))),
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use slatedb::config::{CompactionWorkerOptions, CompactorOptions};
 use slatedb::{Settings, SstBlockSize};
 
+use super::check::health::OfflineShards;
 use super::clock::ClusterClock;
 use super::cold::ColdReads;
 use super::journal::JournalReader;
@@ -173,6 +174,7 @@ pub struct ShardEnvironment {
     pub memory: Arc<BrokerMemory>,
     pub stats: Arc<WriteStats>,
     pub merges: Arc<BrokerMerges>,
+    pub offline: Arc<OfflineShards>,
 }
 
 impl ShardEnvironment {
@@ -180,7 +182,16 @@ impl ShardEnvironment {
     pub fn new(settings: BucketSettings, clock: Arc<ClusterClock>, cache_bytes: u64) -> Self {
         let cold_reads = ColdReads::on_shared_runtime(cache_bytes);
         let merges = Arc::new(BrokerMerges::new(&settings));
-        Self { settings, clock, cold_reads, journal: None, memory: Arc::default(), stats: Arc::default(), merges }
+        Self {
+            settings,
+            clock,
+            cold_reads,
+            journal: None,
+            memory: Arc::default(),
+            stats: Arc::default(),
+            offline: Arc::default(),
+            merges,
+        }
     }
 }
 

@@ -41,6 +41,7 @@ use super::objects::sweep::task::run_sweep;
 use super::preload::PreloadedState;
 use super::progress::Progress;
 use super::registry::{PartitionRegistry, ShardPartitions};
+use super::repair::LOCKED;
 use super::retention::ShardRetention;
 use super::rows::FORMAT_ROW;
 use super::settings::ShardEnvironment;
@@ -319,6 +320,9 @@ fn open_error(number: u32, error: &slatedb::Error) -> StoreError {
             StoreError::NotOwner(Arc::from(format!("shard {number} was opened by another broker")))
         }
         ErrorKind::Data if !is_lost_race(error) => corrupt(format_args!("shard {number}: {error}")),
+        ErrorKind::Invalid if error.to_string().contains(LOCKED) => corrupt(format_args!(
+            "shard {number} is being repaired; if that was interrupted, repeat `lockgate cluster repair`"
+        )),
         _ => unknown(format_args!("shard {number} cannot be opened: {error}")),
     }
 }

@@ -16,7 +16,7 @@ use tokio::sync::OnceCell;
 const ENTRY_OVERHEAD_BYTES: usize = 256;
 
 /// Evicts the oldest entry that was not used since the last round (CLOCK).
-pub(super) struct ClockCache {
+pub(in crate::store::bucket) struct ClockCache {
     max_bytes: usize,
     entries: Mutex<Entries>,
     loading: Mutex<HashMap<CachedKey, Arc<OnceCell<CachedEntry>>>>,
@@ -63,7 +63,7 @@ impl Drop for SharedLoad<'_> {
 }
 
 impl ClockCache {
-    pub(super) fn new(max_bytes: usize) -> Self {
+    pub(in crate::store::bucket) fn new(max_bytes: usize) -> Self {
         Self { max_bytes, entries: Mutex::default(), loading: Mutex::default() }
     }
 

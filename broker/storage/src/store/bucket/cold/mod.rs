@@ -10,7 +10,7 @@
 //!
 //! These steps have threads of their own, see [`runtime`]. Reads from [`super::tail`] use none of this, so they never wait for its limits.
 
-mod cache;
+pub(super) mod cache;
 pub(super) mod filter;
 pub(super) mod queue;
 mod queued_store;

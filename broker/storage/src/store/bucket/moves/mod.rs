@@ -28,7 +28,7 @@ mod import;
 pub(super) mod loans;
 pub(super) mod messages;
 mod read;
-mod rules;
+pub(super) mod rules;
 mod seal;
 #[cfg(test)]
 mod simulation;

@@ -42,6 +42,15 @@ impl BucketPartitionHandle {
 
 impl ShardContext {
     pub(super) async fn read_lent_rows(&self, read: &LoanRead) -> Result<LentRows, StoreError> {
+        let lent = self.scan_lent_rows(read).await;
+        match &lent {
+            Ok(lent) => self.health.read_succeeded(read.number, read.offsets.start, &lent.rows),
+            Err(error) => self.health.read_failed(read.number, read.offsets.start, error),
+        }
+        lent
+    }
+
+    async fn scan_lent_rows(&self, read: &LoanRead) -> Result<LentRows, StoreError> {
         self.check_lent(read)?;
         let max_bytes = read.max_bytes as usize;
         let scanned_bytes = max_bytes.min(MAX_SHARD_RESPONSE_BYTES);

@@ -46,7 +46,7 @@ pub(super) fn decide_import(rows: &[RowMoves], number: MoveNumber) -> Result<Ste
 }
 
 /// The segments with offsets from the log start on, as another shard sees them. `own`: the sealed row.
-pub(super) fn exported_segments(
+pub(in crate::store::bucket) fn exported_segments(
     segments: &[BucketSegment],
     log_start: Offset,
     own: SegmentHome,
@@ -58,7 +58,7 @@ pub(super) fn exported_segments(
 }
 
 /// The open segment of an imported partition. Its first append sets the prefix.
-pub(super) fn first_own_segment(end: Offset) -> BucketSegment {
+pub(in crate::store::bucket) fn first_own_segment(end: Offset) -> BucketSegment {
     BucketSegment::empty(end, SegmentPrefix { class: RetentionClass::COMPACTED, time_span: 0 })
 }
 

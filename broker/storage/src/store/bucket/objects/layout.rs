@@ -48,14 +48,14 @@ pub(in crate::store::bucket) struct ObjectName {
 
 impl ObjectName {
     /// Ids have leading zeros, so that listings are in their order.
-    pub(super) fn path(self, folder: &Path) -> Path {
+    pub(in crate::store::bucket) fn path(self, folder: &Path) -> Path {
         let Self { prefix, id } = self;
         let prefix = format!("{}-{}", prefix.class.byte(), prefix.time_span);
         folder.clone().join(prefix).join(format!("{:010}-{:010}", id.epoch, id.counter))
     }
 
     /// `None` unless [`path`](Self::path) returns exactly this path.
-    pub(super) fn parse(folder: &Path, path: &Path) -> Option<Self> {
+    pub(in crate::store::bucket) fn parse(folder: &Path, path: &Path) -> Option<Self> {
         let mut parts = path.prefix_match(folder)?;
         let (prefix, id) = (parts.next()?, parts.next()?);
         let ((class, time_span), (epoch, counter)) = (prefix.as_ref().split_once('-')?, id.as_ref().split_once('-')?);

@@ -2,6 +2,7 @@
 
 mod loans;
 mod reads;
+mod repair;
 mod steps;
 
 use std::collections::HashMap;

@@ -1,0 +1,117 @@
+//! `lockgate cluster check` and `repair`, in a broker or in the command line. The store does the work; this adds the catalog.
+
+mod report;
+
+use futures_util::future::BoxFuture;
+use lockgate_bucket::Bucket;
+use lockgate_catalog::CatalogImage;
+use lockgate_catalog::record::CatalogRecord;
+use lockgate_common::extensions::{DamageReport, DamageTask, DamagedShard};
+use lockgate_storage::log::records::read_records;
+use lockgate_storage::store::StoreError;
+use lockgate_storage::store::bucket::{ShardReport, check, read_catalog_batches, repair};
+use object_store::ObjectStoreExt;
+
+use self::report::describe;
+
+#[derive(Debug, thiserror::Error)]
+pub enum DamageError {
+    #[error("there are no shards at {0}; a single broker checks its segments by itself")]
+    NoShards(String),
+    #[error("the check did not finish: {}", reason(.0))]
+    Store(#[from] StoreError),
+}
+
+/// Without the words about the outcome of a write.
+fn reason(error: &StoreError) -> String {
+    match error {
+        StoreError::Unknown(reason) | StoreError::Rejected(reason) | StoreError::Corrupt(reason) => reason.to_string(),
+        other => other.to_string(),
+    }
+}
+
+/// Writes the audit entry for a repair of this resource. Without it, the repair does not begin.
+pub type Audit<'a> = &'a (dyn Fn(String) -> BoxFuture<'static, std::io::Result<()>> + Sync);
+
+/// Differs between a bucket and its copies. It needs only the right to read `public/`.
+pub async fn bucket_fingerprint(bucket: &Bucket) -> object_store::Result<String> {
+    let meta = bucket.store.head(&bucket.path("public/ca.pem")).await?;
+    // A folder has many names, but its tags contain the inode.
+    let url = if bucket.local { String::new() } else { bucket.object_url("") };
+    Ok(format!("{url} {} {}", meta.e_tag.unwrap_or_default(), meta.last_modified.timestamp()))
+}
+
+pub fn run<'a>(
+    bucket: &'a Bucket,
+    task: DamageTask,
+    audit: Audit<'a>,
+) -> BoxFuture<'a, Result<DamageReport, DamageError>> {
+    Box::pin(async move {
+        let (shards, found, catalog) = find(bucket, task.checksums).await?;
+        let mut damaged = Vec::new();
+        // The catalog comes last, because brokers accept no logins without it.
+        for report in found.iter().rev() {
+            let described = describe(bucket, report, &catalog);
+            if !task.repair {
+                damaged.push(described);
+                continue;
+            }
+            let repairing = async {
+                let audited = audit(audit_resource(&described)).await;
+                audited.map_err(|error| {
+                    StoreError::Rejected(format!("the audit entry was not written: {error}").into())
+                })?;
+                repair_shard(bucket, report, task.checksums, &catalog).await
+            };
+            let repaired = repairing.await;
+            damaged.extend(
+                repaired.unwrap_or_else(|error| Some(DamagedShard { error: Some(reason(&error)), ..described })),
+            );
+        }
+        damaged.reverse();
+        Ok(DamageReport { shards, damaged })
+    })
+}
+
+/// The number of shards, the damaged ones, and the catalog if there are any.
+async fn find(bucket: &Bucket, checksums: bool) -> Result<(usize, Vec<ShardReport>, CatalogImage), DamageError> {
+    let (mut reports, mut catalog) = (check(bucket, checksums).await?, CatalogImage::default());
+    let shards = reports.len();
+    if shards == 0 {
+        return Err(DamageError::NoShards(bucket.object_url("shards/")));
+    }
+    if reports.iter().any(ShardReport::is_damaged) {
+        let records = read_catalog_batches(bucket).await?.into_iter().flat_map(read_records).flatten();
+        let records = records.filter_map(|record| serde_json::from_slice(&record.value?).ok());
+        // A snapshot repeats what came before it, and may be incomplete.
+        records.filter(|record| *record != CatalogRecord::SnapshotStart).for_each(|record| catalog.apply(&record));
+    }
+    for report in &mut reports {
+        // Shards delete their parts of a topic one after the other.
+        report.lost.retain(|lost| !catalog.deleted_topics.contains(&lost.id.topic));
+        report.offline.retain(|offline| !catalog.deleted_topics.contains(&offline.id.topic));
+    }
+    reports.retain(ShardReport::is_damaged);
+    Ok((shards, reports, catalog))
+}
+
+async fn repair_shard(
+    bucket: &Bucket,
+    found: &ShardReport,
+    checksums: bool,
+    catalog: &CatalogImage,
+) -> Result<Option<DamagedShard>, StoreError> {
+    let Some(repaired) = repair(bucket, found, checksums).await? else { return Ok(None) };
+    let path = bucket.path(&format!("{}/report.json", repaired.set_aside));
+    let mut shard = DamagedShard { set_aside: Some(repaired.set_aside), ..describe(bucket, &repaired.report, catalog) };
+    shard.error = (!repaired.is_complete).then(|| "a check after the repair still finds damage".to_owned());
+    if let Err(error) = bucket.store.put(&path, serde_json::json!(shard).to_string().into()).await {
+        shard.consequences.push(format!("Keep this report: it could not be written to {path} ({error})."));
+    }
+    Ok(Some(shard))
+}
+
+fn audit_resource(shard: &DamagedShard) -> String {
+    let names: Vec<_> = shard.objects.iter().take(10).map(|object| object.name.as_str()).collect();
+    format!("Shard:{} with {} damaged objects: {}", shard.shard, shard.objects.len(), names.join(", "))
+}

@@ -1,0 +1,167 @@
+//! What this broker has noticed of damage in the bucket, and the checks and repairs that it runs for clients.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared, join_all, ready};
+use kafka_protocol::ResponseError;
+use lockgate_bucket::Bucket;
+use lockgate_cluster_state::{CATALOG_SHARD, ShardId};
+use lockgate_common::extensions::{DamageProgress, DamageReport, DamageRequest, DamageTask, NoticedDamage};
+use lockgate_service::{ControlError, RepairAudit};
+use lockgate_storage::store::bucket::{BucketStore, ShardEnvironment};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+
+use super::driver::DriverHandle;
+use crate::damage::{self, bucket_fingerprint};
+use crate::rpc::PeerMesh;
+
+/// A request waits this long for its result. Well below the timeout of clients.
+const POLL_TIME: Duration = Duration::from_secs(3);
+/// A check ends, and a result is dropped, when its client has not asked for this time.
+const ABANDONED_AFTER: Duration = Duration::from_secs(60);
+/// Each holds the write-ahead log of a shard in memory.
+const MAX_RUNNING_JOBS: usize = 2;
+/// The status does not wait longer for a broker that may be dead.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+const SAVE_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(super) struct DamageService {
+    pub(super) bucket: Bucket,
+    pub(super) handle: DriverHandle,
+    pub(super) mesh: Arc<PeerMesh>,
+    pub(super) store: Arc<BucketStore>,
+    pub(super) environment: ShardEnvironment,
+    /// By id, with the time of the last request.
+    pub(super) jobs: Mutex<BTreeMap<u64, (Job, Instant)>>,
+}
+
+type Job = Shared<BoxFuture<'static, Result<DamageReport, ControlError>>>;
+
+impl DamageService {
+    /// Forgets why shards were offline as soon as any broker serves them. Ends with the driver.
+    pub(super) async fn follow_view(self: Arc<Self>) {
+        let mut status = self.handle.status();
+        while status.changed().await.is_ok() {
+            self.offline_shards();
+        }
+    }
+
+    pub(super) fn offline_shards(&self) -> BTreeMap<ShardId, Arc<str>> {
+        let view = self.handle.status().borrow().view.clone();
+        self.environment.offline.without(|shard| match shard {
+            CATALOG_SHARD => self.handle.has_catalog_lease(),
+            _ => view.shards.contains_key(&shard),
+        })
+    }
+
+    pub(super) fn noticed(&self) -> Vec<NoticedDamage> {
+        let mut noticed = Vec::new();
+        let mut add = |shard, kind: &str, count, detail| {
+            noticed.push(NoticedDamage { shard, kind: kind.to_owned(), count, detail })
+        };
+        for (shard, reason) in self.offline_shards() {
+            add(shard, NoticedDamage::OFFLINE, 1, reason.to_string());
+        }
+        for shard in self.store.shards() {
+            let (missing, unreadable, merges) = (shard.missing_objects(), shard.unreadable(), shard.failing_merges());
+            if let Some(first) = missing.first() {
+                add(shard.number(), NoticedDamage::MISSING_OBJECTS, missing.len(), first.clone());
+            }
+            if let Some(reason) = unreadable.first() {
+                add(shard.number(), NoticedDamage::UNREADABLE, unreadable.len(), reason.to_string());
+            }
+            if merges > 0 {
+                add(shard.number(), NoticedDamage::FAILING_MERGES, merges, "see the owner's log".to_owned());
+            }
+        }
+        noticed
+    }
+
+    /// `saves_memory`: before a repair.
+    pub(super) async fn answer(&self, saves_memory: bool) -> Vec<NoticedDamage> {
+        if saves_memory {
+            // What a shard fails to save is found as damage.
+            join_all(self.store.shards().iter().map(|shard| timeout(SAVE_TIMEOUT, shard.save_memory()))).await;
+        }
+        self.noticed()
+    }
+
+    /// What the brokers have noticed that answer in time.
+    pub(super) async fn ask_all(&self, saves_memory: bool) -> Vec<NoticedDamage> {
+        let status = self.handle.status().borrow().clone();
+        let limit = if saves_memory { SAVE_TIMEOUT } else { STATUS_TIMEOUT };
+        let others = status.view.brokers.iter().filter(|(id, _)| Some(**id) != status.id);
+        let asked =
+            join_all(others.map(|(_, other)| timeout(limit, self.mesh.describe_damage(&other.address, saves_memory))));
+        let (mut noticed, answers) = tokio::join!(self.answer(saves_memory), asked);
+        noticed.extend(answers.into_iter().flatten().flatten().flatten());
+        noticed.sort();
+        noticed.dedup_by(|next, kept| (next.shard, &next.kind) == (kept.shard, &kept.kind));
+        noticed
+    }
+
+    pub(super) async fn respond(
+        self: &Arc<Self>,
+        request: DamageRequest,
+        audit: RepairAudit,
+    ) -> Result<DamageProgress, ControlError> {
+        if let Some(meant) = request.bucket
+            && meant != bucket_fingerprint(&self.bucket).await.map_err(failed)?
+        {
+            return Ok(DamageProgress::OtherBucket);
+        }
+        let job = {
+            let mut jobs = self.jobs.lock();
+            let running = jobs.values().filter(|(job, _)| job.clone().now_or_never().is_none()).count();
+            let job = match (jobs.get(&request.id), request.start) {
+                (Some((job, _)), _) => job.clone(),
+                (None, Some(task)) if running < MAX_RUNNING_JOBS => self.start(request.id, task, audit),
+                (None, Some(_)) => {
+                    return Err(failed(format_args!(
+                        "this broker already runs {running} checks or repairs; try again later"
+                    )));
+                }
+                (None, None) => {
+                    return Err(failed(
+                        "outcome unknown: the connection to the broker was lost; run `lockgate cluster check`",
+                    ));
+                }
+            };
+            jobs.insert(request.id, (job.clone(), Instant::now()));
+            job
+        };
+        timeout(POLL_TIME, job).await.map_or(Ok(DamageProgress::Running), |done| done.map(DamageProgress::Done))
+    }
+
+    fn start(self: &Arc<Self>, id: u64, task: DamageTask, audit: RepairAudit) -> Job {
+        let this = self.clone();
+        let work = tokio::spawn(async move {
+            if task.repair {
+                this.ask_all(true).await;
+            }
+            let audit = move |resource: String| {
+                audit(&resource);
+                ready(Ok(())).boxed()
+            };
+            damage::run(&this.bucket, task, &audit).await.map_err(failed)
+        });
+        let (this, running) = (self.clone(), work.abort_handle());
+        tokio::spawn(async move {
+            // A repair goes on without its client, because its shard is offline until the end.
+            while this.jobs.lock()[&id].1.elapsed() < ABANDONED_AFTER || (task.repair && !running.is_finished()) {
+                tokio::time::sleep(POLL_TIME).await;
+            }
+            running.abort();
+            this.jobs.lock().remove(&id);
+        });
+        work.map(|ended| ended.map_err(failed)?).boxed().shared()
+    }
+}
+
+fn failed(reason: impl std::fmt::Display) -> ControlError {
+    ControlError { code: ResponseError::UnknownServerError, reason: reason.to_string() }
+}

@@ -1,0 +1,147 @@
+//! Encodes SlateDB's manifest and its list of compactions, both in version 2. SlateDB has no call that removes a file.
+//!
+//! They are FlatBuffers; the numbers here are the positions of the fields in its schema.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use flatbuffers::{FlatBufferBuilder, UnionWIPOffset, WIPOffset, field_index_to_field_offset};
+use slatedb::VersionedManifest;
+use slatedb::manifest::{SsTableHandle, SsTableView};
+
+/// Of both objects, and of the files that all releases write.
+const VERSION: u16 = 2;
+
+/// The files of a segment prefix, newest first.
+#[derive(Default)]
+pub(super) struct Tree {
+    pub(super) l0: Vec<SsTableView>,
+    pub(super) runs: Vec<(u32, Vec<SsTableView>)>,
+}
+
+#[derive(Default)]
+pub(super) struct Manifest {
+    pub(super) writer_epoch: u64,
+    pub(super) compactor_epoch: u64,
+    /// The files have all writes up to this object of the write-ahead log.
+    pub(super) replay_after: u64,
+    pub(super) last_wal: u64,
+    pub(super) last_write: u64,
+    pub(super) trees: BTreeMap<Bytes, Tree>,
+}
+
+enum Value {
+    Byte(u8),
+    U16(u16),
+    U32(u32),
+    U64(u64),
+    Data(Bytes),
+    Text(&'static str),
+    Table(Vec<(u16, Value)>),
+    List(Vec<Value>),
+}
+
+use Value::{Byte, Data, List, Table, Text, U16, U32, U64};
+
+impl Manifest {
+    pub(super) fn of(stored: &VersionedManifest) -> Self {
+        let trees = stored.segments().iter().map(|segment| {
+            let runs = segment.compacted().iter().map(|run| (run.id, run.sst_views().to_vec())).collect();
+            (segment.prefix().clone(), Tree { l0: segment.l0().iter().cloned().collect(), runs })
+        });
+        Self {
+            writer_epoch: stored.writer_epoch(),
+            compactor_epoch: stored.compactor_epoch(),
+            replay_after: stored.replay_after_wal_id(),
+            last_wal: stored.next_wal_sst_id().saturating_sub(1),
+            last_write: stored.last_l0_seq(),
+            trees: trees.collect(),
+        }
+    }
+
+    pub(super) fn encode(&self, key_format: &'static str) -> Bytes {
+        let views = |views: &[SsTableView]| {
+            List(views.iter().map(|view| Table(vec![(0, ulid(view.id.0)), (1, ulid(view.sst.id.value().0))])).collect())
+        };
+        let trees = self.trees.iter().filter(|(_, tree)| !(tree.l0.is_empty() && tree.runs.is_empty()));
+        let segments = trees.map(|(prefix, tree)| {
+            let runs = tree.runs.iter().map(|(id, files)| Table(vec![(0, U32(*id)), (1, views(files))]));
+            Table(vec![(0, Data(prefix.clone())), (2, views(&tree.l0)), (3, List(runs.collect()))])
+        });
+        let files = self.trees.values().flat_map(|tree| tree.runs.iter().flat_map(|(_, run)| run).chain(&tree.l0));
+        let mut fields = vec![
+            (2, Byte(1)), // initialized
+            (3, U64(self.writer_epoch)),
+            (4, U64(self.compactor_epoch)),
+            (5, U64(self.replay_after)),
+            (6, U64(self.last_wal)),
+            (8, List(files.map(|view| file(&view.sst)).collect())),
+            (13, U64(self.last_write)),
+            (14, U64(self.last_write)), // the oldest snapshot
+            (16, List(segments.collect())),
+            (17, Text(key_format)),
+        ];
+        // L0 files and runs outside of segments, and checkpoints.
+        fields.extend([9, 10, 12].map(|field| (field, List(Vec::new()))));
+        encode(fields)
+    }
+
+    /// Without any compaction: those of the last owner may name files that are gone.
+    pub(super) fn encode_compactions(&self) -> Bytes {
+        encode(vec![(0, U64(self.compactor_epoch)), (1, List(Vec::new()))])
+    }
+}
+
+fn ulid(bits: u128) -> Value {
+    Table(vec![(0, U64((bits >> 64) as u64)), (1, U64(bits as u64))])
+}
+
+fn file(SsTableHandle { id, info, .. }: &SsTableHandle) -> Value {
+    let mut fields = vec![
+        (1, U64(info.index_offset)),
+        (2, U64(info.index_len)),
+        (3, U64(info.filter_offset)),
+        (4, U64(info.filter_len)),
+        (8, U64(info.stats_offset)),
+        (9, U64(info.stats_len)),
+        (10, Byte((info.filter_format == Default::default()).into())),
+    ];
+    fields.extend(info.first_entry.clone().map(|key| (0, Data(key))));
+    fields.extend(info.last_entry.clone().map(|key| (7, Data(key))));
+    Table(vec![(0, ulid(id.value().0)), (1, Table(fields)), (2, U16(VERSION))])
+}
+
+fn encode(fields: Vec<(u16, Value)>) -> Bytes {
+    let mut builder = FlatBufferBuilder::new();
+    let root = add(&mut builder, &Table(fields)).expect("a table has an offset");
+    builder.finish_minimal(root);
+    [&VERSION.to_be_bytes(), builder.finished_data()].concat().into()
+}
+
+/// `None` for numbers, which are part of their table.
+fn add(builder: &mut FlatBufferBuilder<'_>, value: &Value) -> Option<WIPOffset<UnionWIPOffset>> {
+    Some(match value {
+        Byte(_) | U16(_) | U32(_) | U64(_) => return None,
+        Data(bytes) => builder.create_vector(bytes).as_union_value(),
+        Text(text) => builder.create_string(text).as_union_value(),
+        List(values) => {
+            let offsets: Vec<_> = values.iter().filter_map(|value| add(builder, value)).collect();
+            builder.create_vector(&offsets).as_union_value()
+        }
+        Table(fields) => {
+            let offsets: Vec<_> = fields.iter().map(|(_, value)| add(builder, value)).collect();
+            let table = builder.start_table();
+            for ((field, value), offset) in fields.iter().zip(offsets) {
+                let slot = field_index_to_field_offset(*field);
+                match *value {
+                    Byte(number) => builder.push_slot_always(slot, number),
+                    U16(number) => builder.push_slot_always(slot, number),
+                    U32(number) => builder.push_slot_always(slot, number),
+                    U64(number) => builder.push_slot_always(slot, number),
+                    Data(_) | Text(_) | Table(_) | List(_) => builder.push_slot_always(slot, offset?),
+                }
+            }
+            builder.end_table(table).as_union_value()
+        }
+    })
+}

@@ -1,0 +1,181 @@
+//! `lockgate cluster check` and `lockgate cluster repair`.
+
+use std::fmt::Write;
+use std::hash::{BuildHasher, RandomState};
+use std::pin::Pin;
+use std::time::Duration;
+
+use clap::Args;
+use lockgate_client::Error;
+use lockgate_common::extensions::{
+    DamageProgress, DamageReport, DamageRequest, DamageTask, DamagedShard, NoticedDamage,
+};
+
+use crate::output::{Table, join_list};
+use crate::{CliError, CliResult, ConnectionArgs, Output};
+
+/// After this time without a login, the command turns to the bucket.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+
+pub type CliFuture<'a, T> = Pin<Box<dyn Future<Output = CliResult<T>> + 'a>>;
+
+/// The work on a cluster's URL that needs the broker's crates.
+pub trait BucketAccess {
+    fn fingerprint<'a>(&self, url: &'a str) -> CliFuture<'a, String>;
+    fn run<'a>(&self, url: &'a str, task: DamageTask) -> CliFuture<'a, DamageReport>;
+}
+
+#[derive(Debug, Args)]
+pub struct CheckArgs {
+    /// Also read all data objects, and verify the checksums of their batches
+    #[arg(long)]
+    checksums: bool,
+    /// Use the bucket of --cluster without asking a broker; needs the brokers' rights on it
+    #[arg(long)]
+    direct: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct RepairArgs {
+    /// Print what would be lost, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    check: CheckArgs,
+}
+
+pub(super) async fn check(
+    args: CheckArgs,
+    connection: &ConnectionArgs,
+    bucket: &dyn BucketAccess,
+    output: Output,
+) -> CliResult {
+    let report = run(&args, false, connection, bucket).await?;
+    let printed = output.print(&report, || text(&report, &args));
+    if report.damaged.is_empty() {
+        return Ok(printed?);
+    }
+    Err(CliError::Text(format!(
+        "Damage found in {} of {} shards. Restore the objects from earlier versions or a copy, or accept the loss with \
+         `lockgate cluster repair{}`.",
+        report.damaged.len(),
+        report.shards,
+        if args.checksums { " --checksums" } else { "" }
+    )))
+}
+
+pub(super) async fn repair(
+    args: RepairArgs,
+    connection: &ConnectionArgs,
+    bucket: &dyn BucketAccess,
+    output: Output,
+) -> CliResult {
+    let report = run(&args.check, !args.dry_run, connection, bucket).await?;
+    let end = if args.dry_run { "Dry run: nothing was changed.\n" } else { "" };
+    let printed = output.print(&report, || text(&report, &args.check) + end);
+    let failure = |shard: &DamagedShard| {
+        Some(format!(
+            "shard {} was not repaired, and may stay offline until it is: {}",
+            shard.shard,
+            shard.error.as_ref()?
+        ))
+    };
+    let failures: Vec<_> = report.damaged.iter().filter_map(failure).collect();
+    if failures.is_empty() { Ok(printed?) } else { Err(CliError::Items(failures)) }
+}
+
+/// Asks a broker, unless none answers for this bucket.
+async fn run(
+    args: &CheckArgs,
+    repair: bool,
+    connection: &ConnectionArgs,
+    bucket: &dyn BucketAccess,
+) -> CliResult<DamageReport> {
+    let (task, url) = (DamageTask { repair, checksums: args.checksums }, connection.resolved()?.cluster);
+    if args.direct {
+        return bucket.run(&url.ok_or_else(|| CliError::Usage("--direct needs --cluster".to_owned()))?, task).await;
+    }
+    let directly = async |reason: &str| {
+        let missing = || CliError::Text(format!("{reason} With --cluster, this command also works without a broker."));
+        let url = url.as_ref().ok_or_else(missing)?;
+        eprintln!("{reason} Using the bucket directly.");
+        bucket.run(url, task).await
+    };
+    let admin = match tokio::time::timeout(CONNECT_TIMEOUT, connection.admin()).await {
+        Err(_) => return directly("No broker answers.").await,
+        Ok(Err(CliError::Client(error))) if error.is_transient() => return directly(&error.to_string()).await,
+        Ok(admin) => admin?,
+    };
+    let mut request = DamageRequest { id: RandomState::new().hash_one(0), start: Some(task), bucket: None };
+    if let Some(url) = &url {
+        request.bucket = Some(bucket.fingerprint(url).await?);
+    }
+    loop {
+        match admin.check_or_repair(&request).await {
+            Ok(DamageProgress::Done(report)) => return Ok(report),
+            Ok(DamageProgress::Running) => (request.start, request.bucket) = (None, None),
+            Ok(DamageProgress::OtherBucket) => {
+                return directly("The brokers use another bucket, so this is a copy.").await;
+            }
+            Err(error @ Error::Unsupported { .. }) if request.start.is_some() => {
+                return directly(&error.to_string()).await;
+            }
+            Err(error) if error.is_denied() => {
+                return Err(CliError::Text(format!(
+                    "{error} A check needs Alter on the cluster, a repair a super user."
+                )));
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+fn text(report: &DamageReport, args: &CheckArgs) -> String {
+    let mut text = String::new();
+    for shard in &report.damaged {
+        let _ = match &shard.set_aside {
+            Some(folder) => writeln!(
+                text,
+                "Shard {} was repaired. {folder}/ has this report and the damaged objects.\n",
+                shard.shard
+            ),
+            None => writeln!(text, "Shard {} is damaged.\n", shard.shard),
+        };
+        let mut objects = Table::new(&["OBJECT", "STATE"]);
+        shard.objects.iter().for_each(|object| objects.add_row(vec![object.name.clone(), object.state.clone()]));
+        let records =
+            if shard.records.is_empty() { "No records are lost.\n".to_owned() } else { records(shard).to_string() };
+        let _ = writeln!(text, "{objects}\n{records}");
+        shard.consequences.iter().for_each(|sentence| _ = writeln!(text, "{sentence}\n"));
+    }
+    if report.damaged.is_empty() {
+        let _ = writeln!(text, "No damage found in {} shards.", report.shards);
+    }
+    text + if args.checksums { "" } else { "The content of data objects was not verified; --checksums does that.\n" }
+}
+
+/// Partitions with the same offsets share a line.
+fn records(shard: &DamagedShard) -> Table {
+    let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSETS", "STATE"]);
+    let lines = shard.records.chunk_by(|a, b| {
+        (&a.topic, a.first_offset, a.last_offset, &a.state) == (&b.topic, b.first_offset, b.last_offset, &b.state)
+    });
+    for line in lines.flat_map(|line| line.chunks(10)) {
+        let (first, partitions) = (&line[0], Vec::from_iter(line.iter().map(|one| one.partition)));
+        let offsets = match first.last_offset {
+            Some(last) => format!("{}-{last}", first.first_offset),
+            None => format!("from {}", first.first_offset),
+        };
+        table.add_row(vec![first.topic.clone(), join_list(&partitions), offsets, first.state.clone()]);
+    }
+    table
+}
+
+/// For `lockgate cluster status`.
+pub(super) fn status_text(noticed: &[NoticedDamage]) -> String {
+    let mut table = Table::new(&["SHARD", "DAMAGE", "COUNT", "DETAIL"]);
+    for one in noticed {
+        table.add_row(vec![one.shard.to_string(), one.kind.clone(), one.count.to_string(), one.detail.clone()]);
+    }
+    format!("{table}\n`lockgate cluster check` names the records that cannot be read.\n")
+}

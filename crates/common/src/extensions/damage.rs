@@ -1,0 +1,87 @@
+//! Damage in a cluster's bucket: what brokers have noticed, and what a check or a repair finds.
+
+use serde::{Deserialize, Serialize};
+
+/// A request in [`DAMAGE_TAG`](super::DAMAGE_TAG). The response is a [`DamageProgress`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DamageRequest {
+    /// A random number of the client. Requests with the same one wait for the same result.
+    pub id: u64,
+    /// Only in the first request.
+    pub start: Option<DamageTask>,
+    /// Tells the bucket that the client means from its copies, which name the same brokers.
+    pub bucket: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DamageTask {
+    pub repair: bool,
+    /// Also reads the data objects.
+    pub checksums: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DamageProgress {
+    Running,
+    OtherBucket,
+    Done(DamageReport),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DamageReport {
+    /// How many were checked.
+    pub shards: usize,
+    pub damaged: Vec<DamagedShard>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DamagedShard {
+    pub shard: u32,
+    pub objects: Vec<DamagedObject>,
+    pub records: Vec<UnreadableRecords>,
+    /// What else a repair means, as sentences.
+    pub consequences: Vec<String>,
+    /// After a repair: the folder below the cluster's URL with this report and the damaged objects.
+    pub set_aside: Option<String>,
+    /// Why a repair did not succeed.
+    pub error: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DamagedObject {
+    /// Below the cluster's URL.
+    pub name: String,
+    /// `missing`, `corrupt` or `repair unfinished`.
+    pub state: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct UnreadableRecords {
+    /// Its id if the catalog does not know it.
+    pub topic: String,
+    pub partition: i32,
+    pub first_offset: i64,
+    /// `None` if the end is not known.
+    pub last_offset: Option<i64>,
+    /// `lost`, `possibly lost`, or `offline` until a repair.
+    pub state: String,
+}
+
+/// What a broker has noticed by itself.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct NoticedDamage {
+    pub shard: u32,
+    /// One of the constants of this type.
+    pub kind: String,
+    /// Of shards, objects, partitions or merges.
+    pub count: usize,
+    pub detail: String,
+}
+
+impl NoticedDamage {
+    pub const OFFLINE: &str = "offline";
+    pub const MISSING_OBJECTS: &str = "missing objects";
+    pub const UNREADABLE: &str = "unreadable partitions";
+    pub const FAILING_MERGES: &str = "failing merges";
+}
