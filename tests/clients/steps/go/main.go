@@ -5,11 +5,13 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -19,7 +21,13 @@ func main() {
 		log.Fatal(err)
 	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-		if sent, err := client.ProduceSync(context.Background(), kgo.StringRecord(lines.Text())).First(); err != nil {
+		sent, err := client.ProduceSync(context.Background(), kgo.StringRecord(lines.Text())).First()
+		// With any broker, franz-go refuses a recreated topic until the application purges it.
+		if errors.Is(err, kerr.UnknownTopicID) {
+			client.PurgeTopicsFromClient(os.Args[2])
+			sent, err = client.ProduceSync(context.Background(), kgo.StringRecord(lines.Text())).First()
+		}
+		if err != nil {
 			fmt.Println(err)
 		} else {
 			fmt.Println(sent.Offset)

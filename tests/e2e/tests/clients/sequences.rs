@@ -36,7 +36,8 @@ impl Client {
         let mut command;
         if name.ends_with(".java") {
             command = Command::new("java");
-            command.args(QUICK_JVM).arg("-cp").arg(installed("java/4.4.0/lib")?.join("*")).arg(source);
+            command.args(QUICK_JVM).arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
+            command.arg("-cp").arg(installed("java/4.4.0/lib")?.join("*")).arg(source);
         } else if name.ends_with(".py") {
             command = Command::new(installed("venv/bin/python")?);
             command.arg(source);

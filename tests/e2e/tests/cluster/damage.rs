@@ -21,9 +21,9 @@ use lockgate_harness::wire::Login;
 use super::operating::{done, refused};
 
 const TOPIC: &str = "orders";
-const TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
 
-fn start(brokers: usize, settings: &[&str]) -> Result<(Cluster, Kcat)> {
+pub(super) fn start(brokers: usize, settings: &[&str]) -> Result<(Cluster, Kcat)> {
     let options = Options { cluster: settings.iter().map(ToString::to_string).collect(), ..Options::default() };
     let cluster = Cluster::of_folder(brokers, |_| options.clone())?;
     cluster.settled()?;
@@ -33,26 +33,26 @@ fn start(brokers: usize, settings: &[&str]) -> Result<(Cluster, Kcat)> {
 }
 
 /// Each call of kcat writes one record, whose value begins with `record-<offset>-`.
-fn produce(kcat: &Kcat, offsets: std::ops::Range<i64>, bytes: usize) -> Result<()> {
+pub(super) fn produce(kcat: &Kcat, offsets: std::ops::Range<i64>, bytes: usize) -> Result<()> {
     let kcat = kcat.with("message.max.bytes=2000000");
     offsets
         .into_iter()
         .try_for_each(|at| kcat.produce(TOPIC, 0, "none", &format!("k:record-{at}-{}\n", "x".repeat(bytes))))
 }
 
-fn offsets(kcat: &Kcat) -> Result<Vec<i64>> {
+pub(super) fn offsets(kcat: &Kcat) -> Result<Vec<i64>> {
     let records = kcat.read(TOPIC)?;
     ensure!(records.iter().all(|record| record.value().starts_with(&format!("record-{}-", record.offset))));
     Ok(records.iter().map(|record| record.offset).collect())
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
+pub(super) fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 
 /// An object of a shard's folder that contains a text, and the position of the text.
-fn find(bucket: &Path, folder: &str, text: &str) -> Result<(PathBuf, usize)> {
+pub(super) fn find(bucket: &Path, folder: &str, text: &str) -> Result<(PathBuf, usize)> {
     let is_in_folder = |path: &PathBuf| path.iter().any(|part| part == folder) && !path.to_string_lossy().contains('#');
     until(TIMEOUT, &format!("{folder}/ has {text}"), || {
         files(&bucket.join("shards")).into_iter().filter(is_in_folder).find_map(|path| {
@@ -69,7 +69,7 @@ fn flip((path, at): &(PathBuf, usize)) -> Result<()> {
 }
 
 /// Runs `lockgate cluster` with the cluster's URL.
-fn run(bucket: &Path, args: &str, status: i32) -> Result<String> {
+pub(super) fn run(bucket: &Path, args: &str, status: i32) -> Result<String> {
     let url = format!("file://{}", bucket.display());
     let output =
         Command::new(binary("lockgate")?).args(["--cluster", &url, "cluster"]).args(args.split(' ')).output()?;

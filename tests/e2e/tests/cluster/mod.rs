@@ -7,6 +7,7 @@ mod damage;
 mod dead_letters;
 mod failover;
 mod faults;
+mod incomplete;
 mod joining;
 mod journal;
 mod logs;

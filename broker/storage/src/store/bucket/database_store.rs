@@ -20,6 +20,7 @@ use super::merges::polls::MergePolls;
 use super::merges::uploads::FileUploads;
 use super::progress::Progress;
 use super::requests::is_definite_answer;
+use super::validation::{get_validated, with_checksum};
 
 pub(super) struct DatabaseStore {
     store: Arc<dyn ObjectStore>,
@@ -97,7 +98,7 @@ impl fmt::Display for DatabaseStore {
 impl ObjectStore for DatabaseStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         drop(self.write_lock.read().await);
-        let put = self.answered(self.store.put_opts(location, payload, options).await)?;
+        let put = self.answered(self.store.put_opts(location, with_checksum(location, payload), options).await)?;
         self.written(location);
         Ok(put)
     }
@@ -115,7 +116,7 @@ impl ObjectStore for DatabaseStore {
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
-        self.answered(self.store.get_opts(location, options).await)
+        self.answered(get_validated(&*self.store, location, options).await)
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {

@@ -10,6 +10,8 @@ use lockgate_bucket::Bucket;
 use object_store::path::Path;
 use slatedb::manifest::VersionedManifest;
 
+use super::check::Fault;
+use super::check::snapshot::Snapshot;
 use super::database_store::DatabaseStore;
 use super::floor::{Floor, read_floor};
 use super::listing::number;
@@ -19,7 +21,8 @@ use crate::store::StoreError;
 
 /// Searches after which a shard that looks different each time is given up.
 const MAX_SEARCHES: usize = 5;
-const MAX_NAMED_HOLES: usize = 8;
+const MAX_NAMED_OBJECTS: usize = 8;
+const REMEDY: &str = "restore the objects, or accept the loss with `lockgate cluster repair`";
 
 /// What a shard lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +51,7 @@ impl fmt::Display for MissingObjects {
                     (first, last) if first == last => format!("wal/{first:020}.sst"),
                     (first, last) => format!("wal/{first:020}.sst to wal/{last:020}.sst"),
                 };
-                let names: Vec<_> = holes.iter().take(MAX_NAMED_HOLES).map(name).collect();
+                let names: Vec<_> = holes.iter().take(MAX_NAMED_OBJECTS).map(name).collect();
                 write!(formatter, "{}{}", names.join(", "), if holes.len() > names.len() { " and more" } else { "" })
             }
         }
@@ -58,10 +61,15 @@ impl fmt::Display for MissingObjects {
 /// `Corrupt` if opening the shard would lose writes.
 pub(super) async fn check_complete(bucket: &Bucket, shard: u32) -> Result<(), StoreError> {
     let Some(missing) = find_missing(bucket, shard).await? else { return Ok(()) };
-    Err(corrupt(format_args!(
-        "{} is missing {missing}; restore the objects, or accept the loss with `lockgate cluster repair`",
-        shard_path(bucket, shard)
-    )))
+    Err(corrupt(format_args!("{} is missing {missing}; {REMEDY}", shard_path(bucket, shard))))
+}
+
+/// Names the objects because of which SlateDB could not open a shard. Its own errors mostly do not.
+pub(super) async fn name_damage(bucket: &Bucket, shard: u32) -> Option<StoreError> {
+    let damaged = Box::pin(Snapshot::read(bucket, shard)).await.ok()?.damaged.into_inner();
+    let corrupt_paths = damaged.into_iter().filter(|(_, (fault, _))| *fault == Fault::Corrupt);
+    let names: Vec<_> = corrupt_paths.take(MAX_NAMED_OBJECTS).map(|(path, _)| path.to_string()).collect();
+    (!names.is_empty()).then(|| corrupt(format_args!("corrupt objects: {}; {REMEDY}", names.join(", "))))
 }
 
 /// Only reads. An owner may write and delete objects meanwhile, so a finding counts when the next search has it too.

@@ -53,6 +53,7 @@ mod shard;
 mod stats;
 mod tail;
 mod throttle;
+mod validation;
 mod writer;
 
 #[cfg(test)]

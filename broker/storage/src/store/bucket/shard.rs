@@ -28,7 +28,7 @@ use super::context::ShardContext;
 use super::database_store::DatabaseStore;
 use super::floor::run_floor;
 use super::flusher::{run_flusher, run_memtable_flusher};
-use super::integrity::{check_complete, read_manifest};
+use super::integrity::{check_complete, name_damage, read_manifest};
 use super::journal::recover;
 use super::keys::{self, SegmentPrefixExtractor};
 use super::load::load_partitions;
@@ -305,7 +305,16 @@ async fn open_database(
     // SlateDB reads during the check, so that a failover takes no longer. A failed check drops it before its first write.
     let locked = store.write_lock.write().await;
     let checking = async { check_complete(&bucket, number).await.map(|()| drop(locked)) };
-    let building = async { builder.build().await.map_err(|error| open_error(number, &error)) };
+    let building = async {
+        // SlateDB's decoders panic at some damage.
+        let error = match AssertUnwindSafe(builder.build()).catch_unwind().await {
+            Ok(Ok(db)) => return Ok(db),
+            Ok(Err(error)) if is_temporary(&error) => return Err(open_error(number, &error)),
+            Ok(Err(error)) => open_error(number, &error),
+            Err(_) => unknown(format_args!("opening shard {number} panicked")),
+        };
+        Err(name_damage(&bucket, number).await.unwrap_or(error))
+    };
     let db = match select(Box::pin(checking), Box::pin(building)).await {
         Either::Left((checked, building)) => checked.map(|()| building)?.await?,
         // The check has the better message.
@@ -325,6 +334,10 @@ fn open_error(number: u32, error: &slatedb::Error) -> StoreError {
         )),
         _ => unknown(format_args!("shard {number} cannot be opened: {error}")),
     }
+}
+
+fn is_temporary(error: &slatedb::Error) -> bool {
+    matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Closed(CloseReason::Fenced)) || is_lost_race(error)
 }
 
 /// Whether the next manifest already exists: written by another broker, or by an earlier attempt of the same request. SlateDB

@@ -21,6 +21,7 @@ use super::super::integrity::{MissingObjects, find_missing};
 use super::super::keys::{SegmentPrefix, SegmentPrefixExtractor};
 use super::super::repair::{LOCKED, LOCKED_WITHOUT_FILES};
 use super::super::shard::shard_path;
+use super::super::validation::verified;
 use super::super::{rejected, unknown};
 use super::window::WindowStore;
 use super::{Fault, PARALLEL_READS};
@@ -144,7 +145,7 @@ impl Snapshot {
     async fn admin_of(&self, path: &Path) -> Result<Admin, StoreError> {
         let bytes = get(&self.bucket, path).await?.ok_or_else(|| unknown(format_args!("{path} was just deleted")))?;
         let copy = Arc::new(InMemory::new());
-        copy.put(path, bytes.into()).await.map_err(unknown)?;
+        copy.put(path, verified(bytes).into()).await.map_err(unknown)?;
         Ok(Admin::builder(self.path.clone(), copy).build())
     }
 

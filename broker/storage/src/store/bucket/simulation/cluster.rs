@@ -18,7 +18,7 @@ use super::journal::Member;
 use super::store::{Connection, Objects, Process};
 use crate::store::{PartitionId, StoreError};
 
-pub(super) const SHARDS: [u32; 2] = [1, 2];
+pub(super) const SHARDS: [u32; 2] = [0, 1];
 pub(super) const GARBAGE_AGE: Duration = Duration::from_secs(12);
 
 #[derive(Clone)]
@@ -51,7 +51,7 @@ impl Cluster {
         self.owners.lock()[&number].shard.clone()
     }
 
-    pub(super) fn environment(&self) -> ShardEnvironment {
+    fn environment(&self) -> ShardEnvironment {
         let settings = BucketSettings {
             recent_bytes: 0,
             garbage_age: GARBAGE_AGE,

@@ -13,6 +13,7 @@ use super::super::integrity::read_manifest;
 use super::super::listing::number;
 use super::super::shard::shard_path;
 use super::super::tests::bucket_on;
+use super::super::{ShardReport, repair};
 use super::client::Client;
 use super::cluster::{Cluster, SHARDS};
 use super::store::Objects;
@@ -25,7 +26,7 @@ pub(super) enum Damage {
     Truncated,
 }
 
-fn bucket_of(objects: &Arc<Objects>) -> Bucket {
+pub(super) fn bucket_of(objects: &Arc<Objects>) -> Bucket {
     bucket_on(Arc::new(objects.connect()))
 }
 
@@ -89,12 +90,36 @@ pub(super) async fn check(
     apply(&bucket, &path, damage, random).await.expect("damaged");
     let result = missing(&cluster, clients).await;
     cluster.crash();
-    match result {
-        Ok(missing) => assert_eq!(missing, [], "{path} {damage:?}: lost without an error"),
-        Err(error) => {
-            // Nothing knows the number of the newest manifest.
-            let name = if folder(&path) == "manifest" { "manifest/" } else { path.filename().expect("a name") };
-            assert!(error.to_string().contains(name), "{path} {damage:?}: not named in: {error}");
+    let case = format!("{path} {damage:?}");
+    let error = match result {
+        Ok(missing) => return assert_eq!(missing, [], "{case}: lost without an error"),
+        Err(error) => error.to_string(),
+    };
+    // Nothing knows the number of the newest manifest.
+    let name = if folder(&path) == "manifest" { "manifest/" } else { path.filename().expect("a name") };
+    assert!(error.contains(name), "{case}: not named in: {error}");
+
+    let mut reports = super::super::check(&bucket, true).await.expect(&case);
+    reports.retain(ShardReport::is_damaged);
+    assert!(!reports.is_empty(), "{case}: the check does not find: {error}");
+    for report in &reports {
+        let repaired = repair(&bucket, report, true).await.expect(&case);
+        assert!(repaired.is_none_or(|repaired| repaired.is_complete), "{case}: the repair is incomplete");
+    }
+    let lacks_writes = reports.iter().any(|report| report.lacks_writes);
+    let is_reported = |(index, offset): &(i32, Offset)| {
+        let mut lost = reports.iter().flat_map(|report| &report.lost);
+        let ends = reports.iter().flat_map(|report| &report.ends).filter(|(id, _)| id.index == *index);
+        lost.any(|lost| lost.id.index == *index && lost.offsets.contains(offset))
+            || (lacks_writes && ends.map(|(_, end)| end).max() <= Some(offset))
+    };
+    match missing(&cluster, clients).await {
+        // The creation of a partition is lost.
+        Err(StoreError::NotFound) if lacks_writes => {}
+        result => {
+            let missing = result.unwrap_or_else(|error| panic!("{case}: after the repair: {error}"));
+            assert!(missing.iter().all(is_reported), "{case}: {missing:?} are lost, but the check says {reports:?}");
         }
     }
+    cluster.crash();
 }

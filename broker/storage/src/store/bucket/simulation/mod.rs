@@ -21,6 +21,7 @@ use tokio::time::sleep;
 use self::client::Client;
 use self::cluster::{Cluster, GARBAGE_AGE, SHARDS};
 use self::store::Objects;
+use super::ShardReport;
 
 const FAULT_TIME: Duration = Duration::from_secs(30);
 /// One seed of so many damages each object in turn; the others damage one.
@@ -34,12 +35,19 @@ async fn simulate(seed: u64) -> u64 {
     cluster.restart(true).await.expect("a new bucket opens");
     let mut clients = join_all((0..3).map(|index| Client::create(&cluster, index, random.random()))).await;
 
+    let check_after = random.random_range(Duration::ZERO..FAULT_TIME);
     objects.set_faulty(true);
     let faults = async {
         join_all(SHARDS.map(|shard| cluster.replace_owners(shard, random.random(), FAULT_TIME))).await;
         objects.set_faulty(false);
     };
-    tokio::join!(faults, join_all(clients.iter_mut().map(|client| client.run(&cluster, FAULT_TIME))));
+    let check = async {
+        sleep(check_after).await;
+        // A check may fail on this store, but must not find damage.
+        let reports = super::check(&damage::bucket_of(&objects), true).await.unwrap_or_default();
+        assert!(!reports.iter().any(ShardReport::is_damaged), "an intact bucket counts as damaged: {reports:?}");
+    };
+    tokio::join!(faults, check, join_all(clients.iter_mut().map(|client| client.run(&cluster, FAULT_TIME))));
     cluster.restart(false).await.expect("an intact bucket opens");
     for client in &mut clients {
         client.finish(&cluster).await;

@@ -19,14 +19,14 @@ use crate::store::{FlushTiming, Offset, PartitionOptions, PartitionStore, Store}
 
 const DAY_MS: i64 = 86_400_000;
 
-async fn create(store: &BucketStore, options: PartitionOptions) -> Arc<dyn PartitionStore> {
+pub(super) async fn create(store: &BucketStore, options: PartitionOptions) -> Arc<dyn PartitionStore> {
     let id = new_id();
     store.create(id, options.clone()).await.expect("created");
     store.open(id, options).await.unwrap_or_else(|error| panic!("{error}")).0
 }
 
 /// Writes an L0 file with one batch.
-async fn flush_batch(shard: &Shard, handle: &dyn PartitionStore, offset: Offset) -> Vec<u8> {
+pub(super) async fn flush_batch(shard: &Shard, handle: &dyn PartitionStore, offset: Offset) -> Vec<u8> {
     flush_batch_of(shard, handle, offset, 2_000).await
 }
 
@@ -50,7 +50,7 @@ async fn record_files(shard: &Shard) -> Vec<(u8, usize, Vec<u64>)> {
     manifest.segments().iter().filter_map(describe).collect()
 }
 
-async fn wait_until(what: &str, condition: impl AsyncFn() -> bool) {
+pub(super) async fn wait_until(what: &str, condition: impl AsyncFn() -> bool) {
     for _ in 0..3_000 {
         if condition().await {
             return;

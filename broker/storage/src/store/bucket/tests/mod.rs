@@ -3,6 +3,7 @@
 mod acknowledgement;
 mod catch_up;
 mod conformance;
+mod containment;
 mod faults;
 mod fencing;
 mod journal;
