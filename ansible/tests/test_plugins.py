@@ -2,6 +2,7 @@
 
 import http.server
 import json
+import os
 import random
 import threading
 import tomllib
@@ -14,6 +15,8 @@ from ansible_collections.lockgate.cluster.plugins.module_utils.service import pa
 from ansible_collections.lockgate.cluster.plugins.modules import broker_ready
 from ansible_collections.lockgate.cluster.plugins.modules.broker_requirements import data_problems
 from ansible_collections.lockgate.cluster.plugins.modules.ssh_connection import parse_connection
+
+SEED = int(os.environ.get("LOCKGATE_SEED", "1"))
 
 
 class Values(unittest.TestCase):
@@ -88,7 +91,7 @@ class Settings(unittest.TestCase):
         return "\n".join(lines)
 
     def test_settings_are_those_that_a_toml_parser_reads(self):
-        rng = random.Random(1)
+        rng = random.Random(SEED)
         for _ in range(300):
             text = self.configuration(rng)
             config = tomllib.loads(text)
@@ -107,7 +110,7 @@ class Settings(unittest.TestCase):
             self.assertEqual(parse_settings(text), expected, text)
 
     def test_damaged_configurations_cause_no_exception(self):
-        rng = random.Random(2)
+        rng = random.Random(SEED + 1)
         for _ in range(2000):
             text = list(self.configuration(rng))
             for _ in range(rng.randint(1, 8)):

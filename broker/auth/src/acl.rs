@@ -241,9 +241,9 @@ impl AclIndex {
 
 #[cfg(test)]
 mod tests {
+    use rand::Rng;
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
 
     use super::*;
 
@@ -331,7 +331,7 @@ mod tests {
     fn index_decides_like_plain_search() {
         let mut allowed = 0;
         for seed in 0..200 {
-            let mut random = StdRng::seed_from_u64(seed);
+            let mut random = lockgate_seed::rng(seed);
             let count = random.random_range(0..25);
             let acls: Vec<_> = (0..count).map(|_| binding(&mut random)).collect();
             let index = AclIndex::new(&acls);

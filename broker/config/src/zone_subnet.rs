@@ -141,8 +141,7 @@ impl<'de> Deserialize<'de> for ZoneSubnet {
 mod tests {
     use std::net::{Ipv4Addr, Ipv6Addr};
 
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
 
     use super::*;
 
@@ -184,7 +183,7 @@ mod tests {
 
     #[test]
     fn random_subnets_round_trip_and_contain_the_addresses_with_their_prefix() {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         for _ in 0..2_000 {
             let length = if random.random() { 32 } else { 128 };
             let address = |bits: u128| match length {

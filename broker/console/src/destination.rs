@@ -45,7 +45,7 @@ mod tests {
             assert_eq!(Destination::parse(text), Destination::default(), "{text}");
         }
         let parts = ["topics", "?", "/", "\\", "..", "&", "=", "%", "0a", "\r\n", ";", "\"", "é", "#"];
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         for _ in 0..5_000 {
             let text: String = (0..6).map(|_| parts[random.random_range(0..parts.len())]).collect();
             let found = Destination::parse(&text);

@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn shown_times_can_be_entered() {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         for ms in (0..1_000).map(|_| random.random_range(0..1 << 42)) {
             assert_eq!(parse_time(&time(ms)).ok(), Some(ms));
         }

@@ -162,14 +162,13 @@ pub(crate) fn encode_message(number: u8, fields: &[(u8, Vec<u8>)]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
 
     use super::*;
 
     #[test]
     fn values_of_all_sizes_round_trip() {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         for _ in 0..500 {
             let number = random.random::<u32>() >> random.random_range(0..32_u32);
             let bytes = vec![7; random.random_range(0..100_000_usize) >> random.random_range(0..12_u32)];

@@ -1,5 +1,4 @@
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 
 use crate::crypto::Usage;
 use crate::limits::KEYTAB_BYTES;
@@ -167,7 +166,7 @@ fn unusable_keytabs_are_refused() {
 
 #[test]
 fn damaged_input_causes_no_panic_and_no_other_client() {
-    let mut random = StdRng::seed_from_u64(1);
+    let mut random = lockgate_seed::rng(1);
     let mut damage = |bytes: &[u8]| {
         let mut bytes = bytes.to_vec();
         let at = random.random_range(0..bytes.len());

@@ -122,8 +122,7 @@ fn prometheus_text(open_metrics: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::Rng as _;
 
     use super::*;
 
@@ -198,7 +197,7 @@ mod tests {
     fn from_accept_never_panics() {
         let parts =
             ["text/plain", "application/openmetrics-text", "*/*", ";", ",", "=", "q", "version", "0.5", "\"", " ", "é"];
-        let mut random = StdRng::seed_from_u64(17);
+        let mut random = lockgate_seed::rng(17);
         for _ in 0..2_000 {
             let header: String =
                 (0..random.random_range(0..12)).map(|_| parts[random.random_range(0..parts.len())]).collect();

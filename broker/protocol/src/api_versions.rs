@@ -62,8 +62,7 @@ pub fn encode_response(
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
 
     use super::*;
 
@@ -77,7 +76,7 @@ mod tests {
 
     #[test]
     fn random_requests_are_decoded_and_their_prefixes_refused() {
-        let mut rng = StdRng::seed_from_u64(1242);
+        let mut rng = lockgate_seed::rng(1242);
         for _ in 0..500 {
             let texts = ["n", "v", "c"].map(|letter| letter.repeat(rng.random_range(0..100)));
             let node_id = rng.random_range(0..=i32::MAX);

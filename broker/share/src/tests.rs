@@ -33,7 +33,7 @@ fn end_delivery((state, count): &mut (Model, i16), is_rejected: bool, config: &D
 }
 
 fn run(seed: u64) {
-    let mut random = StdRng::seed_from_u64(seed);
+    let mut random = lockgate_seed::rng(seed);
     let config = DeliveryConfig { delivery_limit: random.random_range(2..6), dead_letters: random.random(), ..CONFIG };
     let mut batches = Vec::new();
     for base_offset in (0..END).step_by(6) {

@@ -187,8 +187,8 @@ fn take_bytes(fields: &mut Map<String, Value>, name: &str) -> Result<Option<Opti
 #[cfg(test)]
 mod tests {
     use krafka::ConsumerRecord;
+    use rand::Rng;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
 
     use super::super::record_format::{RecordFormat, write_json};
     use super::*;
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn parse_reverses_json_output_of_consume() {
-        let mut random = StdRng::seed_from_u64(22);
+        let mut random = lockgate_seed::rng(22);
         for round in 0..500 {
             let mut record = ConsumerRecord::new("t", 3, round, random_part(&mut random), random_part(&mut random));
             record.timestamp = random.random_range(0..i64::MAX);

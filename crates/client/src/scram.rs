@@ -199,8 +199,7 @@ impl<'a> Challenge<'a> {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{RngCore, SeedableRng};
+    use rand::RngCore;
 
     use super::*;
 
@@ -250,7 +249,7 @@ mod tests {
 
     #[test]
     fn prove_any_message_returns() {
-        let mut random = StdRng::seed_from_u64(3);
+        let mut random = lockgate_seed::rng(3);
         for _ in 0..5_000 {
             // Too few iterations, so that nothing is computed.
             let mut message = format!("r={NONCE}x,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=7").into_bytes();

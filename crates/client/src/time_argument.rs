@@ -83,8 +83,7 @@ impl FromStr for RecordTime {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
 
     use super::*;
 
@@ -132,7 +131,7 @@ mod tests {
 
     #[test]
     fn record_time_is_the_same_as_number_and_as_date() {
-        let mut random = StdRng::seed_from_u64(10);
+        let mut random = lockgate_seed::rng(10);
         for _ in 0..1_000 {
             let time_ms: i64 = random.random_range(0..200_000_000_000_000);
             let date = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000).expect("in range");

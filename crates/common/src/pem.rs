@@ -161,8 +161,7 @@ pub mod testing;
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
 
     use super::testing::{CERTIFICATE, KEY, reformatted};
     use super::*;
@@ -212,7 +211,7 @@ mod tests {
 
     #[test]
     fn parse_error_never_quotes_the_text() {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         let secret: Vec<&str> = KEY.lines().filter(|line| !line.starts_with('-')).collect();
         for _ in 0..500 {
             let texts = reformatted(KEY);

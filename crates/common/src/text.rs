@@ -180,8 +180,8 @@ impl<R: Read> Read for Utf8Reader<R> {
 
 #[cfg(test)]
 mod tests {
+    use rand::Rng;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
 
     use super::*;
 
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn utf8_reader_converts_any_text_in_any_pieces() {
-        let mut random = StdRng::seed_from_u64(8);
+        let mut random = lockgate_seed::rng(8);
         for round in 0..300 {
             let length = random.random_range(0..20);
             // The byte order mark itself is a character too, but no text begins with it.
@@ -234,7 +234,7 @@ mod tests {
                 (0..length).map(|_| random.random::<char>()).filter(|letter| *letter != '\u{feff}').collect();
             for bytes in encodings(&text) {
                 let mut read = Vec::new();
-                let pieces = Pieces(&bytes, StdRng::seed_from_u64(round));
+                let pieces = Pieces(&bytes, lockgate_seed::rng(round));
                 Utf8Reader::new(pieces).read_to_end(&mut read).expect("readable");
                 assert_eq!(read, text.as_bytes(), "{bytes:?}");
             }

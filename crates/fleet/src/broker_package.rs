@@ -83,7 +83,7 @@ fn loader(program: &[u8]) -> Option<&[u8]> {
 mod tests {
     use std::process::Command;
 
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
 
     use super::*;
 
@@ -121,7 +121,7 @@ mod tests {
         let program = std::fs::read(link(folder.path(), "-pie")).expect("a program");
         assert!(loader(&program).is_some());
         for seed in 0..2_000 {
-            let mut random = rand::rngs::StdRng::seed_from_u64(seed);
+            let mut random = lockgate_seed::rng(seed);
             let mut damaged = program[..random.random_range(1..1_024)].to_vec();
             let place = random.random_range(0..damaged.len().min(256));
             damaged[place] = random.random();

@@ -90,9 +90,9 @@ pub(crate) fn quote(text: &str) -> String {
 mod tests {
     use std::process::Command;
 
+    use rand::Rng;
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
 
     use super::*;
 
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn quote_with_random_text_returns_one_word_of_every_shell() {
-        let mut random = StdRng::seed_from_u64(7);
+        let mut random = lockgate_seed::rng(7);
         for shell in shells() {
             for _ in 0..20 {
                 let texts: Vec<_> = (0..20).map(|_| random_text(&mut random)).collect();
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn script_with_random_variable_keeps_its_value() {
-        let mut random = StdRng::seed_from_u64(8);
+        let mut random = lockgate_seed::rng(8);
         for shell in shells() {
             for _ in 0..20 {
                 let text = random_text(&mut random);
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn command_runs_the_same_script_from_every_login_shell() {
-        let mut random = StdRng::seed_from_u64(9);
+        let mut random = lockgate_seed::rng(9);
         let tools = tempfile::tempdir().expect("a folder");
         for (name, text) in [("id", "echo \"$USER_ID\""), ("sudo", "shift 2; BY=sudo exec \"$@\"")] {
             // Written by another process, so that no child of a parallel test has the file open when it is run.

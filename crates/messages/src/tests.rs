@@ -5,8 +5,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use kafka_protocol::messages as library;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 use uuid::Uuid;
 
 use super::describe_share_group_offsets_response::*;
@@ -72,7 +71,7 @@ fn new_versions_add_their_fields_where_kafka_has_them() {
 
 #[test]
 fn random_responses_are_decoded_and_damaged_ones_do_not_panic() {
-    let mut rng = StdRng::seed_from_u64(1);
+    let mut rng = lockgate_seed::rng(1);
     for _ in 0..500 {
         let response = offsets(rng.random_range(0..300), rng.random());
         let mut bytes = encoded(&response, 1);

@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn bytes_are_those_of_integers() {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         let edges = [0, 9, 99, 127, 128, -128, -129, 255, 256, 999, i128::MIN, i128::MAX];
         for number in (0..2_000).map(|index| random.random::<i128>() >> (index % 128)).chain(edges) {
             let (text, bytes) = (number.to_string(), number.to_be_bytes());

@@ -322,7 +322,7 @@ mod tests {
     fn random_texts_are_read_as_serde_json_reads_them() {
         let parts =
             ["[", "]", "{", "}", ",", "\"a\":", "\"1\":", "\"\\\"2ä\"", "-1", "0.50", "e3", "false", " ", "/", "\""];
-        let (mut random, mut valid) = (StdRng::seed_from_u64(1), 0);
+        let (mut random, mut valid) = (lockgate_seed::rng(1), 0);
         for _ in 0..50_000 {
             let text: String =
                 (0..random.random_range(1..7)).filter_map(|_| parts.choose(&mut random).copied()).collect();

@@ -262,7 +262,7 @@ fn samples() -> [(SchemaType, String); 3] {
 
 #[test]
 fn random_records_survive_encoding() {
-    let mut random = StdRng::seed_from_u64(1);
+    let mut random = lockgate_seed::rng(1);
     for (kind, text) in samples() {
         let schema = parse(kind, &text);
         for _ in 0..200 {
@@ -279,7 +279,7 @@ fn random_records_survive_encoding() {
 
 #[test]
 fn damaged_schemas_are_refused_or_can_read_themselves() {
-    let mut random = StdRng::seed_from_u64(2);
+    let mut random = lockgate_seed::rng(2);
     for (kind, text) in samples().into_iter().chain([(Protobuf, RICH_PROTO.to_owned())]) {
         for _ in 0..300 {
             let mut bytes = text.clone().into_bytes();
@@ -326,7 +326,7 @@ fn random_json_schema(random: &mut StdRng, depth: u32) -> Value {
 
 #[test]
 fn compatible_json_reader_accepts_what_the_writer_accepts() {
-    let mut random = StdRng::seed_from_u64(3);
+    let mut random = lockgate_seed::rng(3);
     let scalars = [json!(null), json!(0), json!(1), json!(1.5), json!(2), json!("a"), json!("abc"), json!({})];
     let records: Vec<_> = scalars
         .iter()

@@ -111,9 +111,8 @@ impl fmt::Display for SshAddress {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
+    use rand::Rng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
 
     use super::*;
 
@@ -166,7 +165,7 @@ mod tests {
 
     #[test]
     fn random_addresses_survive_being_written_and_read() {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         for _ in 0..2_000 {
             let user = [None, Some("root"), Some("a@b"), Some("DOMAIN\\me")].choose(&mut random).expect("not empty");
             let host = ["a", "a.b-c", "10.0.0.1", "::1", "fe80::1%lo"].choose(&mut random).expect("not empty");
@@ -178,7 +177,7 @@ mod tests {
 
     #[test]
     fn random_text_never_panics() {
-        let mut random = StdRng::seed_from_u64(2);
+        let mut random = lockgate_seed::rng(2);
         for _ in 0..20_000 {
             let length = random.random_range(0..12);
             let text: String =

@@ -172,9 +172,8 @@ fn hashed_name(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
+    use rand::Rng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
 
     use super::*;
 
@@ -255,7 +254,7 @@ mod tests {
                 (Some(_), None) => false,
             }
         }
-        let mut random = StdRng::seed_from_u64(3);
+        let mut random = lockgate_seed::rng(3);
         let mut text = |letters: &[u8]| -> String {
             let length = random.random_range(0..8);
             (0..length).map(|_| *letters.choose(&mut random).expect("some") as char).collect()
@@ -271,7 +270,7 @@ mod tests {
 
     #[test]
     fn damaged_file_never_panics() {
-        let mut random = StdRng::seed_from_u64(4);
+        let mut random = lockgate_seed::rng(4);
         let file = format!("a,b* {KEY} x\n@revoked [a]:22 {KEY}\n|1|AAAA|BBBB= {KEY}\n").into_bytes();
         for _ in 0..5_000 {
             let mut damaged = file.clone();

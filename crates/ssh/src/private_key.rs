@@ -169,8 +169,7 @@ fn decode(
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
     use russh::keys::key::safe_rng;
     use russh::keys::ssh_key::LineEnding;
     use russh::keys::{encode_pkcs8_pem, encode_pkcs8_pem_encrypted};
@@ -259,7 +258,7 @@ mod tests {
 
     #[test]
     fn damaged_key_never_panics_or_shows_itself() {
-        let mut random = StdRng::seed_from_u64(5);
+        let mut random = lockgate_seed::rng(5);
         let key = new_key();
         let texts = [openssh_text(&key), pkcs8(|text| encode_pkcs8_pem(&key, text))];
         for text in &texts {

@@ -101,9 +101,9 @@ pub fn words(text: &str) -> Option<Vec<String>> {
 mod tests {
     use std::process::Command;
 
+    use rand::Rng;
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
 
     use super::*;
 
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn random_value_reaches_the_command_as_text_or_is_refused() {
-        let mut random = StdRng::seed_from_u64(9);
+        let mut random = lockgate_seed::rng(9);
         let (mut script, mut expected) = (String::new(), String::new());
         for _ in 0..5_000 {
             let value = random_text(&mut random, 3);
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn random_words_survive_being_quoted_and_split() {
-        let mut random = StdRng::seed_from_u64(10);
+        let mut random = lockgate_seed::rng(10);
         for _ in 0..2_000 {
             let texts: Vec<_> = (0..3).map(|_| random_text(&mut random, 8)).collect();
             let quoted = texts.iter().map(|text| format!("\"{}\" ", text.replace('\\', "\\\\").replace('"', "\\\"")));

@@ -351,6 +351,7 @@ def noted_when_broken(job, name, *arguments):
 
 
 def main():
+    random.seed(os.environ.get("LOCKGATE_SEED", "1"))
     for topic in [*PARTITIONS, "__consumer_offsets"]:
         note("acknowledges", topic=topic, by=os.environ["LG_ACKNOWLEDGE"])
     work = [

@@ -183,7 +183,7 @@ impl Shared {
             return Ok(refusal(StatusCode::FORBIDDEN, "AccessDenied"));
         }
         let faults = self.faults.borrow().clone();
-        let delay = faults.latency + faults.delay.mul_f64(rand::rng().random());
+        let delay = faults.latency + faults.delay.mul_f64(lockgate_seed::next_rng().random());
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
@@ -275,7 +275,7 @@ fn place(key: &str) -> String {
 }
 
 fn with_probability(part: f64) -> bool {
-    part > 0.0 && rand::rng().random_bool(part.min(1.0))
+    part > 0.0 && lockgate_seed::next_rng().random_bool(part.min(1.0))
 }
 
 fn refusal(status: StatusCode, code: &str) -> ProxyResponse {

@@ -1,6 +1,7 @@
 //! The seed of all random tests: 1, unless `LOCKGATE_SEED` sets another one.
 
 use std::cell::LazyCell;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -17,6 +18,12 @@ pub fn seed() -> u64 {
 /// One of the run's independent streams of random numbers.
 pub fn rng(stream: u64) -> StdRng {
     StdRng::seed_from_u64(stream ^ seed().wrapping_sub(1).wrapping_mul(0x9e37_79b9_7f4a_7c15))
+}
+
+/// Another stream with each call, for code that has no place to keep one.
+pub fn next_rng() -> StdRng {
+    static NEXT: AtomicU64 = AtomicU64::new(1 << 32);
+    rng(NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
 fn read_seed() -> u64 {

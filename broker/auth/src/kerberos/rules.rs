@@ -141,9 +141,8 @@ fn parse_parameter(piece: &str, components: usize) -> Option<(usize, String)> {
 #[cfg(test)]
 mod tests {
     use lockgate_kerberos::testing::name;
-    use rand::rngs::StdRng;
+    use rand::Rng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
 
     use super::*;
 
@@ -210,7 +209,7 @@ mod tests {
 
     #[test]
     fn random_rules_cause_no_panic_and_no_name_with_separators() {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         let pieces = ["$0", "$1", "$2", "$", "@", "é", "]", "](.*)", "s/./$0/", "s/", "g", "/", "L", "\\"];
         let mut valid = 0;
         for _ in 0..1_000 {

@@ -219,10 +219,9 @@ async fn plain_uses_changed_password() {
 
 #[tokio::test]
 async fn malformed_messages_fail_without_panic() {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
     let (shared, _) = authenticator(&[]).await;
-    let mut random = StdRng::seed_from_u64(7);
+    let mut random = lockgate_seed::rng(7);
     let pieces = [
         "n,",
         "y,",

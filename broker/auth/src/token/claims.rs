@@ -92,9 +92,8 @@ fn matches(pattern: &str, text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
+    use rand::Rng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
     use serde_json::json;
 
     use super::*;
@@ -135,7 +134,7 @@ mod tests {
     fn pattern_matches_like_a_regular_expression() {
         let mut matched = 0;
         for seed in 0..60 {
-            let mut random = StdRng::seed_from_u64(seed);
+            let mut random = lockgate_seed::rng(seed);
             let mut text = || -> String {
                 let length = random.random_range(0..6);
                 (0..length).filter_map(|_| ['a', 'é', '*'].choose(&mut random)).collect()

@@ -43,8 +43,7 @@ pub fn key_set_url(issuer: &str, document: &[u8]) -> Result<Url, DiscoveryError>
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
     use serde_json::json;
 
     use super::*;
@@ -74,7 +73,7 @@ mod tests {
     #[test]
     fn damaged_document_never_yields_a_url_without_tls() {
         for seed in 0..2_000 {
-            let mut random = StdRng::seed_from_u64(seed);
+            let mut random = lockgate_seed::rng(seed);
             let mut damaged = document(ISSUER, "https://localhost/keys");
             let at = random.random_range(0..damaged.len());
             match random.random_bool(0.5) {

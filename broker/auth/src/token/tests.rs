@@ -384,14 +384,13 @@ async fn open_error_names_location() {
 
 #[tokio::test]
 async fn malformed_tokens_are_refused_without_panic() {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
     let (signer, fixture) = es256().await;
     let good = signer.with(json!({}));
     for token in ["", ".", "..", "...", "a.b.c", "a.b.c.d", "e30.e30.", &good.replace('.', ""), &format!("{good}.x")] {
         fixture.reason(token).await;
     }
-    let mut random = StdRng::seed_from_u64(11);
+    let mut random = lockgate_seed::rng(11);
     for _ in 0..500 {
         let mut octets = good.clone().into_bytes();
         let at = random.random_range(0..octets.len());

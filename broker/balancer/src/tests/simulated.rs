@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rand::Rng;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 
 use crate::history::LoadHistory;
 use crate::limits::LOAD_POLL_INTERVAL;
@@ -37,7 +37,7 @@ impl SimulatedCluster {
         let mut simulated = Self {
             cluster: Cluster { shards, ..Cluster::default() },
             balancer: Balancer::new(BalancerTiming::scaled(1.0)),
-            random: StdRng::seed_from_u64(seed),
+            random: lockgate_seed::rng(seed),
             rates: Vec::new(),
             noise: 0.0,
             silent: None,

@@ -1,5 +1,4 @@
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 
 use super::*;
 use crate::CatalogRecord;
@@ -93,7 +92,7 @@ fn durations_are_read_as_java_reads_them() {
 
 #[test]
 fn random_durations_are_read_and_damaged_ones_do_not_panic() {
-    let mut rng = StdRng::seed_from_u64(3);
+    let mut rng = lockgate_seed::rng(3);
     for _ in 0..1_000 {
         let [days, hours, minutes, seconds, ms] = [(); 5].map(|()| rng.random_range(0..1_000u64));
         let mut text = format!("P{days}DT{hours}H{minutes}M{seconds}.{ms:03}S");

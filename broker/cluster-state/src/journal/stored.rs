@@ -89,14 +89,13 @@ impl TailHeader {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::Rng as _;
 
     use super::*;
 
     #[test]
     fn stored_tail_round_trip_and_all_damage_is_noticed() {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         for _ in 0..1_000 {
             let (count, durable) = (random.random_range(1..5), random.random_range(0..1 << 40));
             let mut bytes = || (0..random.random_range(0..40)).map(|_| random.random::<u8>()).collect::<Bytes>();

@@ -44,7 +44,7 @@ fn hundred_brokers_fail_over_as_fast_as_three() {
 #[test]
 #[ignore = "takes minutes; `make simulate` runs it"]
 fn hundred_brokers_with_random_faults_lose_no_acknowledged_record() {
-    let first = number("LOCKGATE_SEED", 1);
+    let first = lockgate_seed::seed();
     for seed in first..=first + number("LOCKGATE_LONGER", 1) / 10 {
         let mut cluster = start_large(seed);
         cluster.plan_suspicions(super::FAULTS_MS);

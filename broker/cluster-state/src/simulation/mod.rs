@@ -107,7 +107,7 @@ fn number(variable: &str, otherwise: u64) -> u64 {
 /// `LOCKGATE_LONGER` multiplies the number of seeds. `LOCKGATE_SEED` is the first seed.
 #[test]
 fn random_faults_lose_no_acknowledged_record() {
-    let (first, count) = (number("LOCKGATE_SEED", 1), 200 * number("LOCKGATE_LONGER", 1));
+    let (first, count) = (lockgate_seed::seed(), 200 * number("LOCKGATE_LONGER", 1));
     let (mut slowest, mut acknowledged, mut controller_changes, mut losses, mut steps) = (0, 0, 0, 0, 0);
     let mut suspicions = 0;
     for seed in first..first + count {

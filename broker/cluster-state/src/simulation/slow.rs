@@ -156,7 +156,7 @@ fn run_with_changing_latency(seed: u64) -> Result<u64, String> {
 
 #[test]
 fn random_faults_with_changing_latency_cause_no_stale_read() {
-    let (first, count) = (number("LOCKGATE_SEED", 1), 35 * number("LOCKGATE_LONGER", 1));
+    let (first, count) = (lockgate_seed::seed(), 35 * number("LOCKGATE_LONGER", 1));
     let run = |seed| run_with_changing_latency(seed).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
     let late_reads: u64 = (first..first + count).map(run).sum();
     assert!(late_reads > 10 * count, "only {late_reads} reads waited for a lease");

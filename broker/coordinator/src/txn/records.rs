@@ -127,7 +127,7 @@ pub fn fuzz(key: Bytes, value: Bytes) {
 #[cfg(test)]
 mod tests {
     use bytes::{BufMut, BytesMut};
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{Rng, rngs::StdRng};
 
     use super::*;
 
@@ -182,7 +182,7 @@ mod tests {
         for len in 0..whole.len() {
             assert!(decode_value(whole.slice(..len)).is_err());
         }
-        let mut rng = StdRng::seed_from_u64(1);
+        let mut rng = lockgate_seed::rng(1);
         for _ in 0..20_000 {
             let mut bytes = whole.to_vec();
             for _ in 0..3 {

@@ -1,8 +1,7 @@
 //! Entries and objects.
 
 use lockgate_common::extensions::LogValue;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 use serde_json::json;
 
 use super::*;
@@ -40,7 +39,7 @@ async fn long_values_are_cut_at_a_character() {
 
 #[test]
 fn random_objects_round_trip_and_damage_stays_in_its_line() {
-    let mut random = StdRng::seed_from_u64(45);
+    let mut random = lockgate_seed::rng(45);
     for _ in 0..200 {
         let first_ms = random.random_range(0..i64::MAX);
         let name = ObjectName { first_ms, last_ms: first_ms + 1, process: random.random(), number: random.random() };

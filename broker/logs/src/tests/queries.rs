@@ -3,8 +3,7 @@
 use lockgate_common::extensions::LogPosition;
 use object_store::ObjectStoreExt;
 use object_store::local::LocalFileSystem;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 
 use super::*;
 use crate::limits::{LOG_PAGE_BYTES, LOG_PAGE_HOURS, LOG_PAGE_OBJECTS};
@@ -13,7 +12,7 @@ use crate::retention::delete_before;
 #[tokio::test]
 async fn pages_have_each_entry_of_all_brokers_once_and_in_order() {
     for seed in 0..3 {
-        let (mut random, (bucket, _)) = (StdRng::seed_from_u64(seed), bucket());
+        let (mut random, (bucket, _)) = (lockgate_seed::rng(seed), bucket());
         let brokers = [1, 2, 3].map(|id| TestBroker::new(id, UNLIMITED));
         let mut written = Vec::new();
         for number in 0..600 {

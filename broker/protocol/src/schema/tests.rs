@@ -3,8 +3,8 @@
 use bytes::{BufMut, Bytes};
 use kafka_protocol::protocol::{Decodable, Message as _, VersionRange};
 use lockgate_messages::*;
+use rand::Rng;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 
 use super::*;
 use crate::schema_table::KEYS;
@@ -22,7 +22,7 @@ struct RequestGenerator {
 impl RequestGenerator {
     fn request(key: i16, version: i16, seed: u64, minimal: bool) -> Vec<u8> {
         let schema = request_schema(key).expect("a key with a schema");
-        let rng = StdRng::seed_from_u64(seed ^ ((key as u64) << 32) ^ ((version as u64) << 48));
+        let rng = lockgate_seed::rng(seed ^ ((key as u64) << 32) ^ ((version as u64) << 48));
         let mut generator = Self { out: Vec::new(), version, flexible: version >= schema.flexible, rng, minimal };
         generator.fields(schema.fields);
         generator.out
@@ -194,7 +194,7 @@ fn peak_kib() -> u64 {
 
 #[test]
 fn mutated_requests_that_pass_decode_within_their_size() {
-    let mut rng = StdRng::seed_from_u64(7);
+    let mut rng = lockgate_seed::rng(7);
     let before = peak_kib();
     let mut passed = 0;
     for (key, version) in every_version() {

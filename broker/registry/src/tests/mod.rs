@@ -399,7 +399,7 @@ fn record_format_never_changes() {
 #[test]
 fn compacted_topic_gives_the_same_state_after_random_requests() {
     for seed in 0..30 {
-        let (mut random, mut registry) = (StdRng::seed_from_u64(seed), Registry::default());
+        let (mut random, mut registry) = (lockgate_seed::rng(seed), Registry::default());
         for _ in 0..150 {
             let (subject, version) = (["a", "b", ":.c:a"][random.random_range(0..3)], random.random_range(1..4));
             let (line, body) = match random.random_range(0..8) {

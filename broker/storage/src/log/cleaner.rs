@@ -634,9 +634,9 @@ mod tests {
 
     #[tokio::test]
     async fn random_histories_agree_with_a_map() {
-        use rand::{Rng, SeedableRng, rngs::StdRng};
+        use rand::{Rng, rngs::StdRng};
         for seed in 0..30 {
-            let mut rng = StdRng::seed_from_u64(seed);
+            let mut rng = lockgate_seed::rng(seed);
             let (mut rig, mut partition) = Rig::new(LogConfig { delete_retention_ms: 0, ..compacted() }).await;
             let mut newest = std::collections::BTreeMap::new();
             let mut offset = 0;

@@ -178,8 +178,7 @@ fn with_independent_blocks(header: &BatchHeader, batch: &[u8]) -> Option<Vec<u8>
 #[cfg(test)]
 mod tests {
     use lockgate_common::clock::ManualClock;
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
     use uuid::Uuid;
 
     use super::super::memory::MemoryStore;
@@ -293,7 +292,7 @@ mod tests {
 
     #[test]
     fn checked_ranges_agree_with_a_model() {
-        let mut random = StdRng::seed_from_u64(3);
+        let mut random = lockgate_seed::rng(3);
         for _ in 0..200 {
             let checked_lz4 = CheckedLz4Ranges::new(40);
             let mut seen = [false; 50];

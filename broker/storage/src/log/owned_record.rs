@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn records_are_read_with_every_codec_and_a_cut_batch_ends_with_one_error() {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let records: Vec<_> = (0..20).map(|_| random_record(&mut random)).collect();
             let plain: Vec<u8> = records.iter().flat_map(OwnedRecord::as_bytes).copied().collect();

@@ -306,7 +306,7 @@ fn entry(id: i64, producer: &ProducerStateEntry) -> StateEntry {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{Rng, rngs::StdRng};
 
     use super::super::codec::Codec;
     use super::super::header::{Attributes, sequence_after};
@@ -412,7 +412,7 @@ mod tests {
     #[test]
     fn random_histories_agree_with_a_model() {
         for seed in 0..200 {
-            let mut rng = StdRng::seed_from_u64(seed);
+            let mut rng = lockgate_seed::rng(seed);
             let (mut producers, mut offset) = (ProducerStateManager::default(), 0);
             // The model: every batch ever appended, as (sequence, count, offset).
             let mut history: Vec<(i32, i32, Offset)> = Vec::new();

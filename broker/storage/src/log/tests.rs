@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use kafka_protocol::ResponseError;
 use lockgate_common::clock::{Clock, ManualClock};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{Rng, rngs::StdRng};
 use uuid::Uuid;
 
 use super::codec::{Codec, compress};
@@ -420,7 +420,7 @@ async fn compaction_on_segment_files_keeps_newest_records_across_restarts() {
 #[tokio::test]
 async fn idempotent_producer_keeps_order_through_stalls_failures_and_restarts() {
     for seed in 0..60 {
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = lockgate_seed::rng(seed);
         let (mut rig, mut partition) = Rig::new(LogConfig::default()).await;
         let batch = |sequence: i32| {
             batch_of(&[record("k", &sequence.to_string(), NOW)], Codec::None, |header| {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{Rng, rngs::StdRng};
 use tokio_util::sync::CancellationToken;
 
 use super::codec::Codec;
@@ -210,7 +210,7 @@ struct ModelProducer {
 #[tokio::test]
 async fn random_histories_with_restarts_agree_with_a_model() {
     for seed in 0..60 {
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = lockgate_seed::rng(seed);
         let (mut rig, mut partition) = Rig::new(LogConfig::default()).await;
         let mut model: BTreeMap<i64, ModelProducer> = BTreeMap::new();
         let mut committed_values: Vec<(i64, String)> = Vec::new();

@@ -167,7 +167,7 @@ impl AbortedTxn {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{Rng, rngs::StdRng};
 
     use super::*;
 
@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn random_histories_agree_with_a_model() {
         for seed in 0..300 {
-            let mut rng = StdRng::seed_from_u64(seed);
+            let mut rng = lockgate_seed::rng(seed);
             let mut transactions = PartitionTransactions::default();
             let mut open: BTreeMap<i64, Offset> = BTreeMap::new();
             let mut aborted: Vec<(i64, Offset, Offset)> = Vec::new();

@@ -276,7 +276,7 @@ fn record_len(record: &records::NewRecord) -> usize {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{Rng, rngs::StdRng};
 
     use super::super::CleanupPolicy;
     use super::super::records::{NewRecord, read_records};
@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn large_compressed_batches_are_slow_to_validate() {
-        let mut rng = StdRng::seed_from_u64(1);
+        let mut rng = lockgate_seed::rng(1);
         let value: String =
             (0..limits::INLINE_DECOMPRESSION_BYTES).map(|_| char::from(rng.random_range(b'a'..=b'z'))).collect();
         let sized = |value: &str, codec| batch_of(&[record("a", value, NOW)], codec, |_| {});
@@ -497,7 +497,7 @@ mod tests {
 
     #[test]
     fn random_damage_never_panics() {
-        let mut rng = StdRng::seed_from_u64(7);
+        let mut rng = lockgate_seed::rng(7);
         for round in 0..20_000 {
             let codec = ALL[round % ALL.len()];
             let mut batch = two(codec, |_| {}).to_vec();

@@ -109,14 +109,13 @@ impl Search {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
 
     use super::*;
 
     #[test]
     fn search_finds_the_last_records_between_any_gaps() {
-        let mut random = StdRng::seed_from_u64(49);
+        let mut random = lockgate_seed::rng(49);
         for _ in 0..300 {
             let (first, count) = (random.random_range(0..100), random.random_range(1..20));
             let log = first..first + count + random.random_range(1..1_000);

@@ -90,8 +90,8 @@ fn folder_hash(version: &str, checksum: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use rand::Rng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
 
     use super::*;
 
@@ -107,7 +107,7 @@ mod tests {
         let lock = |locks: &str, version| ProviderAddress::Local.lock(locks, &release(version));
         let (old, new) = (lock("", "1.0.0"), lock("", "2.0.0"));
         for seed in 0..100 {
-            let mut random = rand::rngs::StdRng::seed_from_u64(seed);
+            let mut random = lockgate_seed::rng(seed);
             let count = random.random_range(1..5);
             let mut blocks: Vec<&str> = (0..count).map(|_| others.choose(&mut random).expect("one").as_str()).collect();
             assert_eq!(lock(&blocks.join("\n"), "2.0.0"), format!("{}\n{new}", blocks.join("\n")), "seed {seed}");

@@ -70,8 +70,7 @@ pub(super) fn json(entry: &LogEntry) -> String {
 mod tests {
     use lockgate_client::time_argument::TimeArgument;
     use lockgate_common::extensions::LogValue;
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
 
     use super::*;
 
@@ -104,7 +103,7 @@ mod tests {
 
     #[test]
     fn printed_times_are_accepted() {
-        let mut random = StdRng::seed_from_u64(10);
+        let mut random = lockgate_seed::rng(10);
         for _ in 0..1_000 {
             let time_ms = random.random_range(0..200_000_000_000_000);
             assert_eq!(format_time(time_ms).parse(), Ok(TimeArgument::At(time_ms)));

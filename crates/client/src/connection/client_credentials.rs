@@ -196,8 +196,7 @@ impl Resolve for FilteringResolver {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
 
     use super::*;
 
@@ -240,7 +239,7 @@ mod tests {
                 .expect_err("refused")
                 .contains("401 Unauthorized, invalid_client")
         );
-        let mut random = StdRng::seed_from_u64(3);
+        let mut random = lockgate_seed::rng(3);
         for _ in 0..2_000 {
             let mut changed = body.to_vec();
             changed[random.random_range(0..body.len())] = random.random();

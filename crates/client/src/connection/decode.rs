@@ -198,8 +198,7 @@ mod tests {
         ListGroupsResponse, MetadataResponse, SaslHandshakeResponse, TopicName,
     };
     use kafka_protocol::protocol::{Encodable, StrBytes};
-    use rand::rngs::StdRng;
-    use rand::{Rng, RngCore, SeedableRng};
+    use rand::{Rng, RngCore};
 
     use super::*;
 
@@ -303,7 +302,7 @@ mod tests {
     /// Random messages, many of them valid for a while, with lengths that may be anything.
     #[test]
     fn decode_any_bytes_returns() {
-        let mut random = StdRng::seed_from_u64(7);
+        let mut random = lockgate_seed::rng(7);
         for _ in 0..20_000 {
             let mut bytes = vec![0; random.random_range(0..80)];
             random.fill_bytes(&mut bytes);

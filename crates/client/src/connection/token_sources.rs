@@ -98,8 +98,7 @@ pub fn remaining_lifetime(token: &str, now_ms: i64) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
 
     use super::*;
 
@@ -109,7 +108,7 @@ mod tests {
 
     #[test]
     fn lifetime_is_the_time_until_exp() {
-        let mut random = StdRng::seed_from_u64(5);
+        let mut random = lockgate_seed::rng(5);
         for _ in 0..2_000 {
             let (exp, now): (u32, u32) = random.random();
             let mut token = jwt(&format!(r#"{{"sub":"a","exp":{exp}}}"#));

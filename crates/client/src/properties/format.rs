@@ -115,8 +115,7 @@ fn unescape(text: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
 
     use super::*;
 
@@ -199,7 +198,7 @@ mod tests {
 
     #[test]
     fn parse_pairs_reads_what_java_stores() {
-        let mut random = StdRng::seed_from_u64(9);
+        let mut random = lockgate_seed::rng(9);
         let mut word = || -> String {
             let letters = (0..random.random_range(1..12)).map(|_| match random.random_range(0..3) {
                 0 => random.random::<char>(),

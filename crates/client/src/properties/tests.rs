@@ -104,10 +104,9 @@ fn parse_refuses_unsafe_and_unreadable_settings() {
 
 #[test]
 fn parse_of_damaged_file_never_shows_the_password() {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
     const SECRET: &str = "hunter2";
-    let mut random = StdRng::seed_from_u64(3);
+    let mut random = lockgate_seed::rng(3);
     let password = [SECRET; 6].join(" .=\\u");
     for file in [
         format!("security.protocol=SASL_SSL\nsasl.jaas.config=X required username=\"a\" password=\"{password}\";\n"),

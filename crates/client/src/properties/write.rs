@@ -122,9 +122,8 @@ fn escape_property(value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use lockgate_common::pem::{self, testing::CERTIFICATE};
-    use rand::rngs::StdRng;
+    use rand::Rng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
 
     use super::*;
     use crate::LoginMechanism;
@@ -138,7 +137,7 @@ mod tests {
     #[test]
     fn written_names_and_passwords_are_read_back() {
         let letters: Vec<_> = "a0\\\"' =:;#!\n\r\t\0ün😀$".chars().collect();
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         let mut text = || -> String {
             let length = random.random_range(1..6);
             (0..length).map(|_| *letters.choose(&mut random).expect("a letter")).collect()

@@ -1,6 +1,6 @@
+use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
 
 use super::*;
 
@@ -135,7 +135,7 @@ fn random_table(random: &mut StdRng, depth: u32) -> Table {
 
 #[test]
 fn config_with_random_settings_keeps_them_all() {
-    let mut random = StdRng::seed_from_u64(5);
+    let mut random = lockgate_seed::rng(5);
     for _ in 0..500 {
         let mut definition = definition("hosts.a = {}");
         definition.config.insert("section".to_owned(), random_table(&mut random, 3).into());

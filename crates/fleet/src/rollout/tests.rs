@@ -1,5 +1,5 @@
+use rand::Rng;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 
 use super::*;
 use crate::definition::FleetDefinition;
@@ -228,7 +228,7 @@ fn check_completion(world: &World, restarts: usize, seed: u64) {
 #[tokio::test]
 async fn operations_killed_at_random_points_are_completed_by_the_next_run() {
     for seed in 0..300 {
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut random = lockgate_seed::rng(seed);
         let world = World::default();
         let first = cluster(random.random_range(1..5));
         finish(&world, &mut random, async || apply(&world, &first, "1.0.0").await).await;

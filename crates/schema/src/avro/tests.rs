@@ -353,7 +353,7 @@ fn random_bytes_are_refused_or_survive_printing() {
         {"name": "m", "type": {"type": "map", "values": {"type": "long", "logicalType": "timestamp-micros"}}},
         {"name": "l", "type": {"type": "array", "items": {"type": "enum", "name": "E", "symbols": ["A", "B"]}}},
     ]);
-    let (schema, mut random, mut valid) = (parse(record("R", fields)), StdRng::seed_from_u64(1), 0);
+    let (schema, mut random, mut valid) = (parse(record("R", fields)), lockgate_seed::rng(1), 0);
     for _ in 0..50_000 {
         let bytes: Vec<u8> = (0..random.random_range(0..10))
             .filter_map(|_| [0, 0, 0, 1, 2, 2, 4, 6, 0x80, 0xff].choose(&mut random).copied())

@@ -1,7 +1,5 @@
 //! Compaction and retention keep all required records and free the rest, under load and across crashes. Offsets never
 //! change.
-//!
-//! `COMPACTION_SEED` repeats the random choices of a run.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -424,8 +422,7 @@ fn kill_on(fixture: &mut Fixture, seconds: u64, rng: &mut impl Rng) -> Result<(u
 
 #[test]
 fn compaction_and_retention_keep_and_remove_correct_records() -> Result<()> {
-    let seed = std::env::var("COMPACTION_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(rand::random);
-    println!("COMPACTION_SEED={seed}");
+    let seed = lockgate_seed::seed();
     let mut fixture = Fixture::start()?;
     let (draining, reading) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
     let (mut producers, mut readers) = (Vec::new(), Vec::new());

@@ -52,8 +52,7 @@ fn settle(broker: &mut Broker, target: &Target, history: &WorkloadHistory, topic
 
 #[test]
 fn sigkill_under_load_loses_nothing() -> Result<()> {
-    let seed = rand::random();
-    println!("seed {seed}");
+    let seed = lockgate_seed::seed();
     let mut rng = StdRng::seed_from_u64(seed);
     let mut broker = Broker::start(&Options::default())?;
     let topic = Operator::of(&broker)?.topic(TOPIC, PARTITIONS, &[("segment.bytes", "1048576")])?;
@@ -105,8 +104,7 @@ fn sigkill_under_load_loses_nothing() -> Result<()> {
 #[test]
 fn power_cuts_under_load_lose_nothing() -> Result<()> {
     let Some(mut rig) = NestedVolumes::build()? else { return Ok(()) };
-    let seed = rand::random();
-    println!("seed {seed}");
+    let seed = lockgate_seed::seed();
     let mut rng = StdRng::seed_from_u64(seed);
     let options = Options { data: Some(rig.data()), reserve_bytes: Some(4 << 20), ..Options::default() };
     let mut broker = Broker::start(&options)?;

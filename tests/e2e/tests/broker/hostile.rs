@@ -167,8 +167,7 @@ fn mutations(frame: &[u8], rng: &mut StdRng) -> Vec<Vec<u8>> {
 
 #[test]
 fn malformed_frames_close_connection() -> Result<()> {
-    let seed: u64 = rand::random();
-    println!("seed {seed}");
+    let seed = lockgate_seed::seed();
     let mut rng = StdRng::seed_from_u64(seed);
     let mut attacked = AttackedBroker::begin()?;
     let address = attacked.broker.plaintext_address();
@@ -231,8 +230,7 @@ fn unsupported_versions_are_refused() -> Result<()> {
 
 #[test]
 fn garbage_before_authentication_closes_connection() -> Result<()> {
-    let seed: u64 = rand::random();
-    println!("seed {seed}");
+    let seed = lockgate_seed::seed();
     let mut rng = StdRng::seed_from_u64(seed);
     let mut attacked = AttackedBroker::begin()?;
     let address = attacked.broker.address();

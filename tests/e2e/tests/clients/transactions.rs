@@ -105,8 +105,8 @@ fn exactly_once_holds_while_broker_is_killed() -> Result<()> {
     let client = thread::spawn(move || run(&command, &["exactly_once"], &environment).map(drop));
     let mut kills: u32 = 0;
     while !client.is_finished() && kills < longer::<u32>(8) {
-        thread::sleep(Duration::from_millis(rand::rng().random_range(1000..3500)));
-        let victim = rand::rng().random_range(0..cluster.brokers.len());
+        thread::sleep(Duration::from_millis(lockgate_seed::next_rng().random_range(1000..3500)));
+        let victim = lockgate_seed::next_rng().random_range(0..cluster.brokers.len());
         cluster.brokers[victim].kill()?;
         cluster.brokers[victim].start_again()?;
         kills += 1;

@@ -311,7 +311,7 @@ fn shards_can_be_added_later() -> Result<()> {
 /// A thousand random letters and digits, which compress badly.
 fn random_line() -> String {
     use rand::Rng;
-    rand::rng().sample_iter(rand::distr::Alphanumeric).take(1_000).map(char::from).collect()
+    lockgate_seed::next_rng().sample_iter(rand::distr::Alphanumeric).take(1_000).map(char::from).collect()
 }
 
 /// The complete SlateDB files in the folders of this name. Each shard has one such folder.

@@ -240,7 +240,7 @@ fn fleet_continues_after_it_was_killed() -> Result<()> {
     let fleet = fleet(&cluster, &LabCluster::BROKERS, "")?;
     let killed = |args: &[&str], most: Duration| -> Result<()> {
         let mut run = fleet.command(args).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-        let after = rand::rng().random_range(Duration::ZERO..most);
+        let after = lockgate_seed::next_rng().random_range(Duration::ZERO..most);
         thread::sleep(after);
         run.kill()?;
         println!("{args:?} ended after {after:.1?}: {}", run.wait()?);

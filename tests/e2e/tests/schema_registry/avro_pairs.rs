@@ -1,6 +1,6 @@
 //! Compares our answers on generated pairs of Avro schemas with what Apache Avro's Java library reads.
 //!
-//! `LOCKGATE_AVRO_PAIRS` sets the number of pairs, and `LOCKGATE_AVRO_SEED` the seed.
+//! `LOCKGATE_AVRO_PAIRS` sets the number of pairs.
 
 use std::process::Command;
 
@@ -155,7 +155,7 @@ fn setting(name: &str, default: u64) -> Result<u64> {
 
 #[test]
 fn java_reads_the_records_of_compatible_pairs() -> Result<()> {
-    let pairs = pairs(setting("LOCKGATE_AVRO_PAIRS", 2_000)? as usize, setting("LOCKGATE_AVRO_SEED", 1)?);
+    let pairs = pairs(setting("LOCKGATE_AVRO_PAIRS", 2_000)? as usize, lockgate_seed::seed());
     let lines =
         pairs.iter().map(|(reader, writer)| format!("{}\n", json!({"reader": reader.text(), "writer": writer.text()})));
     let file = tempfile::NamedTempFile::new()?;

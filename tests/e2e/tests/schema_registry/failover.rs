@@ -67,7 +67,7 @@ fn fail(fixture: &mut Fixture, seed: u64, acknowledged: &Acknowledged) -> Result
         progress()?;
     }
     let leader = fixture.leader()?;
-    thread::sleep(Duration::from_millis(StdRng::seed_from_u64(seed).random_range(0..500)));
+    thread::sleep(Duration::from_millis(lockgate_seed::rng(seed).random_range(0..500)));
     let brokers = &mut fixture.cluster.brokers;
     match seed % 3 {
         0 => {

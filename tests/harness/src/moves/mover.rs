@@ -88,7 +88,7 @@ pub struct Mover {
 impl Mover {
     pub fn start(cluster: &Cluster, settings: MoverSettings) -> Result<Self> {
         let MoverSettings { mut groups, interval } = settings;
-        groups.shuffle(&mut rand::rng());
+        groups.shuffle(&mut lockgate_seed::next_rng());
         let first = cluster.brokers.first().context("a cluster without brokers")?;
         let brokers = cluster.brokers.iter().map(|broker| broker.address()).collect();
         let shared = Arc::new(Mutex::new(Shared { brokers, events: Vec::new() }));
@@ -193,7 +193,7 @@ impl Client {
     /// Closes the connection if `work` fails.
     fn with_any_broker<T>(&mut self, work: fn(&mut Self, &mut Session) -> Result<T>) -> Result<T> {
         let mut addresses = lock(&self.shared).brokers.clone();
-        addresses.shuffle(&mut rand::rng());
+        addresses.shuffle(&mut lockgate_seed::next_rng());
         let found = addresses.into_iter().find_map(|address| Some((address, self.session(address).ok()?)));
         let (address, mut session) = found.context("no broker accepts connections")?;
         let done = work(self, &mut session)?;
@@ -241,7 +241,7 @@ impl Client {
         let (metadata, _) = self.observe(session)?;
         let first = self.rounds * NEW_GROUPS;
         self.rounds += 1;
-        let recent = rand::rng().random_range(first.saturating_sub(RECENT_GROUPS)..=first);
+        let recent = lockgate_seed::next_rng().random_range(first.saturating_sub(RECENT_GROUPS)..=first);
         let chosen = (first..first + NEW_GROUPS).chain([recent]).map(|index| index % self.groups.len());
         let mut moves = Vec::new();
         for group in chosen.collect::<BTreeSet<_>>().into_iter().map(|index| &self.groups[index]) {
@@ -269,7 +269,7 @@ impl Client {
 
     /// Half of the moves return a partition to the broker that it came from. A few are cancellations.
     fn choose_replicas(&self, metadata: &ClusterMetadata, partition: &Partition) -> Option<Vec<i32>> {
-        let mut rng = rand::rng();
+        let mut rng = lockgate_seed::next_rng();
         if self.moves.contains_key(partition) && rng.random_bool(CANCEL_PROBABILITY) {
             return Some(Vec::new());
         }
@@ -291,7 +291,7 @@ impl Client {
             && let Some(target) = metadata.next_broker(&partition)
         {
             reassign(connection, &[(partition, vec![target])])?;
-            thread::sleep(Duration::from_millis(rand::rng().random_range(0..500)));
+            thread::sleep(Duration::from_millis(lockgate_seed::next_rng().random_range(0..500)));
             let request = DeleteTopicsRequest::default().with_topic_names(vec![name]);
             connection.call(&request.with_timeout_ms(REQUEST_TIMEOUT_MS), 5)?;
         }

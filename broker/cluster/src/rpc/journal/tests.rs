@@ -5,8 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use lockgate_cluster_state::ShardView;
-use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::Rng as _;
 use tempfile::{TempDir, tempdir};
 use uuid::Uuid;
 
@@ -70,7 +69,7 @@ fn change(file: &Path, change: fn(&mut Vec<u8>)) {
 
 #[test]
 fn files_have_the_kept_writes_after_every_request_and_do_not_grow() {
-    let (folder, mut random) = (tempdir().expect("a folder"), StdRng::seed_from_u64(1));
+    let (folder, mut random) = (tempdir().expect("a folder"), lockgate_seed::rng(1));
     let owner = join(&start(&folder, 1), 10);
     let (mut durable, mut last) = (10, 10);
     for _ in 0..150 {

@@ -60,8 +60,7 @@ impl WireFormat for Result<Bytes, ControlError> {
 #[cfg(test)]
 mod tests {
     use prost::Message;
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
     use uuid::Uuid;
 
     use super::*;
@@ -70,7 +69,7 @@ mod tests {
     fn random_reports_round_trip_and_damaged_ones_do_not_panic() {
         let mut refused = 0;
         for seed in 0..300 {
-            let mut random = StdRng::seed_from_u64(seed);
+            let mut random = lockgate_seed::rng(seed);
             let partitions = (0..seed % 5).map(|_| {
                 let id = PartitionId { topic: Uuid::from_u128(random.random()), index: random.random() };
                 (

@@ -86,8 +86,7 @@ impl WireFormat for AwaitedMember {
 #[cfg(test)]
 mod tests {
     use prost::Message as _;
-    use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::Rng as _;
     use uuid::Uuid;
 
     use super::*;
@@ -99,7 +98,7 @@ mod tests {
     #[test]
     fn awaited_member_round_trip_and_damage_causes_no_panic() {
         let states = [MemberState::Silent, MemberState::Running, MemberState::Restarted, MemberState::Settled];
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         for state in states.into_iter().cycle().take(1_000) {
             let member = JournalMember {
                 incarnation: Incarnation(Uuid::from_u128(random.random())),

@@ -63,8 +63,8 @@ impl WireFormat for StepResults {
 #[cfg(test)]
 mod tests {
     use prost::Message as _;
+    use rand::Rng;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
     use uuid::Uuid;
 
     use super::*;
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn random_batches_round_trip_and_damaged_ones_do_not_panic() {
         for seed in 0..200 {
-            let mut rng = StdRng::seed_from_u64(seed);
+            let mut rng = lockgate_seed::rng(seed);
             let batch = batch(&mut rng, seed as usize % 5);
             assert_eq!(MoveBatch::decode(batch.encode()), Ok(batch.clone()), "seed {seed}");
             let mut bytes = batch.encode().encode_to_vec();
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn contradictory_and_oversized_batches_are_refused() {
-        let mut rng = StdRng::seed_from_u64(1);
+        let mut rng = lockgate_seed::rng(1);
         let valid = batch(&mut rng, 1);
         for invalid in [
             MoveBatch { source: valid.target, ..valid.clone() },

@@ -6,8 +6,7 @@ use lockgate_cluster_state::{
 };
 use lockgate_common::extensions::ActiveVersions;
 use prost::Message as _;
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngCore};
 use tonic::Code;
 
 use super::*;
@@ -237,7 +236,7 @@ fn missing_duplicate_and_newer_fields_are_refused() {
 
 #[test]
 fn decoding_garbage_fails_without_panic() {
-    let mut random = StdRng::seed_from_u64(7);
+    let mut random = lockgate_seed::rng(7);
     let bodies: Vec<_> = messages().iter().map(|message| message.encode().encode_to_vec()).collect();
     let mut refused = 0;
     for round in 0..2_000 {

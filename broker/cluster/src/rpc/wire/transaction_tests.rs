@@ -3,8 +3,7 @@ use lockgate_coordinator::txn::limits::{MAX_NAME_BYTES, MAX_PARTITIONS};
 use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest};
 use lockgate_storage::log::EndMarker;
 use prost::Message as _;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 
 use super::*;
 
@@ -102,7 +101,7 @@ fn invalid_transaction_requests_are_refused() {
 
 #[test]
 fn decoding_garbage_never_panics() {
-    let mut random = StdRng::seed_from_u64(11);
+    let mut random = lockgate_seed::rng(11);
     let (marker, asked) = (marker_request().encode().encode_to_vec(), verify_request().encode().encode_to_vec());
     for _ in 0..2_000 {
         for (bytes, decode) in [

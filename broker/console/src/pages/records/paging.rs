@@ -247,7 +247,7 @@ mod tests {
     #[tokio::test]
     async fn pages_are_complete_and_in_order_with_errors_and_short_scans() {
         for seed in 0..60 {
-            let mut random = StdRng::seed_from_u64(seed);
+            let mut random = lockgate_seed::rng(seed);
             let mut topic = vec![Vec::new(); [1, 3, 100][seed as usize % 3]];
             (-20..1_180).for_each(|time| topic.choose_mut(&mut random).expect("a partition").push(time));
             let start = if seed % 2 == 0 { ScanStart::Before(i64::MAX) } else { ScanStart::From(0) };

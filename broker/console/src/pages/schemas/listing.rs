@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn differences_turn_the_old_text_into_the_new_one() {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         for _ in 0..500 {
             let old: Vec<_> =
                 (0..random.random_range(0..60)).map(|_| random.random_range(0..9u8).to_string()).collect();

@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn every_part_of_what_is_shown_is_found() {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         for _ in 0..1_000 {
             let stored = format!("[{}]", random_json(&mut random, 4)).replace('ä', "\\u00E4");
             let content = Content::of(Some(stored.as_bytes()));

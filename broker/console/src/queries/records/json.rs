@@ -156,7 +156,7 @@ pub(super) mod tests {
 
     #[test]
     fn json_is_indented_as_by_a_parser() {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         for json in (0..500).map(|_| random_json(&mut random, 4)) {
             assert_eq!(indented(&json.to_string()).collect::<String>(), format!("{json:#}"));
         }
@@ -164,7 +164,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_tree_has_the_lines_of_indented_json_and_is_closed_when_it_is_cut() {
-        let mut random = StdRng::seed_from_u64(2);
+        let mut random = lockgate_seed::rng(2);
         for _ in 0..500 {
             let json = format!("{:#}", random_json(&mut random, 4));
             let (lines, is_cut) = tree(&json, usize::MAX);

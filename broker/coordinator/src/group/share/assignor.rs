@@ -81,8 +81,7 @@ fn balance(previous: &[&Assignment], pool: &[(Uuid, i32)]) -> Vec<Vec<usize>> {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
 
     use super::*;
 
@@ -101,7 +100,7 @@ mod tests {
 
     #[test]
     fn random_groups_are_balanced_and_stable() {
-        let mut random = StdRng::seed_from_u64(932);
+        let mut random = lockgate_seed::rng(932);
         let mut assignments: Vec<Assignment> = Vec::new();
         for round in 0..2_000 {
             let topics = topics(&[random.random_range(1..8), random.random_range(0..8)]);

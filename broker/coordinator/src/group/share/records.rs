@@ -215,8 +215,8 @@ pub(in crate::group) fn fuzz(bytes: &Bytes) {
 
 #[cfg(test)]
 mod tests {
+    use rand::Rng;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
     use uuid::Uuid;
 
     use super::*;
@@ -255,7 +255,7 @@ mod tests {
 
     #[test]
     fn random_records_round_trip_and_truncated_ones_are_errors() {
-        let mut random = StdRng::seed_from_u64(10);
+        let mut random = lockgate_seed::rng(10);
         for record in (0..200).flat_map(|_| random_records(&mut random)) {
             let (key, Some(value)) = record.encode("g") else { panic!("a value") };
             assert_eq!(ShareRecord::decode(&key, Some(&value)), Ok(Some(("g".into(), record))));

@@ -8,8 +8,7 @@ use std::time::Duration;
 use lockgate_catalog::retained::TopicDeletion;
 use lockgate_catalog::{Catalog, CatalogRecord, Topic, TopicName};
 use lockgate_common::clock::{Clock, ManualClock};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -95,7 +94,7 @@ impl Fixture {
 #[tokio::test(start_paused = true)]
 async fn offsets_follow_their_topic_through_random_deletions_restores_and_restarts() {
     for seed in 0..40 {
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut random = lockgate_seed::rng(seed);
         let (log, catalog) = (MemoryLog::new(), new_catalog(seed as u32 % 2).await);
         let (mut running, mut expected) = (Some(Fixture::start(&log, &catalog).await), BTreeMap::new());
         for step in 1..100 {

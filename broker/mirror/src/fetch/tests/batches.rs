@@ -1,6 +1,6 @@
 use lockgate_storage::log::codec::{Codec, compress};
+use rand::Rng;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 
 use super::*;
 use crate::fetch::{BatchError, BatchKind, SourceBatches};
@@ -45,7 +45,7 @@ fn random_log(random: &mut StdRng) -> (Vec<Bytes>, Vec<i64>, Vec<(AbortedTransac
 #[test]
 fn exactly_the_committed_batches_are_found_wherever_responses_are_cut() {
     for seed in 0..100 {
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut random = lockgate_seed::rng(seed);
         let (batches, visible, aborts) = random_log(&mut random);
         let (mut position, mut found, end) = (0, Vec::new(), batches.len() as i64);
         while position < end {
@@ -63,7 +63,7 @@ fn exactly_the_committed_batches_are_found_wherever_responses_are_cut() {
 #[test]
 fn damaged_bytes_give_an_error_or_ascending_offsets_below_the_last_stable_one() {
     for seed in 0..500 {
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut random = lockgate_seed::rng(seed);
         let mut bytes = random_log(&mut random).0.concat();
         for _ in 0..5 {
             let at = random.random_range(0..bytes.len());
@@ -135,7 +135,7 @@ fn messages_of_old_formats_become_batches_with_the_same_records() {
 
 #[test]
 fn damaged_message_of_an_old_format_is_refused() {
-    let mut random = StdRng::seed_from_u64(1);
+    let mut random = lockgate_seed::rng(1);
     for _ in 0..500 {
         let (format, mut value) = (random.random_range(0..2), old_message(1, 0, 0, 7, b"value"));
         let at = random.random_range(8..value.len());

@@ -11,8 +11,7 @@ use kafka_protocol::messages::{
     ApiKey, DescribeConfigsResponse, FetchResponse, ListOffsetsResponse, MetadataResponse, OffsetFetchResponse,
 };
 use kafka_protocol::protocol::{Encodable, Message};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 use tokio::time::Instant;
 
 use crate::source::fuzzing::read_responses;
@@ -153,7 +152,7 @@ fn damaged_responses_are_read_without_a_panic() {
         vec![(0, br#"[{"name":"m","state":"promoted","topics":[{"partitions":[{"end":1}]}]}]"#.to_vec())],
     ]
     .concat();
-    let mut random = StdRng::seed_from_u64(11);
+    let mut random = lockgate_seed::rng(11);
     for (selector, mut bytes) in samples.into_iter().cycle().take(3_000) {
         for _ in 0..random.random_range(0..4) {
             let at = random.random_range(0..bytes.len());

@@ -1,6 +1,6 @@
 //! What is made of single batches of a source.
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{Rng, rngs::StdRng};
 
 use super::super::header::{HEADER_LEN, LENGTH_OVERHEAD, crc_of};
 use super::super::mirrored_batch::{MirroredBatch, gap_batch, prepare};
@@ -101,7 +101,7 @@ async fn invalid_batches_are_refused_with_the_reason_and_leave_no_gap() {
 
 #[test]
 fn changed_bytes_are_refused_or_give_readable_records_within_the_wanted_offsets() {
-    let (mut random, mut accepted) = (StdRng::seed_from_u64(46), 0);
+    let (mut random, mut accepted) = (lockgate_seed::rng(46), 0);
     let samples = CODECS.map(|codec| source_batch(10, &[0, 2, 3, 7], codec, |_| {}));
     for _ in 0..3_000 {
         let mut batch = samples[random.random_range(0..samples.len())].to_vec();

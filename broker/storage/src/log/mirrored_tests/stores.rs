@@ -6,7 +6,7 @@ use std::time::Duration;
 use lockgate_bucket::Bucket;
 use lockgate_common::clock::{ManualClock, SystemClock};
 use object_store::memory::InMemory;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{Rng, rngs::StdRng};
 
 use super::batches::CODECS;
 use super::*;
@@ -57,7 +57,7 @@ fn last_values(records: &[WholeRecord]) -> BTreeMap<&[u8], &WholeRecord> {
 
 async fn run(open_store: impl AsyncFn() -> Arc<dyn Store>) {
     for (seed, start) in [(0, 7), (1, 1 << 31), (2, 1 << 61)] {
-        let (mut random, id, mut expected) = (StdRng::seed_from_u64(seed), new_id(), Vec::new());
+        let (mut random, id, mut expected) = (lockgate_seed::rng(seed), new_id(), Vec::new());
         let config = LogConfig { segment_bytes: 600, min_cleanable_dirty_ratio: 0.0, ..mirrored() };
         let open = async |config: LogConfig| {
             let logs = LogManager::new(open_store().await, Arc::new(ManualClock::at(NOW)));

@@ -192,8 +192,8 @@ pub fn fuzz_journal_write(input: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use rand::Rng as _;
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
 
     use super::*;
 
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn journal_write_round_trip_and_damaged_writes_are_refused() {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         for _ in 0..2_000 {
             let count = random.random_range(0..5);
             let mut any_op = || match random.random_range(0..3) {

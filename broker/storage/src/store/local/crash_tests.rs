@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_common::clock::ManualClock;
+use rand::Rng;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 
 use super::batch::HEADER_LEN;
 use super::fault::{FaultFs, SkippedSyncs};
@@ -233,7 +233,7 @@ async fn read(handle: &dyn PartitionStore, from: Offset, until: Offset) -> Resul
 impl Machine {
     fn new(seed: u64, durability: Durability) -> Self {
         let disk = FaultFs::new(1 << 30);
-        Self { disk, durability, random: StdRng::seed_from_u64(seed), store: None, models: vec![] }
+        Self { disk, durability, random: lockgate_seed::rng(seed), store: None, models: vec![] }
     }
 
     /// Starts the store again and compares all partitions.

@@ -249,14 +249,13 @@ pub fn fuzz(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
 
     use super::*;
 
     #[test]
     fn scrub_round_round_trips_and_truncated_input_is_refused() {
-        let mut random = StdRng::seed_from_u64(3);
+        let mut random = lockgate_seed::rng(3);
         for _ in 0..200 {
             let mut place = || -> SegmentId {
                 let id = PartitionId { topic: Uuid::from_u128(random.random()), index: random.random() };

@@ -10,8 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lockgate_common::clock::ManualClock;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 use tempfile::TempDir;
 
 use super::fault::FaultFs;
@@ -140,7 +139,7 @@ pub(super) async fn kill(store: Arc<LocalStore>, handle: Arc<dyn PartitionStore>
 #[tokio::test]
 async fn recovery_of_a_cut_log_keeps_all_complete_batches() {
     let folder = temp();
-    let mut random = StdRng::seed_from_u64(7);
+    let mut random = lockgate_seed::rng(7);
     for round in 0..30 {
         let store = open(settings(&folder));
         let (id, (handle, _)) = created(&store, 1 << 20).await;

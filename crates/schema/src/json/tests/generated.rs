@@ -1,5 +1,5 @@
 //! Generated pairs of schemas, judged by a validator. `LOCKGATE_SCHEMA_PAIRS` sets their number, and
-//! `LOCKGATE_SCHEMA_SEED` the seed of the first.
+//! `LOCKGATE_SEED` the seed of the first.
 
 use std::ops::Range;
 
@@ -160,7 +160,7 @@ fn pairs() -> u64 {
 }
 
 fn seeds(count: u64) -> Range<u64> {
-    let first = std::env::var("LOCKGATE_SCHEMA_SEED").map_or(0, |number| number.parse().expect("a number"));
+    let first = lockgate_seed::seed().saturating_sub(1);
     first..first + count
 }
 

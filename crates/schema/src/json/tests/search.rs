@@ -89,7 +89,7 @@ pub(super) fn counterexample(
     empty: &Value,
     attempts: usize,
 ) -> Option<Value> {
-    let (words, mut random) = (Words::of(schemas), StdRng::seed_from_u64(0));
+    let (words, mut random) = (Words::of(schemas), lockgate_seed::rng(0));
     let (mut current, mut is_written) = (Value::Null, false);
     for attempt in 0..attempts {
         if attempt % WALK_LENGTH == 0 {

@@ -21,7 +21,7 @@ const FILES: [&str; 2] = [
 
 #[test]
 fn parser_accepts_what_protox_accepts_with_the_same_result() {
-    let (mut random, mut accepted) = (StdRng::seed_from_u64(4), 0);
+    let (mut random, mut accepted) = (lockgate_seed::rng(4), 0);
     for round in 0..3_000 {
         let mut tokens: Vec<_> = FILES[round % 2].split(' ').filter(|token| !token.is_empty()).collect();
         let (from, to) = (random.random_range(0..tokens.len()), random.random_range(0..tokens.len()));

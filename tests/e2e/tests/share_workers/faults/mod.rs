@@ -80,8 +80,7 @@ fn options(cluster: &[&str]) -> Options {
 }
 
 fn run(mut cluster: Cluster, faults: &[Fault]) -> Result<()> {
-    let seed = std::env::var("LOCKGATE_SEED").map_or(Ok(rand::random()), |seed| seed.parse::<u64>())?;
-    println!("LOCKGATE_SEED={seed}");
+    let seed = lockgate_seed::seed();
     let mut rng = StdRng::seed_from_u64(seed);
     let mut faults = faults.repeat(longer(1));
     faults.shuffle(&mut rng);

@@ -170,10 +170,9 @@ fn uniform_balances_unbalanced_assignment() {
 /// Each partition of a subscribed topic has exactly one owner, which subscribes to it.
 #[test]
 fn random_assignments_are_complete() {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
     for seed in 0..300 {
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut random = lockgate_seed::rng(seed);
         let topics: BTreeMap<Uuid, i32> =
             (0..random.random_range(1..6)).map(|number| (topic(number), random.random_range(1..9))).collect();
         let mut free: Vec<_> = topics.iter().flat_map(|(id, count)| (0..*count).map(|index| (*id, index))).collect();

@@ -1,7 +1,7 @@
 //! Assignments by zones, compared with the plain assignors and with all possible assignments.
 
+use rand::Rng;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 
 use super::*;
 use crate::group::limits::MAX_ZONE_LINKS;
@@ -30,7 +30,7 @@ fn spread(count: usize) -> Vec<Option<Zone>> {
 
 /// Up to four members, and up to three topics of up to `most` partitions with random owners.
 fn random_spec(seed: u64, most: usize) -> GroupSpec {
-    let mut random = StdRng::seed_from_u64(seed);
+    let mut random = lockgate_seed::rng(seed);
     let zone = |random: &mut StdRng| Some(random.random_range(0..4)).filter(|zone: &Zone| *zone < 3);
     let topics: Vec<Vec<_>> = (0..random.random_range(1..=3))
         .map(|_| (0..random.random_range(1..=most)).map(|_| zone(&mut random)).collect())

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
+use rand::Rng;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 
 use super::fixture::{Client, ConsumerGroupFixture, settle, stored_state};
 use crate::group::consumer::ConsumerGroupState;
@@ -35,7 +35,7 @@ struct RandomSchedule {
 impl RandomSchedule {
     fn new(seed: u64) -> Self {
         let fixture = ConsumerGroupFixture::new(&[("t", 4), ("u", 3)]);
-        let random = StdRng::seed_from_u64(seed);
+        let random = lockgate_seed::rng(seed);
         Self { seed, random, fixture, clients: Vec::new(), created: 0, epoch: 0, epochs: BTreeMap::new() }
     }
 

@@ -160,8 +160,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use bytes::Bytes;
-    use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::Rng as _;
     use slatedb::ValueDeletable;
 
     use super::super::super::keys::{self, RetentionClass, SegmentPrefix};
@@ -192,7 +191,7 @@ mod tests {
 
     #[test]
     fn filter_matches_exactly_the_ranges_between_the_keys_of_a_partition() {
-        let mut random = StdRng::seed_from_u64(1);
+        let mut random = lockgate_seed::rng(1);
         for _ in 0..300 {
             let rows: BTreeSet<(u32, i64)> = (0..random.random_range(1..12))
                 .map(|_| (random.random_range(0..4), random.random_range(0..20)))

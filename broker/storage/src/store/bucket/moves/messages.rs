@@ -327,8 +327,8 @@ impl<T: Field> Field for Result<T, String> {
 
 #[cfg(test)]
 mod tests {
+    use rand::Rng as _;
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
 
     use super::super::super::keys::RetentionClass;
     use super::super::super::rows::Compacted;
@@ -424,7 +424,7 @@ mod tests {
 
     #[test]
     fn messages_round_trip_and_damaged_ones_are_refused() {
-        let mut any = Any(StdRng::seed_from_u64(1));
+        let mut any = Any(lockgate_seed::rng(1));
         for _ in 0..2_000 {
             let (request, response) = (any.request(), any.response());
             let encoded = [request.encode(), response.encode()];
@@ -443,7 +443,7 @@ mod tests {
 
     #[test]
     fn request_with_too_many_partitions_is_refused() {
-        let mut any = Any(StdRng::seed_from_u64(1));
+        let mut any = Any(lockgate_seed::rng(1));
         let loan = Loan { id: any.id(), home: any.home(), sealed_by: 1 };
         let decodes = |count| Request::decode(Request::Loans(vec![loan; count]).encode()).is_some();
         assert!(decodes(MAX_SHARD_REQUEST_PARTITIONS) && !decodes(MAX_SHARD_REQUEST_PARTITIONS + 1));

@@ -167,8 +167,7 @@ pub fn fuzz_object_layout(input: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::Rng as _;
 
     use super::*;
 
@@ -201,7 +200,7 @@ mod tests {
 
     #[test]
     fn object_layout_round_trip_and_damaged_rows_are_refused() {
-        let (mut random, folder) = (StdRng::seed_from_u64(1), Path::from("shards/1/records"));
+        let (mut random, folder) = (lockgate_seed::rng(1), Path::from("shards/1/records"));
         for _ in 0..2_000 {
             let (one, other) = (name(random.random(), random.random()), name(random.random(), random.random()));
             assert_eq!(ObjectName::parse(&folder, &one.path(&folder)), Some(one));

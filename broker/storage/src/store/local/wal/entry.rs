@@ -161,14 +161,13 @@ pub(in super::super) fn fuzz(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::Rng;
 
     use super::*;
 
     #[test]
     fn entries_round_trip_and_truncated_or_damaged_ones_are_refused() {
-        let mut random = StdRng::seed_from_u64(5);
+        let mut random = lockgate_seed::rng(5);
         let mut writer = EntryWriter::default();
         for _ in 0..200 {
             let extents_of: Vec<(ExtentPlace, Vec<u8>)> = (0..random.random_range(0..5))
