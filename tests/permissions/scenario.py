@@ -51,7 +51,7 @@ class Scenario:
         hour = time.strftime("%Y-%m-%dT%H", time.gmtime(year_ago))
         self.store.write(f"{NAME}/logs/broker/{hour}/{year_ago}000-{year_ago}000-{0:016x}-0.jsonl", b"", {})
         self.start_broker(shards=1)
-        self.expect("put", "controller/", "private/", "public/", "admin/", r"shards/\d+/wal/")
+        self.expect("put", "controller/", "floors/", "private/", "public/", "admin/", r"shards/\d+/wal/")
         self.apply()
 
     def write(self) -> None:
