@@ -27,11 +27,13 @@ struct SlowCluster {
     cluster: SimulatedCluster,
     waiting: BTreeMap<(usize, (ShardId, Epoch)), WaitingRead>,
     late_reads: u64,
+    /// A mutation: reads are answered while leases arrive late, whatever they cover.
+    skips_wait: bool,
 }
 
 impl SlowCluster {
     fn new(cluster: SimulatedCluster) -> Self {
-        Self { cluster, waiting: BTreeMap::new(), late_reads: 0 }
+        Self { cluster, waiting: BTreeMap::new(), late_reads: 0, skips_wait: false }
     }
 
     fn set_latency(&mut self, ms: u64) {
@@ -75,7 +77,7 @@ impl SlowCluster {
             let new =
                 WaitingRead { process_number, arrived: now, deadline: cluster.time + LATE_LEASE_MS, served, known };
             let read = self.waiting.entry((index, (shard, epoch))).or_insert(new);
-            if !late.covers(read.arrived) {
+            if !late.covers(read.arrived) && !self.skips_wait {
                 continue;
             }
             checker.last_read.insert(shard, cluster.time);
@@ -124,7 +126,7 @@ fn slow_bucket_moves_no_shard_and_a_failover_opens_each_once() {
 }
 
 /// Random faults and latencies. Returns the number of reads after late leases.
-fn run_with_changing_latency(seed: u64) -> Result<u64, String> {
+fn run_with_changing_latency(seed: u64, skips_wait: bool) -> Result<u64, String> {
     let mut cluster = SimulatedCluster::new(seed, 3 + seed as usize % 3, 3, None);
     cluster.journal = seed % 2 == 1;
     cluster.hosts[0].has_long_leases = seed.is_multiple_of(5);
@@ -132,6 +134,7 @@ fn run_with_changing_latency(seed: u64) -> Result<u64, String> {
     cluster.plan_faults(1, FAULTS_MS);
     cluster.plan_suspicions(FAULTS_MS);
     let (mut slow, steps_per_change) = (SlowCluster::new(cluster), [1, 3, 10, 30, 100, 300, 1_000][seed as usize % 7]);
+    slow.skips_wait = skips_wait;
     for _ in 0..FAULTS_MS / STEP_MS {
         if slow.cluster.random.random_ratio(1, steps_per_change) {
             let ms = [6, 6, 45, 700, 1_200, 2_000, 4_000, 9_000][slow.cluster.random.random_range(0..8)];
@@ -157,7 +160,13 @@ fn run_with_changing_latency(seed: u64) -> Result<u64, String> {
 #[test]
 fn random_faults_with_changing_latency_cause_no_stale_read() {
     let (first, count) = (lockgate_seed::seed(), 35 * number("LOCKGATE_LONGER", 1));
-    let run = |seed| run_with_changing_latency(seed).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
+    let run = |seed| run_with_changing_latency(seed, false).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
     let late_reads: u64 = (first..first + count).map(run).sum();
     assert!(late_reads > 10 * count, "only {late_reads} reads waited for a lease");
+}
+
+#[test]
+fn checker_detects_reads_that_do_not_wait() {
+    let is_stale = |seed| run_with_changing_latency(seed, true).is_err_and(|what| what.contains("after a late lease"));
+    assert!((1..200).any(is_stale));
 }

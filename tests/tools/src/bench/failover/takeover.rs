@@ -118,7 +118,7 @@ fn print_row(name: &str, takeover: &Takeover, goal_seconds: Option<u64>) {
     println!("{name:<42} {:>8.2} {goal:>6} {:>20}{verdict}", takeover.took.as_secs_f64(), takeover.refused);
 }
 
-/// Three new brokers for each failure: the controller acts on one suspicion of an address in 30 s.
+/// Three new brokers for each failure, so that no failure affects the next.
 pub(super) fn start_cluster(settings: Vec<String>) -> Result<(MeteredStore, Cluster)> {
     // The controller has two data shards, and the others three each.
     let cluster = [vec!["shards = 8".to_owned(), NO_BALANCING.to_owned()], settings].concat();
