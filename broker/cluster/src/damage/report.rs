@@ -10,7 +10,7 @@ use lockgate_storage::store::bucket::{Fault, PartitionOffsets, ShardReport};
 const CATALOG: &str = "(catalog)";
 const LOST_WRITES: &str = "Writes are missing, and nothing says which partitions they had. Records after the last stored offset of \
     any partition in the shard may be lost, and their offsets may be used again. Leader epochs rise, so that consumers notice. \
-    Records of aborted transactions and deleted records may become visible.";
+    A transaction whose end is lost may be aborted. Aborted and deleted records may become visible.";
 /// What a loss means for the topics that hold state.
 const STATE_TOPICS: [(&str, &str); 4] = [
     (

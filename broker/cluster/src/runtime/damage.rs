@@ -23,7 +23,7 @@ use crate::rpc::PeerMesh;
 const POLL_TIME: Duration = Duration::from_secs(3);
 /// A check ends, and a result is dropped, when its client has not asked for this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
-/// Each holds the write-ahead log of a shard in memory.
+/// Each holds the write-ahead logs of some shards in memory.
 const MAX_RUNNING_JOBS: usize = 2;
 /// The status does not wait longer for a broker that may be dead.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);

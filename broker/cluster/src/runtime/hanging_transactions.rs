@@ -1,4 +1,4 @@
-//! Ends the transactions that a lost journal has left open, by asking their coordinators.
+//! Ends the transactions that a lost journal or a repair has left open, by asking their coordinators.
 //!
 //! Every broker checks its partitions regularly, not only the one that noticed a loss: the lost writes may have been a
 //! coordinator's, and the broker that noticed may fail too.
@@ -48,7 +48,11 @@ impl HangingTransactionCheck {
         let mut earlier = OpenTransactions::new();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            if !self.services.cluster.membership.is_active(Feature::Journal) {
+            // Either shows that all brokers know the request.
+            if ![Feature::Journal, Feature::DataObjects]
+                .into_iter()
+                .any(|one| self.services.cluster.membership.is_active(one))
+            {
                 continue;
             }
             let current = self.open_transactions();

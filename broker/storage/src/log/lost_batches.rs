@@ -39,3 +39,26 @@ pub(crate) fn lost_batches(
     batches.extend(empty(next..gap.end));
     batches
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::header::BatchHeader;
+    use super::*;
+
+    #[test]
+    fn gap_has_all_its_offsets_and_only_its_abort_markers() {
+        let mut transactions = PartitionTransactions::default();
+        for (producer, marker, commit) in [(7, 9, false), (8, 12, false), (9, 14, true), (10, 19, false)] {
+            transactions.end(producer, 0, marker, commit);
+        }
+        let batches = lost_batches(10..20, &aborted_producers(transactions.entries()), 5);
+        let found = batches.iter().map(|(last, batch)| {
+            let header = BatchHeader::parse(batch).expect("a batch");
+            (header.base_offset, *last, EndMarker::read(&header, batch).map(|end| (end.producer_id, end.commit)))
+        });
+        assert_eq!(
+            Vec::from_iter(found),
+            [(10, 11, None), (12, 12, Some((8, false))), (13, 18, None), (19, 19, Some((10, false)))]
+        );
+    }
+}

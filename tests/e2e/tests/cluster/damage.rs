@@ -70,9 +70,16 @@ fn flip((path, at): &(PathBuf, usize)) -> Result<()> {
 
 /// Runs `lockgate cluster` with the cluster's URL.
 pub(super) fn run(bucket: &Path, args: &str, status: i32) -> Result<String> {
-    let url = format!("file://{}", bucket.display());
-    let output =
-        Command::new(binary("lockgate")?).args(["--cluster", &url, "cluster"]).args(args.split(' ')).output()?;
+    run_at(&format!("file://{}", bucket.display()), args, status)
+}
+
+fn run_at(url: &str, args: &str, status: i32) -> Result<String> {
+    let login = [("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", "test")];
+    let output = Command::new(binary("lockgate")?)
+        .envs(login)
+        .args(["--cluster", url, "cluster"])
+        .args(args.split(' '))
+        .output()?;
     let (stdout, stderr) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
     ensure!(output.status.code() == Some(status), "{args} ended with {}:\n{stdout}{stderr}", output.status);
     println!("$ lockgate cluster {args}\n{stdout}{stderr}");
@@ -117,6 +124,9 @@ fn flipped_bit_in_the_wal_is_reported_and_repaired() -> Result<()> {
     cluster.brokers[0].launch()?;
     until_gauge(&cluster, "lockgate_shards_damaged", true)?;
     ensure!(run(&bucket, "status", 0)?.contains("offline"));
+    until(TIMEOUT, "the other shards are served", || {
+        cluster.brokers[0].metrics().ok()?.contains("\nlockgate_shards 4\n").then_some(())
+    })?;
     let refusals = reassign(&mut cluster.connect(0)?, &[((TOPIC.to_owned(), 0), vec![0])])?;
     ensure!(refusals.values().any(|refusal| refusal.contains("wal/")), "{refusals:?}");
 
@@ -226,7 +236,7 @@ fn catalog_is_repaired_without_a_login_and_a_copy_without_its_original() -> Resu
 #[ignore = "a minute: make test-long"]
 fn healthy_cluster_is_not_reported_during_writes_moves_deletions_and_restarts() -> Result<()> {
     let options = Options { cluster: vec!["garbage_age_ms = 1000".to_owned()], ..Options::default() };
-    let mut cluster = Cluster::start_on_store(3, &options)?;
+    let mut cluster = Cluster::start(3, &options)?;
     cluster.settled()?;
     let (operator, kcat) = (Operator::of(&cluster.brokers[0])?, cluster.kcat(&cluster.bootstrap())?);
     operator.topic(TOPIC, 1, &[("max.message.bytes", "2000000")])?;
@@ -266,4 +276,43 @@ fn healthy_cluster_is_not_reported_during_writes_moves_deletions_and_restarts() 
         cluster.log_tails()
     );
     Ok(())
+}
+
+#[test]
+#[ignore = "a minute: make test-long"]
+fn shard_opens_by_itself_when_its_object_is_restored() -> Result<()> {
+    let (mut cluster, kcat) = start(1, &[])?;
+    produce(&kcat, 0..3, 10)?;
+    cluster.brokers[0].kill()?;
+    let object = find(&cluster.bucket(), "wal", "record-1-")?;
+    flip(&object)?;
+    cluster.brokers[0].start_again()?;
+    until_gauge(&cluster, "lockgate_shards_damaged", true)?;
+    ensure!(cluster.brokers[0].health("/readyz")?.0 == 200);
+    flip(&object)?;
+    until_gauge(&cluster, "lockgate_shards_damaged", false)?;
+    ensure!(offsets(&kcat)? == [0, 1, 2]);
+    Ok(())
+}
+
+#[test]
+#[ignore = "a minute: make test-long"]
+fn operator_without_rights_on_the_shards_repairs_a_manifest_on_s3() -> Result<()> {
+    let mut cluster = Cluster::start_on_store(1, &Options::default())?;
+    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
+    let kcat = cluster.kcat(&cluster.bootstrap())?;
+    produce(&kcat, 0..3, 10)?;
+    cluster.brokers[0].stop()?;
+    for shard in 1..=4 {
+        cluster.put_object(&format!("shards/{shard}/manifest/{:020}.manifest", 100), "corrupt")?;
+    }
+    cluster.brokers[0].launch()?;
+    until_gauge(&cluster, "lockgate_shards_damaged", true)?;
+    let (_proxy, url) = cluster.restricted_proxy(&["public/", "admin/"])?;
+    ensure!(run_at(&url, "repair --direct", 1)?.is_empty(), "a refused request is not damage");
+    ensure!(run_at(&url, "check", 1)?.contains("100.manifest"));
+    run_at(&url, "repair", 0)?;
+    until_gauge(&cluster, "lockgate_shards_damaged", false)?;
+    ensure!(offsets(&kcat)? == [0, 1, 2]);
+    run_at(&url, "check", 0).map(drop)
 }

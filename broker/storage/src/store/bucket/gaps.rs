@@ -35,7 +35,7 @@ impl BucketPartitionHandle {
             if index == 0 {
                 let shard = segment.row.home.map_or(self.shard.moves.number, |home| home.shard);
                 return Err(corrupt(format_args!(
-                    "shard {shard} lacks records in {gap:?}; restore it from a backup, or move consumers past them"
+                    "shard {shard} lacks records in {gap:?}; restore it from a backup, or see `lockgate cluster check`"
                 )));
             }
             batches.truncate(index);

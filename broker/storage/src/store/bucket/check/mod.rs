@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use lockgate_bucket::Bucket;
 use object_store::path::Path;
 
@@ -36,6 +37,8 @@ use super::unknown;
 use crate::store::{Offset, PartitionId, StoreError};
 
 const PARALLEL_READS: usize = 16;
+/// Each has its write-ahead log and one segment in memory.
+const PARALLEL_SHARDS: usize = 3;
 /// Failed reads in a row after which a check ends. A read also fails when an owner has just deleted the object.
 const MAX_ATTEMPTS: u32 = 6;
 /// Longer than the bucket lacks the writes that a journal has acknowledged.
@@ -94,10 +97,9 @@ impl ShardReport {
 /// A report for each shard, by number. `checksums`: also reads the data objects.
 pub fn check(bucket: &Bucket, checksums: bool) -> BoxFuture<'_, Result<Vec<ShardReport>, StoreError>> {
     Box::pin(async move {
-        let (moved, mut reports) = (read_moved_rows(bucket).await?, Vec::new());
-        for number in list_shards(bucket).await? {
-            reports.push(check_shard(bucket, number, &moved, checksums, None).await?);
-        }
+        let (moved, shards) = (read_moved_rows(bucket).await?, list_shards(bucket).await?);
+        let checks = stream::iter(shards).map(|number| check_shard(bucket, number, &moved, checksums, None));
+        let mut reports: Vec<_> = checks.buffered(PARALLEL_SHARDS).try_collect().await?;
         if reports.iter().any(ShardReport::is_damaged) {
             tokio::time::sleep(CONFIRMATION_DELAY).await;
             let moved = read_moved_rows(bucket).await?;
@@ -153,13 +155,14 @@ async fn list_shards(bucket: &Bucket) -> Result<BTreeSet<u32>, StoreError> {
 }
 
 pub(super) async fn read_moved_rows(bucket: &Bucket) -> Result<MovedRows, StoreError> {
-    let mut moved = Vec::new();
-    for shard in list_shards(bucket).await? {
+    let read = |shard| async move {
         let headers = retry(|| async { Headers::read(&Snapshot::read(bucket, shard).await?).await }).await?;
         let rows = headers.partitions.into_iter().filter(|(_, partition)| partition.row.moves.last() > 0);
-        moved.extend(rows.map(|(number, partition)| (SegmentHome { shard, number }, partition)));
-    }
-    Ok(moved)
+        Ok::<MovedRows, StoreError>(
+            rows.map(|(number, partition)| (SegmentHome { shard, number }, partition)).collect(),
+        )
+    };
+    stream::iter(list_shards(bucket).await?).map(read).buffered(PARALLEL_SHARDS).try_concat().await
 }
 
 /// The batches of the catalog that can be read, in order.

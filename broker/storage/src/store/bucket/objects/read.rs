@@ -16,7 +16,8 @@ use crate::store::{Offset, StoreError};
 
 /// Requests of one read at the same time.
 const PARALLEL_REQUESTS: usize = 64;
-const REMEDY: &str = "restore it from a backup or an earlier version, or move consumers past it";
+const REMEDY: &str =
+    "restore it from a backup or an earlier version, or accept the loss with `lockgate cluster repair`";
 
 /// The row of a batch in SlateDB.
 pub(in crate::store::bucket) struct BatchRow {

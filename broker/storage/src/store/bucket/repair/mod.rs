@@ -69,6 +69,9 @@ pub fn repair<'a>(
         let moved = read_moved_rows(bucket).await?;
         let scan = retry(|| ShardScan::new(bucket, number, &moved, checksums)).await?;
         let (shard, mut report) = (&scan.shard, ShardReport { shard: number, ..ShardReport::default() });
+        if shard.last_manifest != lock {
+            return Err(rejected(format_args!("shard {number} was changed meanwhile; repeat the repair")));
+        }
         scan.examine(only, &mut Bytes::new(), &mut report).await?;
         // The fence hides damaged manifests and lists of compactions.
         report.objects.remove(&shard.numbered("manifest", lock));

@@ -138,7 +138,6 @@ async fn repair_names_exactly_the_records_that_each_object_takes_with_it() {
             let mut damaged = without(&objects, &[path.as_ref()]);
             damaged.extend(content.map(|content| (path.clone(), content)));
             cluster.replace_bucket(&damaged).await;
-            println!("{path} {how}");
             *losses.entry(folder.clone()).or_default() += cluster.repair_and_read(ids, &format!("{path} {how}")).await;
         }
     }
@@ -176,7 +175,7 @@ async fn repair_fences_the_owner_and_can_be_interrupted_at_each_write() {
         store.delay(Duration::from_millis(10));
         let limit = store.puts.load(Ordering::SeqCst) + writes;
         let interruption = async {
-            while store.puts.load(Ordering::SeqCst) <= limit {
+            while store.puts.load(Ordering::SeqCst) < limit {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
