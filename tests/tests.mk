@@ -18,7 +18,7 @@ screenshots test-console-proxy bench-console interfaces test-long test-cluster t
 
 # These draw a new seed for each run; all other targets use a fixed one. A failed test prints the command that repeats it.
 NEW_SEED := $(shell od -An -N4 -tu4 /dev/urandom | tr -d ' ')
-test-long test-cluster test-share-faults test-mirrors simulate lab: export LOCKGATE_SEED ?= $(NEW_SEED)
+test-long test-cluster test-share-faults test-mirrors simulate simulate-shards lab: export LOCKGATE_SEED ?= $(NEW_SEED)
 
 .PHONY: repeat
 repeat: $(NEXTEST_BIN) ## Run the test NAME, also a long one, with its output; LOCKGATE_SEED=7 sets the seed
@@ -243,6 +243,10 @@ $(SEAWEEDFS)/bin/weed:
 .PHONY: simulate
 simulate: ## Test the cluster's logic with simulated time and networks, 10,000 seeds, and 100 brokers
 	LOCKGATE_LONGER=50 $(NEXTEST) --lib --profile long --run-ignored all simulation
+
+.PHONY: simulate-shards
+simulate-shards: ## Test real shards in simulated time with faults and damaged objects; LOCKGATE_SEEDS=10000
+	LOCKGATE_SEEDS=$${LOCKGATE_SEEDS:-10000} $(CARGO) test --locked --profile simulation --package lockgate-storage --lib bucket::simulation
 
 SEEDS ?= 1-20
 # Number of parallel runs; they mostly wait. SIDE_BY_SIDE is its former name.

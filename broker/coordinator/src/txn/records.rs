@@ -127,7 +127,7 @@ pub fn fuzz(key: Bytes, value: Bytes) {
 #[cfg(test)]
 mod tests {
     use bytes::{BufMut, BytesMut};
-    use rand::{Rng, rngs::StdRng};
+    use rand::Rng;
 
     use super::*;
 

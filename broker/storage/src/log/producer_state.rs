@@ -306,7 +306,7 @@ fn entry(id: i64, producer: &ProducerStateEntry) -> StateEntry {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, rngs::StdRng};
+    use rand::Rng;
 
     use super::super::codec::Codec;
     use super::super::header::{Attributes, sequence_after};

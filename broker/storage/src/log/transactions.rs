@@ -167,7 +167,7 @@ impl AbortedTxn {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, rngs::StdRng};
+    use rand::Rng;
 
     use super::*;
 

@@ -276,7 +276,7 @@ fn record_len(record: &records::NewRecord) -> usize {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use rand::{Rng, rngs::StdRng};
+    use rand::Rng;
 
     use super::super::CleanupPolicy;
     use super::super::records::{NewRecord, read_records};

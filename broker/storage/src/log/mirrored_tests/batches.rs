@@ -1,6 +1,6 @@
 //! What is made of single batches of a source.
 
-use rand::{Rng, rngs::StdRng};
+use rand::Rng;
 
 use super::super::header::{HEADER_LEN, LENGTH_OVERHEAD, crc_of};
 use super::super::mirrored_batch::{MirroredBatch, gap_batch, prepare};

@@ -6,12 +6,13 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use futures_util::TryStreamExt;
+use futures_util::future::try_join_all;
 use lockgate_bucket::Bucket;
 use object_store::path::Path;
 use slatedb::manifest::VersionedManifest;
 
 use super::check::Fault;
-use super::check::snapshot::Snapshot;
+use super::check::snapshot::{Snapshot, get};
 use super::database_store::DatabaseStore;
 use super::floor::{Floor, read_floor};
 use super::listing::number;
@@ -60,8 +61,27 @@ impl fmt::Display for MissingObjects {
 
 /// `Corrupt` if opening the shard would lose writes.
 pub(super) async fn check_complete(bucket: &Bucket, shard: u32) -> Result<(), StoreError> {
-    let Some(missing) = find_missing(bucket, shard).await? else { return Ok(()) };
+    let boundaries = try_join_all(["manifest", "compactions"].map(|folder| check_boundary(bucket, shard, folder)));
+    let (boundaries, missing) = tokio::join!(boundaries, find_missing(bucket, shard));
+    let Some(missing) = boundaries.and(missing)? else { return Ok(()) };
     Err(corrupt(format_args!("{} is missing {missing}; {REMEDY}", shard_path(bucket, shard))))
+}
+
+/// Garbage collection never passes the newest object of a folder. If it seems to have, SlateDB would write one object after
+/// the other until it reaches the boundary.
+async fn check_boundary(bucket: &Bucket, shard: u32, name: &str) -> Result<(), StoreError> {
+    let folder = shard_path(bucket, shard).join(name);
+    let path = shard_path(bucket, shard).join("gc").join(format!("{name}.boundary"));
+    let Some(text) = get(bucket, &path).await? else { return Ok(()) };
+    let boundary = String::from_utf8_lossy(&text).trim().parse().unwrap_or(u64::MAX);
+    let mut newer =
+        bucket.store.list_with_offset(Some(&folder), &folder.clone().join(format!("{boundary:020}.{name}")));
+    match newer.try_next().await.map_err(|error| listing_error(&folder, &error))? {
+        Some(_) => Ok(()),
+        None => {
+            Err(corrupt(format_args!("the newest objects of {folder}/ are missing, or {path} is corrupt; {REMEDY}")))
+        }
+    }
 }
 
 /// Names the objects because of which SlateDB could not open a shard. Its own errors mostly do not.

@@ -95,9 +95,12 @@ pub(super) async fn check(
         Ok(missing) => return assert_eq!(missing, [], "{case}: lost without an error"),
         Err(error) => error.to_string(),
     };
-    // Nothing knows the number of the newest manifest.
-    let name = if folder(&path) == "manifest" { "manifest/" } else { path.filename().expect("a name") };
-    assert!(error.contains(name), "{case}: not named in: {error}");
+    let name = match folder(&path).as_str() {
+        // Nothing records the numbers of their newest objects.
+        folder @ ("manifest" | "compactions") => format!("{folder}/"),
+        _ => path.filename().expect("a name").to_owned(),
+    };
+    assert!(error.contains(&name), "{case}: not named in: {error}");
 
     let mut reports = super::super::check(&bucket, true).await.expect(&case);
     reports.retain(ShardReport::is_damaged);

@@ -70,6 +70,7 @@ async fn simulate(seed: u64) -> u64 {
     }
     cluster.crash();
 
+    eprintln!("{}", process::DAMAGE_BEGINS);
     let mut cases = damage::cases(&intact).await;
     if seed % EXHAUSTIVE_SEEDS != 1 {
         cases = cases.choose_multiple(&mut random, 1).cloned().collect();

@@ -11,6 +11,8 @@ use rand::{RngCore, SeedableRng};
 
 /// Makes the test program run this one seed.
 const CHILD_SEED: &str = "LOCKGATE_SIMULATED_SEED";
+/// After this line of its output, a run may catch panics of SlateDB's decoders.
+pub(super) const DAMAGE_BEGINS: &str = "damaging objects";
 const TRACE: &str = "trace=";
 /// In simulated time.
 const TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
@@ -50,7 +52,9 @@ pub(super) fn run_seeds<F: Future<Output = u64> + 'static>(
             child.args(["--exact", &test, "--nocapture"]).env(CHILD_SEED, seed.to_string()).output().expect("started");
         // A panic in one of the shard's tasks does not end the process.
         let errors = String::from_utf8_lossy(&output.stderr);
-        if !output.status.success() || errors.contains("panicked") {
+        if !output.status.success()
+            || errors.split(DAMAGE_BEGINS).next().is_some_and(|intact| intact.contains("panicked"))
+        {
             eprintln!("{errors}to repeat: LOCKGATE_SEED={seed} LOCKGATE_SEEDS=1 make repeat NAME={test}");
             failed.push(seed);
             return None;
