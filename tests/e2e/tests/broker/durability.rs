@@ -303,7 +303,8 @@ fn broker_starts_and_deletes_on_a_volume_that_another_file_has_filled() -> Resul
     lockgate_harness::until(limit, "the topic's files are deleted", || (!folder.exists()).then_some(()))?;
     take_remaining_space(&volume)?;
     let mut alter = std::process::Command::new(lockgate_harness::broker::binary("lockgate")?);
-    alter.arg("--cluster").arg(broker.data()).args(["topic", "alter", TOPIC, "--config", "retention.ms=1"]);
+    let url = format!("file://{}", broker.data().display());
+    alter.args(["--cluster", &url]).args(["topic", "alter", TOPIC, "--config", "retention.ms=1"]);
     lockgate_harness::command::stdout_of(&mut alter)?;
     lockgate_harness::until(limit, "retention deletes", || {
         log_start(&mut connection, TOPIC).ok().filter(|at| *at > 0)
