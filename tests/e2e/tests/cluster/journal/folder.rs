@@ -78,7 +78,7 @@ fn no_record_is_lost_when_all_processes_are_killed_again_and_again() -> Result<(
 }
 
 #[test]
-#[ignore = "measures time, so it needs a quiet machine"]
+#[ignore = "measures time, so it needs a quiet machine; `make test-damage` runs it"]
 fn producers_continue_within_20_s_after_all_processes_are_killed() -> Result<()> {
     let mut cluster = Cluster::start_on_store(3, &Options { real_timing: true, ..options() })?;
     let (_, sent) = kill_with_journaled_records(&mut cluster)?;
