@@ -25,7 +25,8 @@ use crate::wire::{Connection, check, tls_config};
 /// Prefix of a cluster in a store.
 const PREFIX: &str = "cluster";
 /// The prefixes that a broker may use. It must not need others.
-const BROKER: [&str; 8] = ["public/", "admin/", "private/", "controller/", "shards/", "floors/", "probe/", "logs/"];
+const BROKER: [&str; 9] =
+    ["public/", "admin/", "private/", "controller/", "shards/", "floors/", "probe/", "logs/", "set-aside/"];
 
 /// How many brokers the tests with third-party clients run against: `LOCKGATE_BROKERS`, or one (see `make test-cluster`).
 pub fn size() -> usize {

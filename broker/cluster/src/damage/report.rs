@@ -8,7 +8,7 @@ use lockgate_storage::store::bucket::{Fault, PartitionOffsets, ShardReport};
 
 /// No topic can have this name.
 const CATALOG: &str = "(catalog)";
-const LOST_WRITES: &str = "Writes are missing, and nothing says which partitions they had. Records after the last stored offset of \
+const LOST_WRITES: &str = "Writes may be missing, and nothing says which partitions they had. Records after the last stored offset of \
     any partition in the shard may be lost, and their offsets may be used again. Leader epochs rise, so that consumers notice. \
     A transaction whose end is lost may be aborted. Aborted and deleted records may become visible.";
 /// What a loss means for the topics that hold state.

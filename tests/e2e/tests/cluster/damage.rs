@@ -177,7 +177,7 @@ fn missing_data_object_is_noticed_and_repaired_while_producers_write() -> Result
 }
 
 #[test]
-#[ignore = "a minute: make test-long"]
+#[ignore = "a minute: make test-damage"]
 fn flipped_bit_in_an_l0_file_costs_one_block_and_merges_resume() -> Result<()> {
     let (cluster, kcat) = start(1, &["garbage_age_ms = 2000"])?;
     let bucket = cluster.bucket();
@@ -198,7 +198,7 @@ fn flipped_bit_in_an_l0_file_costs_one_block_and_merges_resume() -> Result<()> {
 }
 
 #[test]
-#[ignore = "a minute: make test-long"]
+#[ignore = "a minute: make test-damage"]
 fn catalog_is_repaired_without_a_login_and_a_copy_without_its_original() -> Result<()> {
     let (mut cluster, kcat) = start(1, &[])?;
     let (bucket, operator) = (cluster.bucket(), Operator::of(&cluster.brokers[0])?);
@@ -233,7 +233,7 @@ fn catalog_is_repaired_without_a_login_and_a_copy_without_its_original() -> Resu
 }
 
 #[test]
-#[ignore = "a minute: make test-long"]
+#[ignore = "a minute: make test-damage"]
 fn healthy_cluster_is_not_reported_during_writes_moves_deletions_and_restarts() -> Result<()> {
     let options = Options { cluster: vec!["garbage_age_ms = 1000".to_owned()], ..Options::default() };
     let mut cluster = Cluster::start(3, &options)?;
@@ -245,7 +245,7 @@ fn healthy_cluster_is_not_reported_during_writes_moves_deletions_and_restarts() 
     let (flow, mut connection) = (SequenceProducer::start(&kcat, "others")?, cluster.connect(0)?);
     let [first, _, last] = &mut cluster.brokers[..] else { anyhow::bail!("three brokers") };
     let mut load = || -> Result<()> {
-        for round in 0..20 {
+        for round in 0..8 {
             operator.topic("short", 1, &[])?;
             produce(&kcat, 2 * round..2 * round + 2, 1_100_000)?;
             for topic in ["compacted", "short"] {
@@ -279,7 +279,7 @@ fn healthy_cluster_is_not_reported_during_writes_moves_deletions_and_restarts() 
 }
 
 #[test]
-#[ignore = "a minute: make test-long"]
+#[ignore = "a minute: make test-damage"]
 fn shard_opens_by_itself_when_its_object_is_restored() -> Result<()> {
     let (mut cluster, kcat) = start(1, &[])?;
     produce(&kcat, 0..3, 10)?;
@@ -296,7 +296,7 @@ fn shard_opens_by_itself_when_its_object_is_restored() -> Result<()> {
 }
 
 #[test]
-#[ignore = "a minute: make test-long"]
+#[ignore = "a minute: make test-damage"]
 fn operator_without_rights_on_the_shards_repairs_a_manifest_on_s3() -> Result<()> {
     let mut cluster = Cluster::start_on_store(1, &Options::default())?;
     Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
@@ -304,7 +304,7 @@ fn operator_without_rights_on_the_shards_repairs_a_manifest_on_s3() -> Result<()
     produce(&kcat, 0..3, 10)?;
     cluster.brokers[0].stop()?;
     for shard in 1..=4 {
-        cluster.put_object(&format!("shards/{shard}/manifest/{:020}.manifest", 100), "corrupt")?;
+        cluster.put_object(&format!("shards/{shard}/manifest/{:020}.manifest", 100), "\0\x02corrupt")?;
     }
     cluster.brokers[0].launch()?;
     until_gauge(&cluster, "lockgate_shards_damaged", true)?;

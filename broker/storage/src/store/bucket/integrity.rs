@@ -110,7 +110,10 @@ pub(super) async fn read_manifest(bucket: &Bucket, shard: u32) -> Result<Option<
     let path = shard_path(bucket, shard);
     let admin = slatedb::admin::Admin::builder(path.clone(), Arc::new(DatabaseStore::new(bucket, &path))).build();
     admin.read_manifest(None).await.map_err(|error| match error.kind() {
-        slatedb::ErrorKind::Data => corrupt(format_args!("the newest object of {path}/manifest/ is damaged: {error}")),
+        // SlateDB reports a manifest that it cannot decode as an internal error.
+        slatedb::ErrorKind::Data | slatedb::ErrorKind::Internal => {
+            corrupt(format_args!("the newest object of {path}/manifest/ is damaged: {error}"))
+        }
         _ => unknown(format_args!("reading {path}/manifest/ from the bucket failed: {error}")),
     })
 }
