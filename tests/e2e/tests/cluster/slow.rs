@@ -120,25 +120,25 @@ fn fail_over(latency_ms: u64) -> Result<()> {
 }
 
 #[test]
-#[ignore = "takes 3 minutes"]
+#[ignore = "takes 3 minutes; `make test-damage` runs it"]
 fn failovers_end_with_700_ms_per_request() -> Result<()> {
     fail_over(700)
 }
 
 #[test]
-#[ignore = "takes 5 minutes"]
+#[ignore = "takes 5 minutes; `make test-damage` runs it"]
 fn failovers_end_with_1200_ms_per_request() -> Result<()> {
     fail_over(1_200)
 }
 
 #[test]
-#[ignore = "takes 8 minutes"]
+#[ignore = "takes 8 minutes; `make test-damage` runs it"]
 fn failovers_end_with_2_s_per_request() -> Result<()> {
     fail_over(2_000)
 }
 
 #[test]
-#[ignore = "takes 4 minutes"]
+#[ignore = "takes 4 minutes; `make test-damage` runs it"]
 fn stopped_cluster_starts_with_2_s_per_request() -> Result<()> {
     let mut cluster = start(3)?;
     cluster.brokers.iter_mut().try_for_each(|broker| broker.kill())?;
@@ -156,7 +156,7 @@ fn stopped_cluster_starts_with_2_s_per_request() -> Result<()> {
 }
 
 #[test]
-#[ignore = "measures time, and takes 2 minutes"]
+#[ignore = "measures time, and takes 2 minutes; `make test-damage` runs it"]
 fn repeated_kills_on_a_fast_store_are_all_noticed_at_once() -> Result<()> {
     let mut cluster = start(3)?;
     let producer = start_producer(&cluster)?;
@@ -200,7 +200,7 @@ impl Drop for CpuLimit {
 }
 
 #[test]
-#[ignore = "needs root, and takes 3 minutes"]
+#[ignore = "needs root, and takes 3 minutes; `make test-damage` runs it"]
 fn failovers_end_with_a_twentieth_of_a_core() -> Result<()> {
     let limit = CpuLimit::new()?;
     for (after_controller, when) in [(1, "after a broker is killed"), (0, "after the controller is killed")] {
