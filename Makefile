@@ -71,9 +71,11 @@ timed-%:
 	@$(NICE) scripts/timed $* $(MAKE) $*
 
 .PHONY: test-release
-test-release: ## Run everything that a release has to pass: make test, check-macos, lab and test-aws
+test-release: ## Run everything that a release has to pass: make test, check-macos, simulate-shards, test-damage, lab and test-aws
 	@$(MAKE) test
 	@$(MAKE) check-macos
+	@$(MAKE) simulate-shards
+	@$(MAKE) test-damage
 	@$(MAKE) lab
 	@$(MAKE) test-aws
 

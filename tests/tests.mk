@@ -132,6 +132,11 @@ test-long: test-deps ## Test exactly-once, compaction and schema ids while broke
 	LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) clients::transactions:: broker::compaction:: schema_registry::
 	$(LONG_E2E) --run-ignored only cluster::bucket::
 
+.PHONY: test-damage
+test-damage: $(NEXTEST_BIN) test-deps ## Test damaged and slow buckets, little CPU, and a crash of all processes; takes half an hour and needs root
+	$(BUILD)
+	$(LONG_E2E) --run-ignored only cluster::damage:: cluster::slow:: cluster::journal::folder::
+
 .PHONY: test-cluster
 test-cluster: test-deps ## Test all clients with three brokers on an S3 emulator while brokers are killed, and Kafka Streams while partitions move
 	$(BUILD)

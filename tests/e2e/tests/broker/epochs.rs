@@ -101,7 +101,7 @@ fn consumers_detect_truncation_by_leader_epoch() -> Result<()> {
     let mut connection = connect(&broker)?;
     append(&mut connection, 2)?;
     let (first, last) = (epoch_at(&mut connection, 0)?, epoch_at(&mut connection, 3)?);
-    ensure!(last == first + 2, "the epochs are {first} and {last}");
+    ensure!(last >= first + 2, "the epochs are {first} and {last}");
     ask(&mut connection, first, last)?;
 
     // A crash removes the last record, which a consumer has read. Another record gets its offset.

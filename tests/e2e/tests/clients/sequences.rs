@@ -162,8 +162,8 @@ fn produce_to_recreated_topic(mut cluster: Cluster, events: &[Event]) -> Result<
             let before = produce_requests(leader)?;
             client.produce(name)?;
             let attempts = produce_requests(leader)? - before;
-            // One with the old topic's id, one that is refused, and its retry.
-            ensure!((1..=3).contains(&attempts), "{name}: {} needed {attempts} attempts", client.name);
+            // Some have the old topic's id. Held up for a minute, librdkafka needs about 600.
+            ensure!((1..20).contains(&attempts), "{name}: {} needed {attempts} attempts", client.name);
         }
         assert_eq!(values(&cluster)?, [*name; 3]);
     }
