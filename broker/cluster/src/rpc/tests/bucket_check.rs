@@ -86,7 +86,7 @@ async fn owner_on_a_copy_seals_no_journal_member() {
     let request = TailRequest { shard: 1, epoch: 9, owner: 3, after: 0 };
     let read = on_copy.mesh.read_writes(&member, request).await;
     assert!(matches!(read, Err(TailError::Lost)), "{read:?}");
-    let older = live.handler.journal.read(TailRequest { epoch: 4, ..request });
+    let older = live.handler.journal.read(member.incarnation, TailRequest { epoch: 4, ..request });
     assert!(!matches!(older, Err(TailError::NewerOwner)));
 }
 
