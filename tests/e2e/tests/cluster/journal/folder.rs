@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::requests::produce;
@@ -123,8 +124,11 @@ fn member_with_a_full_folder_leaves_the_acknowledgement_to_the_bucket() -> Resul
     })?;
     let (owner, stored) = use_journal(&cluster)?;
     fs::write(volume.path().join("other"), vec![1; free_bytes(volume.path())? as usize - (1 << 20)])?;
+    // More than fits into the member's current file.
+    let large = Batch::of([vec![b'x'; 600_000]]).encode().freeze();
+    produce(&mut Connection::plain(cluster.brokers[owner].plaintext_address())?, TOPIC, 0, large)?;
     let sent = stored + 5;
-    (stored..sent).try_for_each(|number| send(&cluster, number).map(drop)).with_context(|| cluster.log_tails())?;
+    (stored + 1..sent).try_for_each(|number| send(&cluster, number).map(drop)).with_context(|| cluster.log_tails())?;
     ensure!(has_counted(&cluster.brokers[1 - owner], "lockgate_journal_folder_failures"), "{}", cluster.log_tails());
     kill_all(&mut cluster, owner)?;
     let kept = restart(&mut cluster)?;
