@@ -69,6 +69,17 @@ pub fn run<'a>(
             );
         }
         damaged.reverse();
+        // Headers that were rebuilt can name loans that other shards have given up.
+        if task.repair
+            && found.iter().any(|report| report.lacks_writes)
+            && damaged.iter().all(|shard| shard.error.is_none())
+        {
+            let error = Some("it lacks records that a repaired shard needs; repeat the command".to_owned());
+            let (_, left, catalog) = find(bucket, false).await?;
+            damaged.extend(
+                left.iter().map(|report| DamagedShard { error: error.clone(), ..describe(bucket, report, &catalog) }),
+            );
+        }
         Ok(DamageReport { shards, damaged })
     })
 }

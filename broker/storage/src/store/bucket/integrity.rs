@@ -5,8 +5,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use futures_util::TryStreamExt;
-use futures_util::future::try_join_all;
+use futures_util::{FutureExt, TryStreamExt};
 use lockgate_bucket::Bucket;
 use object_store::path::Path;
 use slatedb::manifest::VersionedManifest;
@@ -61,14 +60,12 @@ impl fmt::Display for MissingObjects {
 
 /// `Corrupt` if opening the shard would lose writes.
 pub(super) async fn check_complete(bucket: &Bucket, shard: u32) -> Result<(), StoreError> {
-    let boundaries = try_join_all(["manifest", "compactions"].map(|folder| check_boundary(bucket, shard, folder)));
-    let (boundaries, missing) = tokio::join!(boundaries, find_missing(bucket, shard));
-    let Some(missing) = boundaries.and(missing)? else { return Ok(()) };
+    let (missing, boundary) = tokio::join!(find_missing(bucket, shard), check_boundary(bucket, shard, "compactions"));
+    let Some(missing) = missing? else { return boundary };
     Err(corrupt(format_args!("{} is missing {missing}; {REMEDY}", shard_path(bucket, shard))))
 }
 
-/// Garbage collection never passes the newest object of a folder. If it seems to have, SlateDB would write one object after
-/// the other until it reaches the boundary.
+/// Garbage collection never passes the newest object of a folder. If it seems to have, SlateDB would repeat its requests for ever.
 async fn check_boundary(bucket: &Bucket, shard: u32, name: &str) -> Result<(), StoreError> {
     let folder = shard_path(bucket, shard).join(name);
     let path = shard_path(bucket, shard).join("gc").join(format!("{name}.boundary"));
@@ -109,7 +106,8 @@ pub(super) async fn find_missing(bucket: &Bucket, shard: u32) -> Result<Option<M
 pub(super) async fn read_manifest(bucket: &Bucket, shard: u32) -> Result<Option<VersionedManifest>, StoreError> {
     let path = shard_path(bucket, shard);
     let admin = slatedb::admin::Admin::builder(path.clone(), Arc::new(DatabaseStore::new(bucket, &path))).build();
-    admin.read_manifest(None).await.map_err(|error| match error.kind() {
+    let ((), read) = tokio::try_join!(check_boundary(bucket, shard, "manifest"), admin.read_manifest(None).map(Ok))?;
+    read.map_err(|error| match error.kind() {
         // SlateDB reports a manifest that it cannot decode as an internal error.
         slatedb::ErrorKind::Data | slatedb::ErrorKind::Internal => {
             corrupt(format_args!("the newest object of {path}/manifest/ is damaged: {error}"))

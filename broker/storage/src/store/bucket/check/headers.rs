@@ -107,8 +107,9 @@ impl Headers {
         refused
     }
 
-    /// Repeats lost imports from the sealed rows of their sources.
-    fn add_imports(&mut self, shard: u32, moved: &MovedRows) {
+    /// The imports that are lost, from the sealed rows of their sources.
+    fn lost_imports(&self, shard: u32, moved: &MovedRows) -> Vec<StoredPartition> {
+        let mut imports = Vec::new();
         for (home, source) in moved {
             let Some(seal) = source.row.moves.seal.filter(|seal| seal.target == shard) else { continue };
             let is_later =
@@ -116,12 +117,13 @@ impl Headers {
             if self.partitions.values().chain(moved.iter().map(|(_, other)| other)).any(is_later) {
                 continue;
             }
-            let number = self.next_number;
-            let target = self.partition(number);
-            target.row = PartitionRow { moves: RowMoves { made_by: seal.number, seal: None }, ..source.row };
-            target.add_segments(exported_segments(&source.segments, source.row.log_start, *home));
-            self.others.insert(keys::format_6(), FORMAT_ROW);
+            let row = PartitionRow { moves: RowMoves { made_by: seal.number, seal: None }, ..source.row };
+            imports.push(StoredPartition {
+                row,
+                segments: exported_segments(&source.segments, row.log_start, *home).collect(),
+            });
         }
+        imports
     }
 }
 
@@ -138,10 +140,18 @@ impl ShardScan {
         self.headers.partitions.values_mut().for_each(|partition| partition.add_segments([]));
         self.offline.extend(self.headers.add_loans(self.shard.number, moved));
         if self.lacks_headers {
+            let (shard, imports) = (self.shard.number, self.headers.lost_imports(self.shard.number, moved));
+            // A partition that has returned borrows from its own shard.
+            let own = self.headers.partitions.values().chain(&imports).filter(|one| one.row.moves.made_by > 0);
+            let own = own.map(|one| (SegmentHome { shard, number: 0 }, one.clone())).collect();
+            self.headers.add_loans(shard, &own);
             for prefix in self.prefixes() {
                 self.add_batches(prefix).await?;
             }
-            self.headers.add_imports(self.shard.number, moved);
+            for import in imports {
+                *self.headers.partition(self.headers.next_number) = import;
+                self.headers.others.insert(keys::format_6(), FORMAT_ROW);
+            }
         }
         let mut served = BTreeSet::new();
         for partition in self.headers.partitions.values_mut().rev() {

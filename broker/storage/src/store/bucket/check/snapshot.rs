@@ -79,6 +79,13 @@ impl Snapshot {
         }
         let seen = shard.manifest.as_ref().map_or(0, |manifest| manifest.next_wal_sst_id().saturating_sub(1));
         shard.last_wal = wal.keys().copied().chain([replayed, seen, shard.floor.wal_id]).max().unwrap_or(0);
+        // An earlier manifest with all its files and the log after it is exact. A listing also has files of fenced owners.
+        let is_complete = |manifest: &VersionedManifest| {
+            manifest.segment_extractor_name() == Some(SegmentPrefixExtractor.name())
+                && manifest.all_sst_views().all(|view| files.contains_key(&file_path(&shard.path, view.sst.id)))
+                && (replayed + 1..=shard.last_wal).all(|id| wal.contains_key(&id))
+        };
+        shard.is_manifest_lost &= wal.is_empty() || !shard.manifest.as_ref().is_some_and(is_complete);
         if !shard.is_manifest_lost {
             for id in (replayed + 1..=shard.last_wal).filter(|id| !wal.contains_key(id)).take(MAX_NAMED_HOLES) {
                 shard.note(shard.numbered("wal", id), Fault::Missing, Some(SegmentPrefix::META));

@@ -105,10 +105,12 @@ pub fn repair<'a>(
 async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreError> {
     let mut shard = Snapshot::read(bucket, number).await?;
     let (mut epoch, is_lost) = (shard.floor.epoch, shard.is_manifest_lost);
-    if is_lost && number == 0 {
+    let manifests = shard.folder("manifest");
+    let is_epoch_lost = is_lost || shard.damaged.get_mut().keys().any(|path| path.prefix_matches(&manifests));
+    if is_epoch_lost && number == 0 {
         epoch = list(&*bucket.store, &bucket.path("controller")).await?.keys().filter_map(stem).fold(epoch, u64::max);
     }
-    let step = if is_lost { EPOCH_MARGIN } else { 1 };
+    let step = if is_epoch_lost { EPOCH_MARGIN } else { 1 };
     let manifest = loop {
         let mut manifest = shard.manifest.as_ref().map(Manifest::of).unwrap_or_default();
         manifest.writer_epoch = manifest.writer_epoch.max(epoch) + step;

@@ -78,6 +78,16 @@ async fn missing(cluster: &Arc<Cluster>, clients: &[Client]) -> Result<Vec<(i32,
     Ok(missing)
 }
 
+async fn check_and_repair(bucket: &Bucket) -> Vec<ShardReport> {
+    let mut reports = super::super::check(bucket, true).await.expect("checked");
+    reports.retain(ShardReport::is_damaged);
+    for report in &reports {
+        let repaired = repair(bucket, report, true).await.expect("repaired");
+        assert!(repaired.is_none_or(|repaired| repaired.is_complete), "the repair is incomplete");
+    }
+    reports
+}
+
 pub(super) async fn check(
     (path, damage): (Path, Damage),
     objects: Arc<Objects>,
@@ -88,6 +98,7 @@ pub(super) async fn check(
     let (bucket, cluster) = (bucket_of(&objects), Cluster::new(objects.clone()));
     cluster.catalog.lock().clone_from(&original.catalog.lock());
     apply(&bucket, &path, damage, random).await.expect("damaged");
+    eprintln!("{path} {damage:?}");
     let result = missing(&cluster, clients).await;
     cluster.crash();
     let case = format!("{path} {damage:?}");
@@ -102,18 +113,18 @@ pub(super) async fn check(
     };
     assert!(error.contains(&name), "{case}: not named in: {error}");
 
-    let mut reports = super::super::check(&bucket, true).await.expect(&case);
-    reports.retain(ShardReport::is_damaged);
+    let mut reports = check_and_repair(&bucket).await;
     assert!(!reports.is_empty(), "{case}: the check does not find: {error}");
-    for report in &reports {
-        let repaired = repair(&bucket, report, true).await.expect(&case);
-        assert!(repaired.is_none_or(|repaired| repaired.is_complete), "{case}: the repair is incomplete");
-    }
     let lacks_writes = reports.iter().any(|report| report.lacks_writes);
+    if lacks_writes {
+        // As the command asks for when rebuilt headers need more from other shards.
+        reports.extend(check_and_repair(&bucket).await);
+    }
     let is_reported = |(index, offset): &(i32, Offset)| {
         let mut lost = reports.iter().flat_map(|report| &report.lost);
         let ends = reports.iter().flat_map(|report| &report.ends).filter(|(id, _)| id.index == *index);
         lost.any(|lost| lost.id.index == *index && lost.offsets.contains(offset))
+            || reports.iter().flat_map(|report| &report.unnamed).any(|unnamed| unnamed.offsets.contains(offset))
             || (lacks_writes && ends.map(|(_, end)| end).max() <= Some(offset))
     };
     match missing(&cluster, clients).await {
