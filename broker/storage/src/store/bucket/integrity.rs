@@ -22,6 +22,8 @@ use crate::store::StoreError;
 /// Searches after which a shard that looks different each time is given up.
 const MAX_SEARCHES: usize = 5;
 const MAX_NAMED_OBJECTS: usize = 8;
+/// SlateDB takes an object of the write-ahead log for a fence unless it is longer than this.
+const FOOTER_BYTES: u64 = 10;
 const REMEDY: &str = "restore the objects, or accept the loss with `lockgate cluster repair`";
 
 /// What a shard lacks.
@@ -136,8 +138,12 @@ async fn search(
     }
     let (wal, replayed) = (path.join("wal"), manifest.replay_after_wal_id());
     let listing = bucket.store.list_with_offset(Some(&wal), &wal.clone().join(format!("{replayed:020}")));
-    let ids = listing.try_filter_map(|object| std::future::ready(Ok(number(&object.location))));
-    let ids: Vec<_> = ids.try_collect().await.map_err(|error| listing_error(&wal, &error))?;
+    let listed: Vec<_> = listing.try_collect().await.map_err(|error| listing_error(&wal, &error))?;
+    let mut replay = listed.iter().filter(|object| number(&object.location) > Some(replayed));
+    if let Some(object) = replay.find(|object| (1..=FOOTER_BYTES).contains(&object.size)) {
+        return Err(corrupt(format_args!("{} is truncated; {REMEDY}", object.location)));
+    }
+    let ids: Vec<_> = listed.iter().filter_map(|object| number(&object.location)).collect();
     // The compactor starts after the first fence, and fences are never deleted.
     let is_gone = ids.is_empty() && manifest.compactor_epoch() > 0 && !has_objects(bucket, &wal).await?;
     let first = replayed.saturating_add(1);

@@ -96,6 +96,7 @@ pub fn repair<'a>(
         {
             return Err(rejected(format_args!("another repair of shard {number} has begun")));
         }
+        let moved = read_moved_rows(bucket).await?;
         let after = check_shard(bucket, number, &moved, checksums, Some(&report.prefixes)).await?;
         Ok(Some(RepairedShard { report, set_aside, is_complete: !after.is_damaged() }))
     })

@@ -70,7 +70,11 @@ async fn apply(bucket: &Bucket, path: &Path, damage: Damage, random: &mut StdRng
 }
 
 async fn missing(cluster: &Arc<Cluster>, clients: &[Client]) -> Result<Vec<(i32, Offset)>, StoreError> {
-    cluster.restart(false).await?;
+    // Without its newest manifest, a shard uses an epoch of its compactor again and fences itself. Brokers retry.
+    match cluster.restart(false).await {
+        Err(StoreError::NotOwner(_)) => cluster.restart(false).await?,
+        opened => opened?,
+    }
     let mut missing = Vec::new();
     for client in clients {
         missing.extend(client.missing(cluster).await?.into_iter().map(|offset| (client.id.index, offset)));
@@ -83,7 +87,11 @@ async fn check_and_repair(bucket: &Bucket) -> Vec<ShardReport> {
     reports.retain(ShardReport::is_damaged);
     for report in &reports {
         let repaired = repair(bucket, report, true).await.expect("repaired");
-        assert!(repaired.is_none_or(|repaired| repaired.is_complete), "the repair is incomplete");
+        assert!(
+            repaired.is_none_or(|repaired| repaired.is_complete),
+            "left after the repair: {:?}",
+            super::super::check(bucket, true).await
+        );
     }
     reports
 }

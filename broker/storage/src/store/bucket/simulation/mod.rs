@@ -84,9 +84,14 @@ async fn simulate(seed: u64) -> u64 {
 /// `LOCKGATE_SEED` is the first seed, and `LOCKGATE_SEEDS` their number.
 #[test]
 fn consumers_get_the_whole_log_or_an_error_that_names_the_object() {
-    let count = std::env::var("LOCKGATE_SEEDS").map_or(4, |count| count.parse().expect("a number"));
+    let count = std::env::var("LOCKGATE_SEEDS").map_or(2, |count| count.parse().expect("a number"));
     let first = lockgate_seed::seed();
     process::run_seeds(first..first + count, simulate);
+}
+
+#[test]
+fn seeds_that_have_found_faults_are_clean() {
+    process::run_seeds([45, 119, 443, 1710], simulate);
 }
 
 #[test]
