@@ -100,6 +100,10 @@ impl Headers {
                     let seal = Seal { number: row.moves.made_by, target: place.shard, is_imported: true };
                     lender.row.moves.seal.get_or_insert(seal);
                     lender.row.log_start = lender.row.log_start.min(from);
+                    // The write that is lost may have compacted a borrowed segment into an own one.
+                    lender
+                        .segments
+                        .retain(|old| old.row.home.is_none() || old.row.end <= lent.start || lent.row.end <= old.start);
                     lender.add_segments([lent]);
                 }
             }
