@@ -3,7 +3,7 @@
 pub(crate) mod differences;
 mod flatten;
 mod pair;
-mod peer;
+pub(crate) mod peer;
 pub mod scenarios;
 pub(crate) mod settle;
 

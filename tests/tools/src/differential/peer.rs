@@ -172,7 +172,10 @@ fn fields_of<T: Debug + Clone + 'static>(response: &T) -> Fields {
     let mut response = response.clone();
     if let Some(fetched) = (&mut response as &mut dyn Any).downcast_mut::<FetchResponse>() {
         let partitions = fetched.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
-        partitions.filter_map(|partition| partition.records.as_mut()).for_each(forget_epochs);
+        partitions.filter_map(|partition| partition.records.as_mut()).for_each(|records| {
+            forget_epochs(records);
+            renumber_producers(records);
+        });
     }
     if let Some(fetched) = (&mut response as &mut dyn Any).downcast_mut::<ShareFetchResponse>() {
         let partitions = fetched.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
@@ -199,6 +202,23 @@ fn forget_epochs(records: &mut Bytes) {
         head[12..16].fill(0);
         let Ok(length) = usize::try_from(length) else { break };
         at += 12 + length;
+    }
+    *records = bytes.freeze();
+}
+
+/// Kafka counts producer ids from 0, and Lockgate from a multiple of this, which it derives from the clock.
+pub(crate) const PRODUCER_ID_STEP: i64 = 1024;
+
+/// Gives intact batches Kafka's producer ids, and removes the CRC that covers them.
+fn renumber_producers(records: &mut Bytes) {
+    let (mut bytes, mut at) = (BytesMut::from(&records[..]), 0);
+    for batch in batch::parse(records.clone()).0 {
+        let head = &mut bytes[at..];
+        if batch.intact && batch.producer_id >= 0 {
+            head[17..21].fill(0);
+            head[43..51].copy_from_slice(&(batch.producer_id % PRODUCER_ID_STEP).to_be_bytes());
+        }
+        at += 12 + u32::from_be_bytes([head[8], head[9], head[10], head[11]]) as usize;
     }
     *records = bytes.freeze();
 }

@@ -4,7 +4,11 @@
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
-use regex::Regex;
+use regex::{Captures, Regex};
+
+use crate::differential::peer::PRODUCER_ID_STEP;
+
+static PRODUCER_ID: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\b[0-9]{14,15}\b").expect("a good pattern"));
 
 /// Patterns with the placeholders for their matches.
 static PLACEHOLDERS: LazyLock<Vec<(Regex, &'static str)>> = LazyLock::new(|| {
@@ -37,7 +41,8 @@ static PLACEHOLDERS: LazyLock<Vec<(Regex, &'static str)>> = LazyLock::new(|| {
 /// The lines without values that have to differ and without the tools' own stack traces. Columns are as wide as their
 /// longest entry, so runs of spaces count as one.
 pub(super) fn lines(text: &str, own: &[(&str, &str)]) -> Vec<String> {
-    let mut text = text.to_owned();
+    let renumber = |id: &Captures| (id[0].parse::<i64>().expect("15 digits fit") % PRODUCER_ID_STEP).to_string();
+    let mut text = PRODUCER_ID.replace_all(text, renumber).into_owned();
     for (value, placeholder) in own {
         text = text.replace(value, placeholder);
     }
