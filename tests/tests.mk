@@ -253,12 +253,12 @@ simulate: ## Test the cluster's logic with simulated time and networks, 10,000 s
 simulate-shards: ## Test real shards in simulated time with faults and damaged objects; LOCKGATE_SEEDS=10000
 	LOCKGATE_SEEDS=$${LOCKGATE_SEEDS:-10000} $(CARGO) test --locked --profile simulation --package lockgate-storage --lib bucket::simulation
 
-SEEDS ?= 1-20
+SEEDS ?= $(NEW_SEED)-$(shell expr $(NEW_SEED) + 19)
 # Number of parallel runs; they mostly wait. SIDE_BY_SIDE is its former name.
 JOBS ?= $(or $(SIDE_BY_SIDE),3)
 
 .PHONY: faults
-faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load with random faults, moves and changing numbers of brokers; SEEDS=1-200, or one; JOURNAL=1 for `cluster.acknowledge = "journal"` in all seeds, not only the even ones; WRITE=1 stores the results in tests/faults/tally
+faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load with random faults, moves and changing numbers of brokers; 20 new seeds, SEEDS=1-200, or one; JOURNAL=1 for `cluster.acknowledge = "journal"` in all seeds, not only the even ones; WRITE=1 stores the results in tests/faults/tally
 	$(BUILD)
 	target/debug/suite faults $(SEEDS) $(JOBS) $(if $(JOURNAL),--journal) $(if $(WRITE),--write)
 
