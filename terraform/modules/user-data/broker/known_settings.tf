@@ -46,6 +46,7 @@ locals {
     "http.enabled",
     "http.tls",
     "http.token_file",
+    "journal_folder",
     "kerberos.allowed_super_users",
     "kerberos.clock_skew_seconds",
     "kerberos.default_realm",
