@@ -43,7 +43,9 @@ fn store_joins_parts_and_counts_ranges_by_kind() {
     assert_eq!(call(&store, "GET /c/compacted/1", "Range: bytes=100003-", b"").0, 416);
     assert_eq!(std::fs::read_dir(&store.state.bodies.0).expect("a folder").count(), 1);
     call(&store, "POST ?delete", "", b"<Delete><Object><Key>c/compacted/1</Key></Object></Delete>");
-    assert_eq!(std::fs::read_dir(&store.state.bodies.0).expect("a folder").count(), 0);
+    // The thread of an earlier response may still hold the object.
+    let is_empty = || std::fs::read_dir(&store.state.bodies.0).expect("a folder").next().is_none().then_some(());
+    lockgate_harness::until(std::time::Duration::from_secs(60), "the file is deleted", is_empty).expect("deleted");
     let expected = Traffic { puts: 4, written_bytes: 100_003, gets: 6, read_bytes: 9, lists: 0, deleted_objects: 1 };
     assert_eq!([store.counts()[ObjectKind::Compacted], store.counts().total()], [expected; 2]);
 }
