@@ -12,6 +12,7 @@ use object_store::path::Path;
 use super::super::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
 use super::super::objects::layout::{BatchPointer, ObjectName};
 use super::super::partition::BucketSegment;
+use super::super::rows::Compacted;
 use super::super::unknown;
 use super::cursor::{Cursor, key_range};
 use super::headers::{Headers, MovedRows, StoredPartition, UNKNOWN_BYTES};
@@ -127,7 +128,8 @@ impl ShardScan {
         Ok(())
     }
 
-    /// Compaction leaves holes between batches, but keeps a segment's size exact. So holes count only if the size is wrong.
+    /// Compaction leaves holes between batches, but keeps a segment's size exact. So holes count only if the size is wrong,
+    /// or if a file of the prefix is damaged.
     pub(in crate::store::bucket) async fn read_segment(
         &self,
         cursor: &mut Cursor<'_>,
@@ -150,6 +152,8 @@ impl ShardScan {
         let runs = rows.chunk_by(|one, two| object(one) == object(two));
         let reads: Vec<_> = runs.map(|run| self.read_run(prefix, run, self.checksums || is_incomplete)).collect();
         let batches: Vec<Readable> = stream::iter(reads).buffered(PARALLEL_READS).try_concat().await?;
+        // A lost tombstone can bring back as many bytes as the lost batches had.
+        let is_incomplete = is_incomplete || (self.shard.lacks_rows(prefix) && segment.compacted != Compacted::Never);
         let (mut content, mut next) = (SegmentContent::default(), from);
         for ((last, value), batch) in rows.into_iter().zip(batches) {
             match batch {
