@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE
 E2E = $(NEXTEST) --test e2e
 # Without time limits, and with the output of each test.
 LONG_E2E = $(E2E) --profile long
-STORE_TESTS = $(NEXTEST) --lib --run-ignored only -E 'package(lockgate-storage) & test(conforms_at_a_url)'
+STORE_TESTS = $(NEXTEST) --lib --run-ignored only -E 'package(lockgate-store-bucket) & test(conforms_at_a_url)'
 
 screenshots test-console-proxy bench-console interfaces test-long test-cluster test-azure test-google test-s3 test-seaweedfs simulate provider-access lab \
 	conformance-kafka: $(NEXTEST_BIN)
@@ -251,7 +251,7 @@ simulate: ## Test the cluster's logic with simulated time and networks, 10,000 s
 
 .PHONY: simulate-shards
 simulate-shards: ## Test real shards in simulated time with faults and damaged objects; LOCKGATE_SEEDS=10000
-	LOCKGATE_SEEDS=$${LOCKGATE_SEEDS:-10000} $(CARGO) test --locked --profile simulation --package lockgate-storage --lib bucket::simulation
+	LOCKGATE_SEEDS=$${LOCKGATE_SEEDS:-10000} $(CARGO) test --locked --profile simulation --package lockgate-store-bucket --lib -- simulation:: --skip ::simulation::
 
 SEEDS ?= $(NEW_SEED)-$(shell expr $(NEW_SEED) + 19)
 # Number of parallel runs; they mostly wait. SIDE_BY_SIDE is its former name.

@@ -13,7 +13,7 @@ use lockgate_bucket::Bucket;
 use lockgate_common::clock::SystemClock;
 use lockgate_config as config;
 use lockgate_server::{Components, Server};
-use lockgate_storage::store::local::fs::RealFs;
+use lockgate_store_disk::fs::RealFs;
 use object_store::memory::InMemory;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use tokio::signal::unix::{SignalKind, signal};

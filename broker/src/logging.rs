@@ -2,13 +2,13 @@
 
 mod libraries;
 mod limits;
+mod targets;
 
-use std::borrow::Cow;
 use std::io::IsTerminal;
 use std::sync::Arc;
 
 use lockgate_config::{LogFormat, LogSettings};
-use lockgate_logs::{AUDIT_TARGET, LogBuffer, LogLayer};
+use lockgate_monitoring::logs::{AUDIT_TARGET, LogBuffer, LogLayer};
 use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
@@ -49,50 +49,11 @@ pub fn start(settings: &LogSettings, buffer: Option<Arc<LogBuffer>>) -> Result<L
     Ok(level)
 }
 
-/// The targets that `log.level` accepts for modules that have moved to other crates, with the modules' paths. Sorted.
-const MOVED_TARGETS: &[(&str, &str)] = &[
-    ("lockgate::auth", "lockgate_auth"),
-    ("lockgate::catalog", "lockgate_catalog"),
-    // Targets match by prefix, so this includes `lockgate_cluster_state`.
-    ("lockgate::cluster", "lockgate_cluster"),
-    ("lockgate::cluster::state", "lockgate_cluster_state"),
-    ("lockgate::cluster::view", "lockgate_cluster_state::view"),
-    ("lockgate::config", "lockgate_config"),
-    ("lockgate::connection", "lockgate_connection"),
-    ("lockgate::console", "lockgate_console"),
-    ("lockgate::group", "lockgate_coordinator::group"),
-    ("lockgate::http", "lockgate_http"),
-    ("lockgate::log", "lockgate_storage::log"),
-    ("lockgate::membership", "lockgate_cluster_state::view"),
-    ("lockgate::metrics", "lockgate_metrics"),
-    ("lockgate::peer", "lockgate_cluster::rpc"),
-    ("lockgate::protocol", "lockgate_protocol"),
-    ("lockgate::schema_registry", "lockgate_registry_service"),
-    ("lockgate::server", "lockgate_server"),
-    ("lockgate::server::cluster", "lockgate_cluster::runtime"),
-    ("lockgate::service", "lockgate_service"),
-    ("lockgate::state_topic", "lockgate_coordinator::runtime"),
-    ("lockgate::store", "lockgate_storage::store"),
-    ("lockgate::tls", "lockgate_tls"),
-    ("lockgate::trust", "lockgate_trust"),
-    ("lockgate::txn", "lockgate_coordinator::txn"),
-];
-
-/// Replaces the longest of these targets in a filter's directive, such as `lockgate::group=debug`, by its module's path.
-fn update_target(directive: &str) -> Cow<'_, str> {
-    let moved = MOVED_TARGETS.iter().rev().find_map(|(target, path)| {
-        let rest = directive.trim_start().strip_prefix(target)?;
-        let whole_name = !rest.starts_with(|next: char| next.is_alphanumeric() || next == '_');
-        whole_name.then(|| format!("{path}{rest}"))
-    });
-    moved.map_or(Cow::Borrowed(directive), Cow::Owned)
-}
-
 /// `keeps_audit`: audit entries pass at any level, unless the filter names their target.
 fn filter(level: &str, keeps_audit: bool) -> Result<EnvFilter, LoggingError> {
-    let mut directives: Vec<_> = level.split(',').map(update_target).collect();
+    let mut directives = targets::directives(level);
     if keeps_audit && !level.contains(AUDIT_TARGET) {
-        directives.push(format!("{AUDIT_TARGET}=info").into());
+        directives.push(format!("{AUDIT_TARGET}=info"));
     }
     let refuse = |error: ParseError| LoggingError::Filter { level: level.to_owned(), reason: error.to_string() };
     EnvFilter::builder().parse(directives.join(",")).map_err(refuse)
@@ -240,22 +201,6 @@ mod tests {
 
     #[test]
     fn filter_accepts_former_module_names() {
-        assert!(MOVED_TARGETS.is_sorted());
-        for (written, present) in [
-            ("lockgate::group=debug", "lockgate_coordinator::group=debug"),
-            (" lockgate::store::local", "lockgate_storage::store::local"),
-            ("lockgate::peer[request]=trace", "lockgate_cluster::rpc[request]=trace"),
-            ("lockgate::cluster=debug", "lockgate_cluster=debug"),
-            ("lockgate::cluster::state::election=debug", "lockgate_cluster_state::election=debug"),
-            ("lockgate::server::listener=debug", "lockgate_server::listener=debug"),
-            ("lockgate::server::cluster=debug", "lockgate_cluster::runtime=debug"),
-            ("lockgate::audit=off", "lockgate::audit=off"),
-            ("lockgate::logging=debug", "lockgate::logging=debug"),
-            ("lockgate=debug", "lockgate=debug"),
-            ("info", "info"),
-        ] {
-            assert_eq!(update_target(written), present);
-        }
         let written = WrittenLog::default();
         let writer = written.clone();
         let settings = LogSettings {

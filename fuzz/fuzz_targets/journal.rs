@@ -5,7 +5,7 @@
 use libfuzzer_sys::fuzz_target;
 use lockgate_cluster_state::Incarnation;
 use lockgate_cluster_state::journal::{JournalRow, TailHeader};
-use lockgate_storage::store::bucket::{fuzz_journal_write, fuzz_object_layout, fuzz_offset_filter};
+use lockgate_store_bucket::{fuzz_journal_write, fuzz_object_layout, fuzz_offset_filter};
 
 fuzz_target!(|input: &[u8]| {
     fuzz_journal_write(input);

@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use lockgate_logs::object::{ObjectName, decode};
+use lockgate_monitoring::logs::object::{ObjectName, decode};
 
 fuzz_target!(|bytes: &[u8]| {
     if let Some(name) = str::from_utf8(bytes).ok().and_then(ObjectName::parse) {

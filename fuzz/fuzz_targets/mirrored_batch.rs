@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use lockgate_storage::log::header::{HEADER_LEN, LENGTH_OVERHEAD, crc_of};
-use lockgate_storage::log::mirrored_batch::prepare;
-use lockgate_storage::log::records::read_records;
+use lockgate_log::header::{HEADER_LEN, LENGTH_OVERHEAD, crc_of};
+use lockgate_log::mirrored_batch::prepare;
+use lockgate_log::records::read_records;
 
 fuzz_target!(|input: &[u8]| {
     let Some((&[from, until], batch)) = input.split_first_chunk() else { return };

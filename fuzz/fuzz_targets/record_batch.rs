@@ -5,10 +5,10 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use lockgate_storage::log::header::{HEADER_LEN, LENGTH_OVERHEAD, crc_of};
-use lockgate_storage::log::records::read_records;
-use lockgate_storage::log::validate::validate;
-use lockgate_storage::log::{CompressionType, LogConfig, TimestampType};
+use lockgate_log::header::{HEADER_LEN, LENGTH_OVERHEAD, crc_of};
+use lockgate_log::records::read_records;
+use lockgate_log::validate::validate;
+use lockgate_log::{CompressionType, LogConfig, TimestampType};
 
 fuzz_target!(|input: &[u8]| {
     let Some((&choice, batch)) = input.split_first() else { return };

@@ -4,9 +4,9 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use lockgate_storage::log::header::BatchHeader;
-use lockgate_storage::log::owned_record::read_batch;
-use lockgate_storage::log::records::{read_records, views};
+use lockgate_log::header::BatchHeader;
+use lockgate_log::owned_record::read_batch;
+use lockgate_log::records::{read_records, views};
 
 fuzz_target!(|input: &[u8]| {
     let _ = read_records(Bytes::copy_from_slice(input));

@@ -3,6 +3,6 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use lockgate_storage::store::bucket::fuzz_shard_messages;
+use lockgate_store_bucket::fuzz_shard_messages;
 
 fuzz_target!(|input: &[u8]| fuzz_shard_messages(input));

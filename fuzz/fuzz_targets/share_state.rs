@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use libfuzzer_sys::fuzz_target;
-use lockgate_share::{SharePartition, Snapshot};
+use lockgate_share_groups::state::{SharePartition, Snapshot};
 
 fuzz_target!(|input: &[u8]| {
     let Ok(snapshot) = Snapshot::decode(&mut &input[..]) else { return };

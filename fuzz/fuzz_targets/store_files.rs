@@ -4,4 +4,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|input: &[u8]| lockgate_storage::store::local::fuzz_files(input));
+fuzz_target!(|input: &[u8]| lockgate_store_disk::fuzz_files(input));

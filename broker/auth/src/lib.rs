@@ -6,6 +6,7 @@
 pub mod acl;
 pub mod audit;
 mod authorizer;
+mod connection_id;
 pub mod credentials;
 mod guard;
 pub mod kerberos;
@@ -25,6 +26,7 @@ use std::sync::Arc;
 use kafka_protocol::ResponseError;
 
 pub use authorizer::Authorizer;
+pub use connection_id::ConnectionId;
 pub use guard::{DeniedShareOffsets, requests_cluster_status};
 pub use principal::{GROUP_TYPE, Principal};
 pub use proof::Proof;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
-use lockgate_storage::store::PartitionId;
+use lockgate_log::store::PartitionId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

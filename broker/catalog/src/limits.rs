@@ -23,3 +23,10 @@ pub const EPOCH_MARGIN: i32 = 1_000;
 /// A partition with a larger epoch offset is not moved again, so that its leader epoch fits into 31 bits. It takes about
 /// a million moves.
 pub const EPOCH_OFFSET: i32 = 1 << 30;
+
+/// Kafka's default of `offset.metadata.max.bytes`.
+pub const MAX_OFFSET_METADATA_BYTES: usize = 4_096;
+
+/// Length of a group id, instance id, protocol type or protocol name (bytes). Records and older responses have 16-bit
+/// lengths, and a member id is an instance or client id followed by a UUID.
+pub const MAX_NAME_BYTES: usize = 1_000;

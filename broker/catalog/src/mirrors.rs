@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lockgate_common::extensions::{DivergedTopic, MirrorSecrets, MirrorSpec, MirrorState};
-use lockgate_storage::log::{LogConfig, WriteMode};
+use lockgate_log::{LogConfig, WriteMode};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use lockgate_storage::store::PartitionId;
+use lockgate_log::store::PartitionId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

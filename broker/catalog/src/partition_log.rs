@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use lockgate_common::clock::Clock;
-use lockgate_storage::log::records::{NewRecord, read_records};
-use lockgate_storage::log::{LogBounds, LogConfig, LogError, LogManager, Partition, read_slice};
-pub use lockgate_storage::store::local::CATALOG_PARTITION;
+use lockgate_log::records::{NewRecord, read_records};
+pub use lockgate_log::store::CATALOG_PARTITION;
+use lockgate_log::{LogBounds, LogConfig, LogError, LogManager, Partition, read_slice};
 
 use super::{CatalogError, CatalogLog};
 

@@ -114,7 +114,7 @@ impl CatalogImage {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_storage::store::PartitionId;
+    use lockgate_log::store::PartitionId;
 
     use super::*;
     use crate::moves::{MoveCause, MoveOutcome, MovePlan, MoveRequest};

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use lockgate_storage::store::PartitionId;
+use lockgate_log::store::PartitionId;
 
 use super::{Catalog, CatalogError, CatalogImage, CatalogRecord, ChangeError, Topic};
 

@@ -10,7 +10,7 @@ mod values;
 
 use std::collections::BTreeMap;
 
-use lockgate_storage::log::{CleanupPolicy, CompressionType, LogConfig, TimestampType, WriteMode};
+use lockgate_log::{CleanupPolicy, CompressionType, LogConfig, TimestampType, WriteMode};
 
 pub use self::table::TOPIC_CONFIGS;
 use self::table::{DESCRIBED_IF_SET, STRATEGIES};

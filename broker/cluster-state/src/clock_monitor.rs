@@ -2,7 +2,7 @@
 //! brokers.
 //!
 //! The cluster's time is the latest time that any broker has seen. Records get their timestamps from
-//! [`ClusterClock`](lockgate_storage::store::bucket::clock::ClusterClock), which receives this time. It reads the
+//! [`ClusterClock`](lockgate_store_bucket::clock::ClusterClock), which receives this time. It reads the
 //! system's clocks, while this state machine gets all times as arguments and can be simulated. Which broker may write
 //! never depends on clocks.
 

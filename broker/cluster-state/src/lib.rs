@@ -18,6 +18,7 @@
 
 mod assignment;
 mod balance;
+pub mod balancer;
 mod catalog_replication;
 mod clock_monitor;
 mod controller;

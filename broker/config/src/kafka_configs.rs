@@ -1,8 +1,8 @@
 //! Kafka's names for settings of the config file, as DescribeConfigs returns them. Configs that can be changed at
 //! runtime are the defaults of topics, see [`lockgate_catalog::topic_config`].
 
+use lockgate_catalog::limits::MAX_OFFSET_METADATA_BYTES;
 use lockgate_catalog::topic_config::ConfigType;
-use lockgate_coordinator::group::limits::MAX_OFFSET_METADATA_BYTES;
 
 use super::{Config, ListenerSettings, SaslMechanism, SecurityProtocol};
 

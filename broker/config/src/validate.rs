@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use lockgate_auth::mapping::MappingRules;
 use lockgate_bucket::ClusterUrl;
+use lockgate_catalog::group_config::Assignor;
 use lockgate_catalog::topic_config::{self, TOPIC_CONFIGS, TopicDefaults};
 use lockgate_common::limits;
-use lockgate_coordinator::group::Assignor;
 use tracing_subscriber::EnvFilter;
 
 use super::limits::{MAX_DELETION_GRACE_MS, MAX_REVISION_BYTES, MAX_SUBNET_ZONES, MAX_ZONE_SUBNETS};

@@ -16,10 +16,10 @@ use lockgate_auth::sasl::{SaslFailure, SaslSession, SaslStep, mechanism_name};
 use lockgate_auth::{Principal, Proof, Session};
 use lockgate_common::limits;
 use lockgate_config::SaslMechanism;
+use lockgate_handlers::Services;
+use lockgate_log::store::ByteSource;
 use lockgate_protocol::api::Handler;
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
-use lockgate_service::Services;
-use lockgate_storage::store::ByteSource;
 use tokio::time::Instant;
 
 use super::ConnectionInfo;

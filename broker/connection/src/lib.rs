@@ -30,10 +30,10 @@ use tokio_util::sync::CancellationToken;
 
 use lockgate_auth::Principal;
 use lockgate_common::limits;
-use lockgate_metrics::ListenerTraffic;
+use lockgate_handlers::{ConnectionId, Services, ThrottledResponse};
+use lockgate_monitoring::metrics::ListenerTraffic;
 use lockgate_protocol::api::Pipelining;
 use lockgate_protocol::{EncodedRequest, ProtocolError};
-use lockgate_service::{ConnectionId, Services, ThrottledResponse};
 pub use memory_budget::MemoryBudget;
 pub use socket::TcpSocket;
 pub use tls_socket::TlsSocket;
@@ -98,7 +98,7 @@ pub async fn serve(
     }
     // Its requests are cancelled first, so that they acquire no more records.
     connection.pending.clear();
-    connection.services.close_share_sessions(connection.id);
+    connection.services.share.close_sessions(&*connection.services, connection.id);
 }
 
 struct Connection<T> {

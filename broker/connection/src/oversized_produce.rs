@@ -7,8 +7,8 @@ use kafka_protocol::messages::produce_response::{PartitionProduceResponse, Topic
 use kafka_protocol::messages::{ApiKey, ProduceResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_catalog::quota::QuotaKey;
+use lockgate_handlers::ThrottledResponse;
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
-use lockgate_service::ThrottledResponse;
 use uuid::Uuid;
 
 use super::frames::{FrameError, RequestFrame};

@@ -5,8 +5,8 @@ use std::os::unix::fs::FileExt;
 
 use rustix::io::Errno;
 
-use lockgate_storage::linux::read_cached;
-use lockgate_storage::store::FileRange;
+use lockgate_log::linux::read_cached;
+use lockgate_log::store::FileRange;
 
 /// Distance between the bytes that are checked for being cached. The kernel reads ahead at least this much.
 const PROBE_STEP: u64 = 128 << 10;

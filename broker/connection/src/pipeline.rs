@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use kafka_protocol::messages::ApiKey;
 use lockgate_common::limits;
-use lockgate_metrics::RequestOutcome;
+use lockgate_handlers::{RequestContext, ThrottledResponse};
+use lockgate_monitoring::metrics::RequestOutcome;
 use lockgate_protocol::api::{Handler, Pipelining};
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError};
-use lockgate_service::{RequestContext, ThrottledResponse};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, ApiKey};
+use lockgate_handlers::Services;
 use lockgate_protocol::EncodedRequest;
-use lockgate_service::Services;
 
 use super::CloseReason;
 

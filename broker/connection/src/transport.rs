@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use lockgate_common::limits;
-use lockgate_storage::linux;
-use lockgate_storage::log::read_slice;
-use lockgate_storage::store::{BatchSlice, ByteSource, FileRange};
+use lockgate_log::linux;
+use lockgate_log::read_slice;
+use lockgate_log::store::{BatchSlice, ByteSource, FileRange};
 use tokio::io::{AsyncWriteExt, DuplexStream, Interest};
 
 use super::page_cache;

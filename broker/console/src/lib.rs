@@ -30,10 +30,10 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use lockgate_auth::Session;
-use lockgate_metrics::{ObservedGroup, ObservedState};
-use lockgate_registry_service::Replica;
-use lockgate_service::console::ConsoleService;
-use lockgate_service::{RelayedRequest, Services};
+use lockgate_handlers::console::ConsoleService;
+use lockgate_handlers::{RelayedRequest, Services};
+use lockgate_monitoring::metrics::{ObservedGroup, ObservedState};
+use lockgate_schema_registry::Replica;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 

@@ -5,7 +5,7 @@
 use bytes::{BufMut, BytesMut};
 use kafka_protocol::messages::FetchResponse as Message;
 use kafka_protocol::protocol::{HeaderVersion, StrBytes};
-use lockgate_storage::store::{BatchSlice, Offset};
+use lockgate_log::store::{BatchSlice, Offset};
 use uuid::Uuid;
 
 use super::EncodedResponse;

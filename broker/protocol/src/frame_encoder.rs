@@ -1,7 +1,7 @@
 //! Encodes a response around records that stay in files or shared buffers.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use lockgate_storage::store::{BatchSlice, ByteSource};
+use lockgate_log::store::{BatchSlice, ByteSource};
 
 use super::EncodedResponse;
 use super::fetch::NodeEndpoint;

@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
 use lockgate_common::limits;
-use lockgate_storage::store::ByteSource;
+use lockgate_log::store::ByteSource;
 
 use super::ProtocolError;
 

@@ -4,8 +4,8 @@
 
 use bytes::BufMut;
 use kafka_protocol::protocol::{HeaderVersion, StrBytes};
+use lockgate_log::store::{BatchSlice, Offset};
 use lockgate_messages::ShareFetchResponse as Message;
-use lockgate_storage::store::{BatchSlice, Offset};
 use uuid::Uuid;
 
 use super::EncodedResponse;
@@ -110,8 +110,8 @@ fn put_partition(encoder: &mut FrameEncoder, partition: SharedPartition) {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use lockgate_log::store::ByteSource;
     use lockgate_messages::share_fetch_response as library;
-    use lockgate_storage::store::ByteSource;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! The throttle time in encoded responses. It is written after encoding, when the time that the request took is known.
 
 use bytes::BytesMut;
-use lockgate_storage::store::ByteSource;
+use lockgate_log::store::ByteSource;
 
 use super::EncodedResponse;
 use super::api::{Api, ThrottleTime};

@@ -88,7 +88,7 @@ mod tests {
     use lockgate_common::clock::ManualClock;
     use lockgate_common::extensions::AuthorityStep;
     use lockgate_config::{Config, HttpSettings, ListenerSettings};
-    use lockgate_storage::store::local::fs::RealFs;
+    use lockgate_store_disk::fs::RealFs;
 
     use crate::{Components, Server};
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use lockgate_storage::descriptors::{ConnectionDescriptor, DescriptorPurpose, Descriptors};
+use lockgate_log::descriptors::{ConnectionDescriptor, DescriptorPurpose, Descriptors};
 
 /// Interval between log messages with the same reason.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);

@@ -33,13 +33,12 @@ use lockgate_console::Console;
 use lockgate_console::record_history;
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::runtime::PartitionOwnership;
-use lockgate_metrics::Metrics;
-use lockgate_registry_service::SchemaRegistry;
-use lockgate_service::Services;
-use lockgate_storage::log::LogManager;
-use lockgate_storage::store::local;
-use lockgate_tls::{ListenerTls, ListenerTlsSettings};
+use lockgate_handlers::Services;
+use lockgate_log::LogManager;
+use lockgate_monitoring::metrics::Metrics;
+use lockgate_schema_registry::SchemaRegistry;
 use lockgate_trust::ClusterTrust;
+use lockgate_trust::tls::{ListenerTls, ListenerTlsSettings};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -53,7 +52,7 @@ use storage::BrokerStorage;
 /// Parts of a broker that tests replace.
 pub struct Components {
     pub clock: Arc<dyn Clock>,
-    pub file_system: Arc<dyn local::fs::FileSystem>,
+    pub file_system: Arc<dyn lockgate_store_disk::fs::FileSystem>,
     /// By default the bucket in `cluster.url`.
     pub bucket: Option<Bucket>,
 }
@@ -119,7 +118,7 @@ impl Server {
         let layers = UpperLayers { schemas, console, mirrors: Arc::default() };
         let services = services::build(&config, &clock, &storage, metrics, tokens.clone(), kerberos, &layers);
         let UpperLayers { schemas, console, mirrors } = layers;
-        let purging = lockgate_service::purge_deleted_topics(services.clone(), storage.record_clock(&clock));
+        let purging = lockgate_handlers::purge_deleted_topics(services.clone(), storage.record_clock(&clock));
         let log_retention = storage.log_retention(&config.log);
         let mut server = Self::new(services, schemas, console, storage, &listeners, http_tls.clone(), leave);
         server.spawn_background_tasks(tokens);

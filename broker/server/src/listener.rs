@@ -18,10 +18,10 @@ use lockgate_common::limits;
 use lockgate_config::{ListenerSettings, SaslMechanism, SecurityProtocol};
 use lockgate_connection as connection;
 use lockgate_connection::{ConnectionInfo, MemoryBudget, TcpSocket, TlsSocket, Transport};
-use lockgate_registry_service::SchemaRegistry;
-use lockgate_service::Services;
-use lockgate_tls::{ListenerTls, ListenerTlsSettings, with_refusal_reason};
+use lockgate_handlers::Services;
+use lockgate_schema_registry::SchemaRegistry;
 use lockgate_trust::ClusterTrust;
+use lockgate_trust::tls::{ListenerTls, ListenerTlsSettings, with_refusal_reason};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -170,7 +170,7 @@ impl ListenerApi {
             Self::Kafka => connection::serve(stream, peer, services, budget, stop).await,
             Self::SchemaRegistry(registry) => {
                 let ConnectionInfo { principal, host, listener, .. } = peer;
-                Box::pin(lockgate_registry_service::http::serve(
+                Box::pin(lockgate_schema_registry::http::serve(
                     stream,
                     Session { principal, host, listener },
                     registry,

@@ -13,14 +13,14 @@ use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group::CommittedOffset;
 use lockgate_coordinator::group::limits::MAX_GROUP_SERIES;
 use lockgate_coordinator::txn::TransactionStatus;
-use lockgate_metrics::{ObservedGroup, ObservedRequests, ObservedState};
-use lockgate_registry_service::Replica;
-use lockgate_service::Services;
-use lockgate_service::advice::advise;
-use lockgate_storage::store::bucket::requests::{RequestCount, RequestKind, RequestStats};
-use lockgate_storage::store::{PartitionId, Store};
-use lockgate_tls::ListenerTls;
+use lockgate_handlers::Services;
+use lockgate_handlers::advice::advise;
+use lockgate_log::store::{PartitionId, Store};
+use lockgate_monitoring::metrics::{ObservedGroup, ObservedRequests, ObservedState};
+use lockgate_schema_registry::Replica;
+use lockgate_store_bucket::requests::{RequestCount, RequestKind, RequestStats};
 use lockgate_trust::ClusterTrust;
+use lockgate_trust::tls::ListenerTls;
 use tokio::sync::watch;
 
 use super::metrics_targets::{metrics_address, targets};
@@ -166,7 +166,8 @@ impl ServerObserver {
                 .collect(),
             partitions: sizes.len(),
             partitions_offline: self.services.cluster.logs.offline_count(),
-            scrubbed: self.store.scrub_status(),
+            scrubbed_bytes: self.store.scrub_status().bytes,
+            damaged_segments: self.store.scrub_status().damaged_segments,
             groups: counts.by_state.iter().map(|(state, count)| (state.name().to_owned(), *count)).collect(),
             group_members: counts.members,
             single_groups,

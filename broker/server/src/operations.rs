@@ -8,12 +8,12 @@ use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use lockgate_config as config;
 use lockgate_console::listener::ConsoleListener;
-use lockgate_http::{
+use lockgate_monitoring::http::{
     ConsoleHandler, ConsoleRoute, MetricsToken, OperationsListener, OperationsSources, TlsConfigSource,
 };
-use lockgate_tls as tls;
-use lockgate_tls::ListenerTls;
 use lockgate_trust::ClusterTrust;
+use lockgate_trust::tls;
+use lockgate_trust::tls::ListenerTls;
 
 use super::Server;
 

@@ -18,16 +18,16 @@ use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
 use lockgate_coordinator::runtime::StateTopicLog;
 use lockgate_coordinator::txn;
-use lockgate_logs::LogReader;
-use lockgate_metrics::Metrics;
-use lockgate_mirror::Mirrors;
-use lockgate_registry_service::SchemaRegistry;
-use lockgate_service::acknowledgement::is_journal_default;
-use lockgate_service::share::ShareService;
-use lockgate_service::{
+use lockgate_handlers::acknowledgement::is_journal_default;
+use lockgate_handlers::{
     AdminServices, ClientServices, ClusterControl, ClusterMarkerWriter, ClusterServices, LocalMarkerWriter,
     ProducerIdAllocator, Services, SingleBrokerControl,
 };
+use lockgate_mirror::Mirrors;
+use lockgate_monitoring::logs::LogReader;
+use lockgate_monitoring::metrics::Metrics;
+use lockgate_schema_registry::SchemaRegistry;
+use lockgate_share_groups::leader::ShareLeader;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -84,7 +84,7 @@ pub(super) fn build(
     );
     let quotas = Arc::new(ClientQuotas::new(clock.clone()));
     quotas.apply(&catalog.image());
-    let share = Arc::new(ShareService::default());
+    let share = Arc::new(ShareLeader::default());
     share.report_to(&metrics);
     Arc::new(Services {
         config: config.clone(),

@@ -15,10 +15,10 @@ use lockgate_cluster_state::view::Membership;
 use lockgate_common::clock::Clock;
 use lockgate_config::{Config, Durability, LogSettings};
 use lockgate_coordinator::CoordinatorKind;
-use lockgate_metrics::Metrics;
-use lockgate_storage::log::{LogConfig, LogManager};
-use lockgate_storage::store::local::{self, LocalSettings, LocalStore};
-use lockgate_storage::store::{PartitionId, Store};
+use lockgate_log::store::{PartitionId, Store};
+use lockgate_log::{LogConfig, LogManager};
+use lockgate_monitoring::metrics::Metrics;
+use lockgate_store_disk::{LocalSettings, LocalStore};
 use lockgate_trust as trust;
 use lockgate_trust::ClusterTrust;
 use tokio_util::sync::CancellationToken;
@@ -76,14 +76,18 @@ impl BrokerStorage {
     /// The task that deletes old logs. It uses the cluster's time, so one wrong clock does not delete them early.
     pub(super) fn log_retention(&self, settings: &LogSettings) -> Option<impl Future<Output = ()> + use<>> {
         let (bucket, joined) = self.bucket.as_ref().zip(self.joined.as_ref()).filter(|_| settings.bucket)?;
-        Some(lockgate_logs::run_retention(bucket.clone(), settings.bucket_retention_days, joined.record_clock.clone()))
+        Some(lockgate_monitoring::logs::run_retention(
+            bucket.clone(),
+            settings.bucket_retention_days,
+            joined.record_clock.clone(),
+        ))
     }
 
     async fn open_data_folder(
         config: &Config,
         certificate_names: &[String],
         clock: Arc<dyn Clock>,
-        file_system: Arc<dyn local::fs::FileSystem>,
+        file_system: Arc<dyn lockgate_store_disk::fs::FileSystem>,
         metrics: Arc<Metrics>,
     ) -> anyhow::Result<Self> {
         let trust = Arc::new(trust::open_in_folder(&config.data, certificate_names, clock.clone()).await?);
@@ -132,13 +136,13 @@ fn advertised_listeners(bound: &[BoundListener], metrics: Option<Address>) -> Ad
 
 fn open_store(
     config: &Config,
-    file_system: Arc<dyn local::fs::FileSystem>,
+    file_system: Arc<dyn lockgate_store_disk::fs::FileSystem>,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
 ) -> anyhow::Result<Arc<dyn Store>> {
     let durability = match config.durability {
-        Durability::Fsync => local::Durability::Fsync,
-        Durability::PageCache => local::Durability::PageCache,
+        Durability::Fsync => lockgate_store_disk::Durability::Fsync,
+        Durability::PageCache => lockgate_store_disk::Durability::PageCache,
     };
     let settings = LocalSettings { path: config.data.clone(), durability, reserve_bytes: config.reserve_bytes };
     let store = LocalStore::open(settings, file_system, clock)?;

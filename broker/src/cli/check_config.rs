@@ -12,7 +12,7 @@ use lockgate_cluster_state::ClusterTiming;
 use lockgate_common::clock::{Clock, SystemClock};
 use lockgate_config as config;
 use lockgate_config::Config;
-use lockgate_storage::store::bucket::probe::probe_and_delete;
+use lockgate_store_bucket::probe::probe_and_delete;
 use serde::Serialize;
 
 /// Longest time for all requests to the bucket. A single one is repeated for up to 20 s.

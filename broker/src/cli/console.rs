@@ -16,7 +16,7 @@ use lockgate_client::Admin;
 use lockgate_common::limits;
 use lockgate_console::guard::{BrowserGuard, BrowserRequest, HttpResponse};
 use lockgate_console::{PageError, PageRequest, PageResponse, ProxyRequest, ROOT, Site};
-use lockgate_http as http;
+use lockgate_monitoring::http;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;

@@ -5,7 +5,7 @@ use lockgate_cli::{BucketAccess, CliError, CliFuture};
 use lockgate_cluster::damage;
 use lockgate_common::clock::{Clock, SystemClock};
 use lockgate_common::extensions::{DamageReport, DamageTask};
-use lockgate_logs::audit_direct_change;
+use lockgate_monitoring::logs::audit_direct_change;
 
 pub(super) struct DirectAccess;
 

@@ -15,9 +15,9 @@ use lockgate_cli::EXIT_BAD_CONFIG;
 use lockgate_common::clock::SystemClock;
 use lockgate_config as config;
 use lockgate_config::{Config, ConfigError};
-use lockgate_logs::{LogBuffer, LogUploader};
+use lockgate_monitoring::logs::{LogBuffer, LogUploader};
 use lockgate_server::{Components, Server};
-use lockgate_storage::store::local::fs::RealFs;
+use lockgate_store_disk::fs::RealFs;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -174,7 +174,7 @@ fn check_file_limit(server: &Server, limit: Option<u64>) {
 }
 
 fn files_needed(partitions: u64, connections: u64) -> u64 {
-    partitions * lockgate_storage::limits::FILES_PER_PARTITION + connections
+    partitions * lockgate_log::limits::FILES_PER_PARTITION + connections
 }
 
 async fn serve(

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 use std::time::Instant;
 
-use lockgate_metrics::LogLimiter;
+use lockgate_monitoring::metrics::LogLimiter;
 use log::{Level, LevelFilter, Log, Metadata, Record, SetLoggerError};
 
 use super::limits::{LIBRARY_LOG_INTERVAL, LIBRARY_LOG_PLACES, LIBRARY_MESSAGE_CHARACTERS};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lockgate_metrics::{
+use lockgate_monitoring::metrics::{
     Metrics, ObservedCluster, ObservedGroup, ObservedRequests, ObservedShard, ObservedState, RequestOutcome,
 };
 
@@ -16,10 +16,18 @@ pub(crate) fn entries() -> Vec<String> {
     metrics.count_produced("orders", 1);
     metrics.count_fetched("orders", 1);
     metrics.count_by_zone("a");
-    metrics.observe_logs(|| lockgate_metrics::ObservedLogs { dropped: vec![("info", 1)], ..Default::default() });
+    metrics.observe_logs(|| lockgate_monitoring::metrics::ObservedLogs {
+        dropped: vec![("info", 1)],
+        ..Default::default()
+    });
     metrics.observe_mirrors(|| {
-        let topics = vec![lockgate_metrics::ObservedMirrorTopic { lag_records: Some(1), ..Default::default() }];
-        vec![lockgate_metrics::ObservedMirror { topics, partitions: vec![("mirroring", 1)], ..Default::default() }]
+        let topics =
+            vec![lockgate_monitoring::metrics::ObservedMirrorTopic { lag_records: Some(1), ..Default::default() }];
+        vec![lockgate_monitoring::metrics::ObservedMirror {
+            topics,
+            partitions: vec![("mirroring", 1)],
+            ..Default::default()
+        }]
     });
     metrics.observe_shares(|report| report("workers", "orders", Default::default()));
     let text = metrics.text(&observed());
@@ -54,7 +62,7 @@ fn observed() -> ObservedState {
         certificates: vec![("clients".to_owned(), 1)],
         cluster: ObservedCluster {
             shards: vec![ObservedShard { shard: 0, epoch: 1, lease_ms: 1, undurable_ms: 1 }],
-            moves: lockgate_metrics::ObservedMoves {
+            moves: lockgate_monitoring::metrics::ObservedMoves {
                 finished: vec![("balancer", 1)],
                 started: vec![("uneven-load", 1)],
                 ..Default::default()

@@ -24,6 +24,7 @@ mod rotation;
 mod signed_authority;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod tls;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use clap::{ArgGroup, Args};
 use krafka::consumer::ConsumerRecord;
 use lockgate_client::registry::{Registry, optional, subject_and_version};
-use lockgate_schema::framing::{self, KEY_HEADER, SchemaId, VALUE_HEADER};
-use lockgate_schema::{Notation, Schema};
+use lockgate_schema_formats::framing::{self, KEY_HEADER, SchemaId, VALUE_HEADER};
+use lockgate_schema_formats::{Notation, Schema};
 use serde::de::IgnoredAny;
 
 use super::failure::CliResult;

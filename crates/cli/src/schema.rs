@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use lockgate_client::registry::{Registry, SchemaDefinition, optional, parse_reference};
 use lockgate_common::text;
-use lockgate_schema::framing::SchemaId;
-use lockgate_schema::{CompatibilityLevel, SchemaReference, SchemaType};
+use lockgate_schema_formats::framing::SchemaId;
+use lockgate_schema_formats::{CompatibilityLevel, SchemaReference, SchemaType};
 use serde_json::json;
 
 use super::connection::ConnectionArgs;

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use lockgate_client::Error;
 use lockgate_client::registry::{Registry, RegistryError, optional};
-use lockgate_schema::{CompatibilityLevel, SchemaType};
+use lockgate_schema_formats::{CompatibilityLevel, SchemaType};
 use lockgate_tfplugin::{
     Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
 };

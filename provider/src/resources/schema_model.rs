@@ -1,7 +1,7 @@
 //! The attributes of `lockgate_schema`.
 
 use lockgate_client::registry::{RegisteredSchema, SchemaDefinition};
-use lockgate_schema::{CompatibilityLevel, SchemaReference};
+use lockgate_schema_formats::{CompatibilityLevel, SchemaReference};
 use lockgate_tfplugin::{Attribute, Field, Number, Schema, Type, model};
 
 model! {

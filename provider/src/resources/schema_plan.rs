@@ -2,7 +2,7 @@
 
 use lockgate_client::Error;
 use lockgate_client::registry::{Registry, RegistryError, SchemaDefinition};
-use lockgate_schema::{Budget, CompatibilityLevel, Schema, SchemaError};
+use lockgate_schema_formats::{Budget, CompatibilityLevel, Schema, SchemaError};
 use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, ResourcePlan};
 
 use super::invalid_attribute;

@@ -1,6 +1,6 @@
 //! The records that start, redirect and finish moves. These are pure functions of an image.
 
-use lockgate_storage::store::PartitionId;
+use lockgate_log::store::PartitionId;
 use thiserror::Error;
 
 use super::{FinishedMove, MoveCause, NextMove, PartitionMove, Placement, placed_record};

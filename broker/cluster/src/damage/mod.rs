@@ -7,9 +7,9 @@ use lockgate_bucket::Bucket;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::record::CatalogRecord;
 use lockgate_common::extensions::{DamageReport, DamageTask, DamagedShard};
-use lockgate_storage::log::records::read_records;
-use lockgate_storage::store::StoreError;
-use lockgate_storage::store::bucket::{ShardReport, check, read_catalog_batches, repair};
+use lockgate_log::records::read_records;
+use lockgate_log::store::StoreError;
+use lockgate_store_bucket::{ShardReport, check, read_catalog_batches, repair};
 use object_store::ObjectStoreExt;
 
 use self::report::describe;

@@ -3,8 +3,8 @@
 use lockgate_bucket::Bucket;
 use lockgate_catalog::{CATALOG_PARTITION, CatalogImage};
 use lockgate_common::extensions::{DamagedObject, DamagedShard, UnreadableRecords};
-use lockgate_storage::store::PartitionId;
-use lockgate_storage::store::bucket::{Fault, PartitionOffsets, ShardReport};
+use lockgate_log::store::PartitionId;
+use lockgate_store_bucket::{Fault, PartitionOffsets, ShardReport};
 
 /// No topic can have this name.
 const CATALOG: &str = "(catalog)";

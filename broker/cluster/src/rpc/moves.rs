@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use lockgate_cluster_state::{Address, ShardId};
-use lockgate_storage::store::{PartitionId, StoreError};
+use lockgate_log::store::{PartitionId, StoreError};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};

@@ -25,10 +25,10 @@ use lockgate_common::limits;
 use lockgate_coordinator::txn::{
     FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
 };
-use lockgate_service::RelayedRequest;
-use lockgate_service::schemas::{SchemaLogRequest, SchemaLogResponse};
-use lockgate_service::share::{SharePeerRequest, SharePeerResponse};
-use lockgate_storage::store::{Offset, PartitionId};
+use lockgate_handlers::RelayedRequest;
+use lockgate_handlers::schemas::{SchemaLogRequest, SchemaLogResponse};
+use lockgate_log::store::{Offset, PartitionId};
+use lockgate_share_groups::leader::{SharePeerRequest, SharePeerResponse};
 use rustls::ServerConfig;
 use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};

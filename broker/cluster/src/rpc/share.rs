@@ -2,7 +2,7 @@
 
 use kafka_protocol::ResponseError;
 use lockgate_cluster_state::Address;
-use lockgate_service::share::{SharePeerRequest, SharePeerResponse};
+use lockgate_share_groups::leader::{SharePeerRequest, SharePeerResponse};
 
 use super::connection::PeerConnection;
 use super::mesh::PeerMesh;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use lockgate_cluster_state::Incarnation;
 use lockgate_common::clock::Clock;
-use lockgate_tls::certificate_expiry_ms;
+use lockgate_trust::tls::certificate_expiry_ms;
 use lockgate_trust::{ClusterTrust, IssuedCertificate, TrustError};
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, UnixTime};

@@ -14,7 +14,7 @@ use lockgate_catalog::Catalog;
 use lockgate_cluster_state::journal::AwaitedMember;
 use lockgate_cluster_state::{Address, BrokerId, Event};
 use lockgate_common::extensions::{ClusterStatus, DamageProgress, DamageRequest, Rotation};
-use lockgate_service::{ClusterControl, ControlError, RepairAudit, encode_status, rotate_secret};
+use lockgate_handlers::{ClusterControl, ControlError, RepairAudit, encode_status, rotate_secret};
 use lockgate_trust::ClusterTrust;
 
 use super::balancing::Balancing;

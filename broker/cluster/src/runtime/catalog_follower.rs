@@ -8,7 +8,7 @@ use futures_util::{FutureExt, StreamExt};
 use lockgate_catalog::Catalog;
 use lockgate_catalog::replication::{CatalogProposal, ControllerClient, ProposeError};
 use lockgate_cluster_state::{Address, Event, Feature};
-use lockgate_service::are_group_acls_requested;
+use lockgate_handlers::are_group_acls_requested;
 use tokio_util::sync::CancellationToken;
 
 use crate::rpc::PeerMesh;

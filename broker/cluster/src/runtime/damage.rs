@@ -10,8 +10,8 @@ use kafka_protocol::ResponseError;
 use lockgate_bucket::Bucket;
 use lockgate_cluster_state::{CATALOG_SHARD, ShardId};
 use lockgate_common::extensions::{DamageProgress, DamageReport, DamageRequest, DamageTask, NoticedDamage};
-use lockgate_service::{ControlError, RepairAudit};
-use lockgate_storage::store::bucket::{BucketStore, ShardEnvironment};
+use lockgate_handlers::{ControlError, RepairAudit};
+use lockgate_store_bucket::{BucketStore, ShardEnvironment};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 

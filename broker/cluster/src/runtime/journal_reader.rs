@@ -13,8 +13,8 @@ use lockgate_cluster_state::journal::{
 };
 use lockgate_cluster_state::{Epoch, Incarnation, ShardId};
 use lockgate_config::ClusterSettings;
-use lockgate_storage::store::StoreError;
-use lockgate_storage::store::bucket::JournalReader;
+use lockgate_log::store::StoreError;
+use lockgate_store_bucket::JournalReader;
 use tokio::time::Instant;
 
 use super::journal_waits::MemberWaits;

@@ -22,7 +22,7 @@ use lockgate_catalog::{Catalog, CatalogImage};
 use lockgate_cluster_state::ShardId;
 use lockgate_cluster_state::view::Membership;
 use lockgate_common::clock::Clock;
-use lockgate_storage::store::PartitionId;
+use lockgate_log::store::PartitionId;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use lockgate_cluster_state::CATALOG_SHARD;
 use lockgate_common::extensions::NoticedDamage;
-use lockgate_metrics::{ObservedCluster, ObservedRecords, ObservedShard};
-use lockgate_storage::store::bucket::{BucketStore, ShardEnvironment};
-use lockgate_storage::store::{Offset, PartitionId};
+use lockgate_log::store::{Offset, PartitionId};
+use lockgate_monitoring::metrics::{ObservedCluster, ObservedRecords, ObservedShard};
+use lockgate_store_bucket::{BucketStore, ShardEnvironment};
 
 use super::balancing::Balancing;
 use super::damage::DamageService;

@@ -15,10 +15,10 @@ use lockgate_cluster_state::{Address, Incarnation, Message};
 use lockgate_coordinator::txn::{
     FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
 };
-use lockgate_service::schemas::{SchemaLogRequest, SchemaLogResponse};
-use lockgate_service::share::{SharePeerRequest, SharePeerResponse};
-use lockgate_service::{PeerBrokers, RelayedRequest, Services};
-use lockgate_storage::store::{Offset, PartitionId};
+use lockgate_handlers::schemas::{SchemaLogRequest, SchemaLogResponse};
+use lockgate_handlers::{PeerBrokers, RelayedRequest, Services};
+use lockgate_log::store::{Offset, PartitionId};
+use lockgate_share_groups::leader::{SharePeerRequest, SharePeerResponse};
 
 use super::admin::ClusterAdmin;
 use super::driver::{DriverHandle, PeerSender};

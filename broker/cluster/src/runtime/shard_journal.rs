@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use lockgate_cluster_state::journal::{JournalMember, JournalOwner, JournalRow, Sequence};
 use lockgate_cluster_state::{Address, Epoch, Feature, Incarnation, ShardId, View};
-use lockgate_storage::store::bucket::{Shard, ShardJournal};
+use lockgate_store_bucket::{Shard, ShardJournal};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use lockgate_cluster_state::view::Membership;
 use lockgate_cluster_state::{CATALOG_SHARD, Epoch, Feature, ShardId};
-use lockgate_metrics::Metrics;
-use lockgate_storage::store::bucket::Shard;
+use lockgate_monitoring::metrics::Metrics;
+use lockgate_store_bucket::Shard;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;

@@ -21,10 +21,10 @@ use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
 use lockgate_coordinator::runtime::DynCoordinator;
 use lockgate_coordinator::txn;
-use lockgate_service::acknowledgement::is_journaled;
-use lockgate_storage::log::{LogConfig, LogError, LogManager};
-use lockgate_storage::store::PartitionId;
-use lockgate_storage::store::bucket::{BucketStore, PartitionPlacement, Shard};
+use lockgate_handlers::acknowledgement::is_journaled;
+use lockgate_log::store::PartitionId;
+use lockgate_log::{LogConfig, LogError, LogManager};
+use lockgate_store_bucket::{BucketStore, PartitionPlacement, Shard};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -233,7 +233,7 @@ impl ShardServer {
             self.coordinators.claim(id, shard.number(), move_number, coordinator);
         }
         let placement = PartitionPlacement { last_move: move_number, epoch_offset };
-        self.logs.open_in(shard, id, config, placement, move_number == 0).await?;
+        self.logs.open_in(shard.clone(), id, config, placement, move_number == 0).await?;
         self.coordinators.load(id, move_number);
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use lockgate_catalog::Catalog;
 use lockgate_cluster_state::view::Membership;
-use lockgate_storage::log::LogManager;
+use lockgate_log::LogManager;
 use lockgate_trust::ClusterTrust;
 
 use crate::runtime::driver::DriverHandle;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lockgate_auth::Session;
-use lockgate_service::Services;
+use lockgate_handlers::Services;
 
 use super::context::PageContext;
 use super::view::{Frame, NavigationLink, Reply};

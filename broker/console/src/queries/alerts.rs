@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use lockgate_common::extensions::NoticedDamage;
-use lockgate_metrics::{ObservedShare, ObservedState};
-use lockgate_service::Services;
+use lockgate_handlers::Services;
+use lockgate_monitoring::metrics::{ObservedShare, ObservedState};
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, SAMPLE_MS, Sample};
@@ -55,7 +55,7 @@ fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool)
         ("LockgateMergesFailing", cluster.count_damage(NoticedDamage::FAILING_MERGES) > 0),
         ("LockgateClockSkew", cluster.skew_seconds.abs() > 20),
         ("LockgatePartitionOffline", state.partitions_offline > 0),
-        ("LockgateSegmentDamaged", state.scrubbed.damaged_segments > 0),
+        ("LockgateSegmentDamaged", state.damaged_segments > 0),
         ("LockgateDiskFull", free.saturating_sub(state.volume_reserve) < total / 20),
         ("LockgateCertificateEnds", state.certificates.iter().any(|(_, end)| end - now < DAY_SECONDS)),
         ("LockgateAuthorityEnds", authority_end - now < 30 * DAY_SECONDS),
@@ -100,7 +100,7 @@ pub(crate) fn runbook(alert: &str) -> Vec<Vec<String>> {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_metrics::{ObservedGroup, OpenRecords};
+    use lockgate_monitoring::metrics::{ObservedGroup, OpenRecords};
 
     use super::*;
 

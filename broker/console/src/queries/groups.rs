@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use lockgate_metrics::{ObservedGroup, ObservedShare};
-use lockgate_service::Services;
+use lockgate_handlers::Services;
+use lockgate_monitoring::metrics::{ObservedGroup, ObservedShare};
 use serde::{Deserialize, Serialize};
 
 /// A group that has offsets in a topic.
@@ -86,7 +86,7 @@ pub(super) fn deliveries(
 mod tests {
     use std::time::Duration;
 
-    use lockgate_metrics::{OpenRecords, ShareCounts};
+    use lockgate_monitoring::metrics::{OpenRecords, ShareCounts};
 
     use super::*;
 

@@ -13,10 +13,10 @@ use bytes::Bytes;
 use lockgate_auth::Access;
 use lockgate_catalog::Topic;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
-use lockgate_metrics::ObservedGroup;
-use lockgate_service::advice::advise;
-use lockgate_service::console::QUERY_API_KEY;
-use lockgate_service::{RelayedRequest, Services};
+use lockgate_handlers::advice::advise;
+use lockgate_handlers::console::QUERY_API_KEY;
+use lockgate_handlers::{RelayedRequest, Services};
+use lockgate_monitoring::metrics::ObservedGroup;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -148,7 +148,7 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
                 samples: console.history.newest(samples),
                 alerts,
                 partitions: state.partitions,
-                resident_bytes: lockgate_metrics::ProcessUsage::read().resident_bytes,
+                resident_bytes: lockgate_monitoring::metrics::ProcessUsage::read().resident_bytes,
             })
         }
         Query::Topics { only } => json!(console.rates.load(services, access, only.as_deref()).await),

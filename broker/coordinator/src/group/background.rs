@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
-use lockgate_storage::log::LogError;
+use lockgate_log::LogError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
-use lockgate_storage::log::LogError;
-use lockgate_storage::log::records::NewRecord;
+use lockgate_log::LogError;
+use lockgate_log::records::NewRecord;
 use tokio::sync::oneshot;
 
 use super::coordinator::{GroupCoordinator, GroupEntry};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+pub use lockgate_catalog::limits::{MAX_NAME_BYTES, MAX_OFFSET_METADATA_BYTES};
+pub use lockgate_share_groups::limits::MAX_SHARE_MEMBER_ID_CHARS;
+
 /// Groups in memory. Clients create groups by naming them.
 pub const MAX_GROUPS: usize = 200_000;
-/// Length of a group id, instance id, protocol type or protocol name (bytes). Records and older responses have 16-bit
-/// lengths, and a member id is an instance or client id followed by a UUID.
-pub const MAX_NAME_BYTES: usize = 1_000;
 /// Protocols (assignors) of one member. Clients send one to five.
 pub const MAX_PROTOCOLS: usize = 64;
 /// Names, subscriptions and assignments of a group's members (bytes). They are stored in one record.
@@ -23,8 +23,6 @@ pub const MAX_OFFSET_BYTES_PER_GROUP: usize = 128 << 20;
 pub const OFFSET_BYTES: usize = 128;
 /// Approximate memory of a share group's partition without its ranges of records (bytes).
 pub const SHARE_STATE_BYTES: usize = 192;
-/// Characters of the id of a share group's member, as in Kafka: a UUID.
-pub const MAX_SHARE_MEMBER_ID_CHARS: usize = 36;
 /// Approximate memory of a member without its names, subscriptions and assignment (bytes).
 pub const MEMBER_BYTES: usize = 512;
 /// Members and offsets of all groups (bytes): a hundred thousand members with 4 KiB each and some million offsets.
@@ -34,8 +32,6 @@ pub const MAX_GROUPS_FOR_MIRRORS: usize = MAX_GROUPS / 2;
 pub const MAX_BYTES_FOR_MIRRORS: usize = MAX_BYTES / 2;
 /// Series of single groups in the metrics: about 2 MiB of text.
 pub const MAX_GROUP_SERIES: usize = 20_000;
-/// Kafka's default of `offset.metadata.max.bytes`.
-pub const MAX_OFFSET_METADATA_BYTES: usize = 4_096;
 /// Length of a regular expression in a subscription (bytes): enough for thousands of topic names, and quick to compile.
 pub const MAX_REGEX_BYTES: usize = 32 << 10;
 /// Memory of a compiled regular expression (bytes). Repetitions can make a short one large.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_catalog::CatalogImage;
-use lockgate_storage::log::records::Record;
-use lockgate_storage::log::{DecodedBatch, EndMarker, LogError};
+use lockgate_log::records::Record;
+use lockgate_log::{DecodedBatch, EndMarker, LogError};
 
 use super::GroupCoordinatorSettings;
 use super::consumer::ConsumerGroup;

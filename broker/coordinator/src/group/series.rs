@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use lockgate_catalog::CatalogImage;
-use lockgate_share::Snapshot;
+use lockgate_share_groups::state::Snapshot;
 use uuid::Uuid;
 
 use super::coordinator::{GroupCoordinator, GroupEntry};

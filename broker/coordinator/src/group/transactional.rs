@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
-use lockgate_storage::log::records::NewRecord;
-use lockgate_storage::log::{EndMarker, LogError, VerificationGuard};
+use lockgate_log::records::NewRecord;
+use lockgate_log::{EndMarker, LogError, VerificationGuard};
 
 use super::changes::wait_until_durable;
 use super::coordinator::{GroupCoordinator, check_group_id};

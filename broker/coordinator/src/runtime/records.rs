@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use lockgate_share::SnapshotError;
+use lockgate_share_groups::state::SnapshotError;
 use thiserror::Error;
 use uuid::Uuid;
 

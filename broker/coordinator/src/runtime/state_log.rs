@@ -5,12 +5,12 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::BoxFuture;
 use lockgate_catalog::Catalog;
 use lockgate_catalog::topic_config::acknowledge::wants_journal;
-use lockgate_storage::log::records::NewRecord;
-use lockgate_storage::log::{
+use lockgate_log::records::NewRecord;
+use lockgate_log::store::PartitionId;
+use lockgate_log::{
     DecodedBatch, EndMarker, LogAppendInfo, LogError, LogManager, Partition, VerificationGuard, decode_batches,
     read_slice,
 };
-use lockgate_storage::store::PartitionId;
 use uuid::Uuid;
 
 use super::records::RecordError;

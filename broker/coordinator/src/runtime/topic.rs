@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, future, stream};
 use lockgate_catalog::{Catalog, CatalogRecord, Topic, TopicName};
-use lockgate_storage::limits::PARTITIONS_OPENED_AT_ONCE;
-use lockgate_storage::log::{CleanupPolicy, LogConfig, LogError, LogManager};
-use lockgate_storage::store::{PartitionId, StoreError};
+use lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE;
+use lockgate_log::store::{PartitionId, StoreError};
+use lockgate_log::{CleanupPolicy, LogConfig, LogError, LogManager};
 use uuid::Uuid;
 
 /// `segment.bytes` of these topics. Small, because compaction skips the last segment (Kafka's

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::BoxFuture;
-use lockgate_storage::log::LogError;
+use lockgate_log::LogError;
 
 use super::coordinator::TransactionCoordinator;
 use super::handle::{TransactionEntry, TransactionHandle, read_transactions};

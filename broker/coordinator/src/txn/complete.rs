@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use kafka_protocol::ResponseError;
-use lockgate_storage::log::EndMarker;
+use lockgate_log::EndMarker;
 use uuid::Uuid;
 
 use super::coordinator::TransactionCoordinator;

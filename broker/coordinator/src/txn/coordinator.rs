@@ -11,8 +11,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_common::clock::Clock;
-use lockgate_storage::log::LogError;
-use lockgate_storage::log::records::NewRecord;
+use lockgate_log::LogError;
+use lockgate_log::records::NewRecord;
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, timeout_at};
 

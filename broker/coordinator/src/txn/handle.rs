@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::{self, BoxFuture, Shared};
 use kafka_protocol::ResponseError;
-use lockgate_storage::log::{DecodedBatch, LogError};
+use lockgate_log::{DecodedBatch, LogError};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 

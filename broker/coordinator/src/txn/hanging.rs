@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use lockgate_storage::log::ActiveProducer;
+use lockgate_log::ActiveProducer;
 
 use super::coordinator::TransactionCoordinator;
 use super::state::{TRANSACTION_VERSION_2, Transaction, TransactionStatus};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lockgate_storage::log::EndMarker;
+use lockgate_log::EndMarker;
 
 use super::limits::{MAX_NAME_BYTES, MAX_PARTITIONS};
 use super::state::{ProducerIdAndEpoch, TransactionPartitions};

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_common::clock::ManualClock;
-use lockgate_storage::log::records::{NewRecord, Record};
-use lockgate_storage::log::{DecodedBatch, EndMarker, LogError, VerificationGuard};
+use lockgate_log::records::{NewRecord, Record};
+use lockgate_log::{DecodedBatch, EndMarker, LogError, VerificationGuard};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lockgate_catalog::{CatalogError, Topic};
-use lockgate_service::Services;
+use lockgate_handlers::Services;
 
 use super::transitions::{FAILOVER_SEALED, end_topic, follow_mirrors};
 use super::{limits, local_ends, store};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use lockgate_catalog::mirrors::{Mirror, TopicMirrorState};
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_common::extensions::MirrorState;
-use lockgate_storage::store::PartitionId;
+use lockgate_log::store::PartitionId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use uuid::Uuid;

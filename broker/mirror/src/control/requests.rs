@@ -8,7 +8,7 @@ use lockgate_auth::Access;
 use lockgate_catalog::mirrors::Mirror;
 use lockgate_catalog::{CatalogImage, ChangeError};
 use lockgate_common::extensions::{MirrorRequest, MirrorSecrets, MirrorSpec, MirrorState, MirrorStatus};
-use lockgate_service::ControlError;
+use lockgate_handlers::ControlError;
 use tokio::time::timeout;
 use uuid::Uuid;
 

@@ -8,7 +8,7 @@ use lockgate_catalog::mirrors::{Mirror, MirrorOutcome, TopicMirror, TopicMirrorS
 use lockgate_catalog::topic_config::TopicDefaults;
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic, TopicName};
 use lockgate_common::extensions::{MirrorSasl, MirrorSecrets, MirrorSource, MirrorSpec, MirrorState, MirrorTls};
-use lockgate_storage::store::PartitionId;
+use lockgate_log::store::PartitionId;
 use uuid::Uuid;
 
 use super::peers::MirrorProgress;

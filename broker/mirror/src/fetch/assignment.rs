@@ -6,7 +6,7 @@ use std::sync::Arc;
 use lockgate_catalog::mirrors::{Mirror, TopicMirrorState};
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_cluster_state::{ShardId, ShardView};
-use lockgate_storage::store::PartitionId;
+use lockgate_log::store::PartitionId;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::Instant;

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 use std::ops::Range;
 
-use lockgate_storage::log::header::{BatchHeader, BatchHeaderError, HEADER_LEN, RecordBatches, crc_of};
-use lockgate_storage::log::records;
-use lockgate_storage::store::Offset;
+use lockgate_log::header::{BatchHeader, BatchHeaderError, HEADER_LEN, RecordBatches, crc_of};
+use lockgate_log::records;
+use lockgate_log::store::Offset;
 use thiserror::Error;
 
 use super::old_format::{convert, is_old_format, split_message};

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
-use lockgate_storage::log::header::{HEADER_LEN, crc_of};
-use lockgate_storage::log::records::{self, RecordError};
-use lockgate_storage::log::{LogAppendInfo, LogError, Partition};
-use lockgate_storage::store::Offset;
+use lockgate_log::header::{HEADER_LEN, crc_of};
+use lockgate_log::records::{self, RecordError};
+use lockgate_log::store::Offset;
+use lockgate_log::{LogAppendInfo, LogError, Partition};
 
 use super::batches::{BatchError, BatchKind, SourceBatch, SourceBatches};
 use super::context::MirrorContext;

@@ -5,10 +5,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 
 use bytes::Bytes;
-use lockgate_storage::log::header::{BatchHeader, RecordBatches};
-use lockgate_storage::log::records::{self, RecordError};
-use lockgate_storage::log::{LogError, Partition, read_slice};
-use lockgate_storage::store::Offset;
+use lockgate_log::header::{BatchHeader, RecordBatches};
+use lockgate_log::records::{self, RecordError};
+use lockgate_log::store::Offset;
+use lockgate_log::{LogError, Partition, read_slice};
 
 use super::batches::{BatchKind, SourceBatch};
 

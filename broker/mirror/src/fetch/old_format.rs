@@ -4,10 +4,10 @@
 use std::borrow::Cow;
 
 use bytes::Buf;
-use lockgate_storage::log::codec::{self, Codec};
-use lockgate_storage::log::header::{Attributes, BatchHeader, NO_TIMESTAMP};
-use lockgate_storage::log::records::{self, RecordView};
-use lockgate_storage::store::Offset;
+use lockgate_log::codec::{self, Codec};
+use lockgate_log::header::{Attributes, BatchHeader, NO_TIMESTAMP};
+use lockgate_log::records::{self, RecordView};
+use lockgate_log::store::Offset;
 use twox_hash::XxHash32;
 
 /// Position of the format's version, in messages and in batches.

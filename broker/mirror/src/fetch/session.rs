@@ -7,7 +7,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, Forgot
 use kafka_protocol::messages::fetch_response::FetchableTopicResponse;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
-use lockgate_storage::store::Offset;
+use lockgate_log::store::Offset;
 use uuid::Uuid;
 
 use super::limits::MIRROR_PARTITION_FETCH_BYTES;

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, future, stream};
-use lockgate_storage::log::{LogError, Partition};
-use lockgate_storage::store::Offset;
+use lockgate_log::store::Offset;
+use lockgate_log::{LogError, Partition};
 
 use super::context::MirrorContext;
 use super::cursor::{Cursor, SourceBounds};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lockgate_storage::store::Offset;
+use lockgate_log::store::Offset;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -7,8 +7,8 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::{Mirror, TopicMirror};
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_common::extensions::{MirrorRequest, MirrorState, MirrorTopicStatus};
-use lockgate_service::schemas::{CLEANUP_POLICY, SCHEMAS_TOPIC};
-use lockgate_service::{NewTopic, Services, TopicError, create_mirrored_topics};
+use lockgate_handlers::schemas::{CLEANUP_POLICY, SCHEMAS_TOPIC};
+use lockgate_handlers::{NewTopic, Services, TopicError, create_mirrored_topics};
 use uuid::Uuid;
 
 use super::configs::{ConfigRules, SourceConfigs};

@@ -8,8 +8,8 @@ use lockgate_catalog::Topic;
 use lockgate_catalog::mirrors::{Mirror, TopicMirror};
 use lockgate_coordinator::group::MirroredOffset;
 use lockgate_coordinator::group::limits::MAX_OFFSET_METADATA_BYTES;
-use lockgate_service::Services;
-use lockgate_storage::store::PartitionId;
+use lockgate_handlers::Services;
+use lockgate_log::store::PartitionId;
 use uuid::Uuid;
 
 use super::limits::{GROUPS_AT_ONCE, MAX_GROUPS, OFFSET_BATCH_BYTES};

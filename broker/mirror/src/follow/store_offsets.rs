@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use lockgate_cluster_state::Address;
 use lockgate_coordinator::group::MirroredOffset;
-use lockgate_service::{LeaderLocation, Services};
+use lockgate_handlers::{LeaderLocation, Services};
 use serde::{Deserialize, Serialize};
 
 use super::limits::OFFSET_REQUEST_BYTES;

@@ -7,8 +7,8 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::{Mirror, TopicMirror};
 use lockgate_catalog::{Topic, TopicName};
 use lockgate_common::extensions::{MirrorState, MirrorTopicStatus};
-use lockgate_service::schemas::SCHEMAS_TOPIC;
-use lockgate_service::{Services, add_mirrored_partitions};
+use lockgate_handlers::schemas::SCHEMAS_TOPIC;
+use lockgate_handlers::{Services, add_mirrored_partitions};
 use uuid::Uuid;
 
 use super::configs::{ConfigRules, Configs, overrides};

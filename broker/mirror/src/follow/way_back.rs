@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use lockgate_catalog::Topic;
 use lockgate_catalog::mirrors::{Mirror, TopicMirrorState};
 use lockgate_common::extensions::{DivergedTopic, MirrorStatus, MirrorTopicStatus, OffsetRange};
-use lockgate_service::schemas::SCHEMAS_TOPIC;
-use lockgate_storage::log::LogConfig;
+use lockgate_handlers::schemas::SCHEMAS_TOPIC;
+use lockgate_log::LogConfig;
 
 use crate::source::SourceTopic;
 
@@ -108,7 +108,7 @@ mod tests {
     use lockgate_catalog::TopicName;
     use lockgate_catalog::mirrors::{MirrorOutcome, TopicMirror};
     use lockgate_common::extensions::MirrorPartitionStatus;
-    use lockgate_storage::log::CleanupPolicy;
+    use lockgate_log::CleanupPolicy;
     use uuid::Uuid;
 
     use super::*;

@@ -1,7 +1,7 @@
 use std::sync::atomic::Ordering;
 
 use lockgate_common::extensions::{AuthorityStage, AuthorityStep};
-use lockgate_storage::store::bucket::testing::{ConditionalWrites, TestStore};
+use lockgate_store_bucket::testing::{ConditionalWrites, TestStore};
 
 use super::in_bucket::bucket_on;
 use super::*;

@@ -6,7 +6,7 @@ use lockgate_client::Error;
 use lockgate_client::registry::{RegisteredSchema, Registry, RegistryError, optional};
 use lockgate_common::hcl::labels;
 use lockgate_common::hcl::{HclBlock, HclExpression, is_nfc, quoted};
-use lockgate_schema::{CompatibilityLevel, SchemaReference};
+use lockgate_schema_formats::{CompatibilityLevel, SchemaReference};
 
 use super::page::{ExportFile, ExportedResource};
 use crate::failure::CliResult;

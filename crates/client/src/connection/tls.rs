@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use lockgate_common::Secret;
 use lockgate_common::pem;
 use lockgate_common::pem::PemError;
 use rustls::pki_types::ServerName;
@@ -11,7 +12,6 @@ use tokio_rustls::client::TlsStream;
 
 use super::ConnectionError;
 use super::stream::Socket;
-use lockgate_common::Secret;
 
 /// What a TLS connection needs, as PEM text.
 #[derive(Clone, Debug)]
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn error_for_client_certificate_of_version_1_says_what_to_do() {
-        let text = include_str!("../../../../broker/tls/src/testdata/version-1.pem");
+        let text = include_str!("../../../../broker/trust/src/tls/testdata/version-1.pem");
         let certificates = pem::certificates(text).expect("certificates");
         let client = Some((pem::certificate_text(&certificates[1..]), text.into()));
         let credentials =

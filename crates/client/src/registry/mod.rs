@@ -6,8 +6,8 @@ mod transport;
 
 use std::collections::{HashSet, VecDeque};
 
-use lockgate_schema::framing::SchemaId;
-use lockgate_schema::{
+use lockgate_schema_formats::framing::SchemaId;
+use lockgate_schema_formats::{
     Budget, CompatibilityLevel, MAX_REFERENCES, ReferencedText, Schema, SchemaReference, SchemaType,
 };
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};

@@ -85,7 +85,7 @@ fn put_through(version: &str, scenarios: &[&str]) -> Result<()> {
 /// Sends a batch in every valid form of compressed records. Returns the number of accepted batches, which the client
 /// must read.
 fn send_forms(cluster: &Cluster) -> Result<usize> {
-    let forms = std::fs::read_to_string(workspace().join("broker/storage/src/log/codec/forms.txt"))?;
+    let forms = std::fs::read_to_string(workspace().join("broker/storage/log/src/codec/forms.txt"))?;
     let brokers = cluster.brokers.iter();
     let mut connections = brokers
         .map(|broker| Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(broker)?))

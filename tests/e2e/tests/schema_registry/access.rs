@@ -12,7 +12,7 @@ use lockgate_harness::issuer::Issuer;
 use lockgate_harness::requests::{PRODUCE, produce_request, produced};
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, Login};
-use lockgate_schema::framing::frame;
+use lockgate_schema_formats::framing::frame;
 use serde_json::json;
 
 use super::fixture::{Fixture, TIMEOUT, assert_fails};

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::program::installed;
-use lockgate_schema::{Budget, Notation, Schema, SchemaType};
+use lockgate_schema_formats::{Budget, Notation, Schema, SchemaType};
 use rand::prelude::*;
 use serde_json::{Map, Value, json};
 

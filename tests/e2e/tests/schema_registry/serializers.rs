@@ -85,9 +85,9 @@ fn serializers_continue_when_their_broker_is_killed() -> Result<()> {
     let operator = Operator::of(&fixture.cluster.brokers[(leader + 1) % 3])?;
     let registry = operator.admin().schema_registry();
     for EncodedRecord { name, bytes } in records.into_iter().flatten() {
-        let (id, bytes) = lockgate_schema::framing::split(&bytes).context("no schema id")?;
+        let (id, bytes) = lockgate_schema_formats::framing::split(&bytes).context("no schema id")?;
         let schema = operator.wait(async { registry.parse(&registry.by_id(id, "").await?).await })?;
-        let decoded = schema.decode_text(bytes, lockgate_schema::Notation::Underlying)?;
+        let decoded = schema.decode_text(bytes, lockgate_schema_formats::Notation::Underlying)?;
         ensure!(decoded.contains(&name), "{name} was decoded as {decoded}");
     }
     Ok(())

@@ -1,6 +1,6 @@
 use lockgate_common::clock::ManualClock;
-use lockgate_tls::{ListenerTls, ListenerTlsSettings};
 use lockgate_trust::IssuedCertificate;
+use lockgate_trust::tls::{ListenerTls, ListenerTlsSettings};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,5 +1,5 @@
-use lockgate_service::ControlError;
-use lockgate_storage::log::PartitionTraffic;
+use lockgate_handlers::ControlError;
+use lockgate_log::PartitionTraffic;
 
 use super::*;
 

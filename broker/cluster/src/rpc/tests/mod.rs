@@ -28,10 +28,10 @@ use lockgate_common::clock::{Clock, SystemClock};
 use lockgate_coordinator::txn::{
     FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
 };
-use lockgate_service::RelayedRequest;
-use lockgate_service::schemas::{SchemaLogRequest, SchemaLogResponse};
-use lockgate_service::share::{SharePeerRequest, SharePeerResponse};
-use lockgate_storage::store::{Offset, PartitionId};
+use lockgate_handlers::RelayedRequest;
+use lockgate_handlers::schemas::{SchemaLogRequest, SchemaLogResponse};
+use lockgate_log::store::{Offset, PartitionId};
+use lockgate_share_groups::leader::{SharePeerRequest, SharePeerResponse};
 use lockgate_trust as trust;
 use lockgate_trust::ClusterTrust;
 use parking_lot::Mutex;

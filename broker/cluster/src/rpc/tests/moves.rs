@@ -1,5 +1,5 @@
 use lockgate_cluster_state::ShardId;
-use lockgate_storage::store::StoreError;
+use lockgate_log::store::StoreError;
 
 use super::*;
 

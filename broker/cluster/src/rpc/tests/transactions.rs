@@ -1,4 +1,4 @@
-use lockgate_storage::log::EndMarker;
+use lockgate_log::EndMarker;
 
 use super::*;
 

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use lockgate_cluster_state::CATALOG_SHARD;
-use lockgate_storage::store::PartitionId;
+use lockgate_log::store::PartitionId;
 
 use super::proto::move_step_request::Move;
 use super::{MalformedMessage, PROTOCOL, WireFormat, list, proto, uuid, uuid_bytes};

@@ -3,9 +3,9 @@
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use lockgate_coordinator::group::{LoadedShareState, ShareStateLoad, ShareStateWrite};
-use lockgate_service::share::{SharePeerRequest, SharePeerResponse};
-use lockgate_share::Snapshot;
-use lockgate_storage::store::PartitionId;
+use lockgate_log::store::PartitionId;
+use lockgate_share_groups::leader::{SharePeerRequest, SharePeerResponse};
+use lockgate_share_groups::state::Snapshot;
 
 use super::proto::exchange_share_request::{DeadLetters, Load, Loads, Request, Write, Writes};
 use super::proto::exchange_share_response::{Outcome, State, States};

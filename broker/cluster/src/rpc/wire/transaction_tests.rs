@@ -1,7 +1,7 @@
 use kafka_protocol::ResponseError;
 use lockgate_coordinator::txn::limits::{MAX_NAME_BYTES, MAX_PARTITIONS};
 use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest};
-use lockgate_storage::log::EndMarker;
+use lockgate_log::EndMarker;
 use prost::Message as _;
 use rand::Rng;
 

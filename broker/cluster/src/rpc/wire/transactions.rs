@@ -5,11 +5,11 @@ use lockgate_coordinator::txn::limits::MAX_PARTITIONS;
 use lockgate_coordinator::txn::{
     self, FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
 };
-use lockgate_storage::log::EndMarker;
-
-use super::{MalformedMessage, PROTOCOL, WireFormat, name_of, present, proto};
+use lockgate_log::EndMarker;
 use proto::add_or_verify_response::{Missing, Outcome as Answered};
 use proto::write_marker_response::Outcome as Written;
+
+use super::{MalformedMessage, PROTOCOL, WireFormat, name_of, present, proto};
 
 impl WireFormat for MarkerRequest {
     type Proto = proto::WriteMarkerRequest;

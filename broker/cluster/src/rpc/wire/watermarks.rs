@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use lockgate_common::limits;
-use lockgate_storage::store::{Offset, PartitionId};
+use lockgate_log::store::{Offset, PartitionId};
 
 use super::{MalformedMessage, PROTOCOL, proto, uuid, uuid_bytes};
 

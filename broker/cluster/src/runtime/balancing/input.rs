@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lockgate_balancer::limits::MOVE_WAIT;
-use lockgate_balancer::{Broker, Cluster, Load, Partition, PartitionKey};
 use lockgate_catalog::CatalogImage;
+use lockgate_cluster_state::balancer::limits::MOVE_WAIT;
+use lockgate_cluster_state::balancer::{Broker, Cluster, Load, Partition, PartitionKey};
 use lockgate_cluster_state::{ClusterDescription, ShardId, View};
 use lockgate_coordinator::CoordinatorKind;
-use lockgate_storage::log::PartitionTraffic;
-use lockgate_storage::store::PartitionId;
+use lockgate_log::PartitionTraffic;
+use lockgate_log::store::PartitionId;
 use uuid::Uuid;
 
 use crate::rpc::TrafficReport;

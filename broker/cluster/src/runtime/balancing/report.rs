@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use lockgate_balancer::{Load, LoadReports, Plan, Reason, Unsettled, Wait};
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::limits::MOVE_HISTORY;
 use lockgate_catalog::moves::{MoveCause, PartitionMove};
 use lockgate_cluster_state::View;
+use lockgate_cluster_state::balancer::{Load, LoadReports, Plan, Reason, Unsettled, Wait};
 use lockgate_common::extensions::{BalancerStatus, BrokerTraffic, MoveStatus, PlannedMove, RebalancePlan};
-use lockgate_metrics::ObservedMoves;
+use lockgate_monitoring::metrics::ObservedMoves;
 
 use super::{Balancing, input};
 

@@ -8,7 +8,7 @@
 use std::convert::Infallible;
 
 use lockgate_catalog::{Catalog, CatalogImage, CatalogRecord};
-use lockgate_storage::store::bucket::Shard;
+use lockgate_store_bucket::Shard;
 
 /// Switches the catalog and its shard if that is due. `is_active`: all brokers support format 5.
 pub(super) async fn switch_format(catalog: &Catalog, shard: &Shard, is_active: bool) -> anyhow::Result<()> {

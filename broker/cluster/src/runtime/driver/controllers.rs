@@ -178,7 +178,7 @@ mod tests {
     use std::sync::Arc;
 
     use lockgate_common::clock::SystemClock;
-    use lockgate_storage::store::bucket::testing::{ConditionalWrites, TestStore};
+    use lockgate_store_bucket::testing::{ConditionalWrites, TestStore};
     use object_store::memory::InMemory;
     use object_store::path::Path;
 

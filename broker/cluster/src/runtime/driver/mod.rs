@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use lockgate_bucket::Bucket;
 use lockgate_common::clock::Clock;
-use lockgate_storage::store::bucket::requests::RequestStats;
-use lockgate_storage::store::bucket::{Shard, ShardEnvironment};
+use lockgate_store_bucket::requests::RequestStats;
+use lockgate_store_bucket::{Shard, ShardEnvironment};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;

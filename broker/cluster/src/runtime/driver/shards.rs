@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use lockgate_bucket::Bucket;
 use lockgate_cluster_state::{CATALOG_SHARD, Epoch, Event, MonotonicTime, ShardId};
-use lockgate_storage::store::StoreError;
-use lockgate_storage::store::bucket::{Shard, ShardEnvironment, stored_epoch};
+use lockgate_log::store::StoreError;
+use lockgate_store_bucket::{Shard, ShardEnvironment, stored_epoch};
 use tokio::time::timeout;
 
 use super::DriverInput;

@@ -6,8 +6,8 @@ use std::path::Path;
 use lockgate_bucket::ClusterUrl;
 use lockgate_cluster_state::{BrokerFeatures, CATALOG_SHARD, Incarnation};
 use lockgate_common::clock::SystemClock;
-use lockgate_storage::store::bucket::BucketSettings;
-use lockgate_storage::store::bucket::clock::ClusterClock;
+use lockgate_store_bucket::BucketSettings;
+use lockgate_store_bucket::clock::ClusterClock;
 use parking_lot::Mutex;
 use uuid::Uuid;
 

@@ -7,8 +7,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lockgate_cluster_state::view::Membership;
 use lockgate_cluster_state::{Address, ShardId};
-use lockgate_storage::store::StoreError;
-use lockgate_storage::store::bucket::RemoteShards;
+use lockgate_log::store::StoreError;
+use lockgate_store_bucket::RemoteShards;
 
 use super::MoveSteps;
 use crate::rpc::{MoveBatch, MoveHandler, MoveStep, PeerMesh, StepResults};

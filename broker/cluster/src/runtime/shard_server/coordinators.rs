@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use lockgate_cluster_state::ShardId;
 use lockgate_coordinator::runtime::DynCoordinator;
-use lockgate_storage::store::PartitionId;
+use lockgate_log::store::PartitionId;
 use parking_lot::Mutex;
 
 struct Claim {

@@ -8,8 +8,8 @@ use futures_util::future::BoxFuture;
 use lockgate_catalog::CatalogImage;
 use lockgate_cluster_state::ShardId;
 use lockgate_cluster_state::view::LateLeases as _;
-use lockgate_storage::store::bucket::{PartitionMove, Shard};
-use lockgate_storage::store::{PartitionId, StoreError};
+use lockgate_log::store::{PartitionId, StoreError};
+use lockgate_store_bucket::{PartitionMove, Shard};
 use tokio::time::timeout;
 
 use super::ShardServer;

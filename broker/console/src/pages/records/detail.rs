@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use lockgate_catalog::Topic;
 use lockgate_catalog::acl::Operation;
-use lockgate_storage::log::records::RecordView;
+use lockgate_log::records::RecordView;
 use serde_json::{Value, json};
 
 use super::{leader, mark, partition_field, record_link, scan};
@@ -310,7 +310,7 @@ fn header_json(name: &[u8], value: Option<&[u8]>) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_storage::log::owned_record::OwnedRecord;
+    use lockgate_log::owned_record::OwnedRecord;
 
     use super::*;
 

@@ -3,10 +3,10 @@
 use askama::Template;
 use lockgate_catalog::Topic;
 use lockgate_catalog::acl::Operation;
-use lockgate_schema::Notation;
-use lockgate_schema::framing::{self, SchemaId};
-use lockgate_storage::log::owned_record::OwnedRecord;
-use lockgate_storage::log::records::RecordView;
+use lockgate_log::owned_record::OwnedRecord;
+use lockgate_log::records::RecordView;
+use lockgate_schema_formats::Notation;
+use lockgate_schema_formats::framing::{self, SchemaId};
 
 use super::detail::{RecordDetail, Source};
 use super::{leader, partition_field, record_link};

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use lockgate_client::registry::{SchemaDefinition, optional, parse_reference};
-use lockgate_schema::{CompatibilityLevel, SchemaType};
+use lockgate_schema_formats::{CompatibilityLevel, SchemaType};
 
 use super::listing::{Listing, readable_text};
 use super::{SubjectHead, page_without_registry, refusal};

@@ -5,7 +5,7 @@ use std::time::Instant;
 use askama::Template;
 use askama::filters::HtmlSafe;
 use lockgate_client::registry::SchemaDefinition;
-use lockgate_schema::SchemaReference;
+use lockgate_schema_formats::SchemaReference;
 use similar::{Algorithm, DiffTag, capture_diff_slices_deadline, group_diff_ops};
 
 use crate::PageError;
@@ -142,7 +142,7 @@ fn changed_lines(old: &str, new: &str) -> Vec<Line> {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_schema::SchemaType;
+    use lockgate_schema_formats::SchemaType;
     use rand::prelude::*;
 
     use super::*;

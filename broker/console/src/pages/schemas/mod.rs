@@ -9,10 +9,10 @@ use futures_util::{StreamExt, stream};
 use lockgate_catalog::acl::Operation;
 use lockgate_client::Error;
 use lockgate_client::registry::{RegisteredSchema, optional};
-use lockgate_registry::{Action as RegistryAction, ApiError, Permissions};
-use lockgate_registry_service::SubjectAccess;
-use lockgate_schema::SchemaReference;
-use lockgate_schema::framing::SchemaId;
+use lockgate_schema_formats::SchemaReference;
+use lockgate_schema_formats::framing::SchemaId;
+use lockgate_schema_registry::SubjectAccess;
+use lockgate_schema_registry::model::{Action as RegistryAction, ApiError, Permissions};
 
 use self::listing::Listing;
 use super::Page;

@@ -1,6 +1,6 @@
 //! Finds records by text that was copied from a page: from the line, the tree, the raw view or the hex view.
 
-use lockgate_storage::log::records::RecordView;
+use lockgate_log::records::RecordView;
 use memchr::memmem;
 
 use super::json::is_punctuation;
@@ -134,7 +134,7 @@ impl Compact {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_storage::log::owned_record::OwnedRecord;
+    use lockgate_log::owned_record::OwnedRecord;
     use rand::prelude::*;
 
     use super::super::json::tests::random_json;

@@ -23,7 +23,7 @@ pub(crate) use text::{Content, Shown, shortened};
 mod base64_record {
     use base64::Engine;
     use base64::prelude::BASE64_STANDARD;
-    use lockgate_storage::log::owned_record::OwnedRecord;
+    use lockgate_log::owned_record::OwnedRecord;
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};
 
@@ -44,7 +44,7 @@ pub fn fuzz_record_text(data: &[u8], limit: usize) {
     if let Content::Json(text) = content {
         json::tree(text, limit);
     }
-    let record = lockgate_storage::log::owned_record::OwnedRecord::new(None, Some(data), &[]);
+    let record = lockgate_log::owned_record::OwnedRecord::new(None, Some(data), &[]);
     let line = content.line(usize::MAX).text;
     assert!(filter::Filter::new("", &line).has_text(&Part::plain(None), &Part::plain(Some(data)), &record.view()));
 }

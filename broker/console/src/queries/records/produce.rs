@@ -9,8 +9,8 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::Session;
 use lockgate_catalog::quota::QuotaKey;
-use lockgate_service::{ConnectionId, ProduceProgress, RequestContext, Services, produce};
-use lockgate_storage::log::owned_record::OwnedRecord;
+use lockgate_handlers::{ConnectionId, ProduceProgress, RequestContext, Services, produce};
+use lockgate_log::owned_record::OwnedRecord;
 use serde::{Deserialize, Serialize};
 
 /// It has the names of topics, and the reason of a refusal.

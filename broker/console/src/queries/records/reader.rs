@@ -5,11 +5,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lockgate_storage::log::codec::Codec;
-use lockgate_storage::log::header::{BatchHeader, RecordBatches};
-use lockgate_storage::log::owned_record::{OwnedRecord, read_batch};
-use lockgate_storage::log::records::RecordError;
-use lockgate_storage::log::{IsolationLevel, LogError, Partition, read_slice};
+use lockgate_log::codec::Codec;
+use lockgate_log::header::{BatchHeader, RecordBatches};
+use lockgate_log::owned_record::{OwnedRecord, read_batch};
+use lockgate_log::records::RecordError;
+use lockgate_log::{IsolationLevel, LogError, Partition, read_slice};
 use serde::{Deserialize, Serialize};
 
 const FETCH_BYTES: usize = 128 << 10;

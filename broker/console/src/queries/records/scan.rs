@@ -9,8 +9,8 @@ use std::time::Instant;
 
 use lockgate_auth::Access;
 use lockgate_catalog::acl::Operation;
-use lockgate_service::Services;
-use lockgate_storage::log::{LogError, Partition};
+use lockgate_handlers::Services;
+use lockgate_log::{LogError, Partition};
 use serde::{Deserialize, Serialize};
 
 use super::filter::Filter;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use lockgate_auth::Access;
-use lockgate_registry_service::{RecordSchemas, Replica};
-use lockgate_schema::Schema;
-use lockgate_schema::framing::{self, KEY_HEADER, SchemaId, VALUE_HEADER};
-use lockgate_service::Services;
-use lockgate_storage::log::records::RecordView;
+use lockgate_handlers::Services;
+use lockgate_log::records::RecordView;
+use lockgate_schema_formats::Schema;
+use lockgate_schema_formats::framing::{self, KEY_HEADER, SchemaId, VALUE_HEADER};
+use lockgate_schema_registry::{RecordSchemas, Replica};
 use tokio::runtime::Handle;
 
 use super::text::{Content, Shown};

@@ -120,7 +120,7 @@ impl ConsumerGroup {
         }
         let spec = self.spec(context);
         self.next_assignment_at = Some(now.at + assignment_interval(&spec));
-        let assigned = self.preferred_assignor().assign(&spec);
+        let assigned = super::assignor::assign(self.preferred_assignor(), &spec);
         for (id, target) in assigned {
             if self.target_assignments.get(&id) != Some(&target) {
                 self.put(ConsumerRecord::TargetAssignment(id, Some(target)));

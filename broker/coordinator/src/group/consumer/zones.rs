@@ -61,7 +61,7 @@ impl ConsumerGroup {
             return false;
         }
         let spec = self.spec(context);
-        let assigned = self.preferred_assignor().assign(&spec);
+        let assigned = super::assignor::assign(self.preferred_assignor(), &spec);
         let (before, after) = (spec.local_partitions(&self.target_assignments), spec.local_partitions(&assigned));
         if after > before {
             // The change stays unchecked, since the append of the new assignment may fail.

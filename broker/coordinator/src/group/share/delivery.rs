@@ -8,38 +8,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
-use lockgate_share::Snapshot;
+use lockgate_share_groups::leader::{LoadedShareState, ShareStateLoad, ShareStateWrite};
 use uuid::Uuid;
 
 use super::records::{ShareRecord, StoredState};
 use crate::group::GroupError;
 use crate::group::coordinator::GroupCoordinator;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShareStateLoad {
-    pub topic: Uuid,
-    pub partition: i32,
-    pub leader_epoch: i32,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LoadedShareState {
-    /// For the writes of this load. Epochs have no order.
-    pub state_epoch: u64,
-    /// `None` if the leader has to choose the start offset by `share.auto.offset.reset`.
-    pub snapshot: Option<Snapshot>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShareStateWrite {
-    pub topic: Uuid,
-    pub partition: i32,
-    pub state_epoch: u64,
-    /// From 1 after each load.
-    pub sequence: u64,
-    /// `None` only checks the state epoch.
-    pub snapshot: Option<Snapshot>,
-}
 
 impl GroupCoordinator {
     /// Hands the states to a leader, and fences the writes of earlier loads. Returns a result for each.

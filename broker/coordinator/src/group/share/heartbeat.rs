@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::{CatalogImage, Topic};
-use lockgate_share::Snapshot;
+use lockgate_share_groups::state::Snapshot;
 
 use super::assignor::{self, MemberSpec};
 use super::records::{MemberAssignment, MemberMetadata, ShareRecord, StoredState};

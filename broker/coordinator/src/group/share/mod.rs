@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lockgate_share::Snapshot;
+use lockgate_share_groups::state::Snapshot;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -24,8 +24,8 @@ use super::consumer::assignment::Assignment;
 use super::consumer::records::GroupEpoch;
 use super::limits::SHARE_STATE_BYTES;
 use super::state::GroupState;
-pub use delivery::{LoadedShareState, ShareStateLoad, ShareStateWrite};
 pub use heartbeat::ShareHeartbeatRequest;
+pub use lockgate_share_groups::leader::{LoadedShareState, ShareStateLoad, ShareStateWrite};
 pub use offsets::ShareOffset;
 pub use queries::{ShareGroupDescription, ShareGroupMemberDescription};
 use records::{MemberAssignment, MemberMetadata, ShareRecord, StoredState};

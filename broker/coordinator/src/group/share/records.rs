@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lockgate_share::Snapshot;
+use lockgate_share_groups::state::Snapshot;
 
 use super::PartitionKey;
 use crate::group::changes::EncodedRecord;

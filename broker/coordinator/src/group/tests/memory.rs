@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use lockgate_catalog::Catalog;
-use lockgate_storage::log::records::{NewRecord, Record};
-use lockgate_storage::log::{DecodedBatch, EndMarker, LogError, VerificationGuard};
+use lockgate_log::records::{NewRecord, Record};
+use lockgate_log::{DecodedBatch, EndMarker, LogError, VerificationGuard};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

@@ -8,7 +8,7 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::TopicMirror;
 use lockgate_catalog::{Catalog, CatalogRecord, Topic, TopicName};
 use lockgate_common::clock::ManualClock;
-use lockgate_share::Snapshot;
+use lockgate_share_groups::state::Snapshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 

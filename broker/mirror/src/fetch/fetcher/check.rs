@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use kafka_protocol::ResponseError;
-use lockgate_storage::limits::STORED_RECORDS_WAIT;
-use lockgate_storage::log::{LogError, Partition};
-use lockgate_storage::store::Offset;
+use lockgate_log::limits::STORED_RECORDS_WAIT;
+use lockgate_log::store::Offset;
+use lockgate_log::{LogError, Partition};
 use tokio::time::Instant;
 
 use super::Fetcher;

@@ -1,4 +1,4 @@
-use lockgate_storage::log::codec::{Codec, compress};
+use lockgate_log::codec::{Codec, compress};
 use rand::Rng;
 use rand::rngs::StdRng;
 

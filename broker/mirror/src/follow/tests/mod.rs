@@ -13,9 +13,9 @@ use lockgate_catalog::{Catalog, CatalogRecord, Topic};
 use lockgate_cluster_state::view::Membership;
 use lockgate_common::clock::ManualClock;
 use lockgate_common::extensions::MirrorSpec;
-use lockgate_service::{NewTopic, Services, create_topics, testing};
-use lockgate_storage::log::records::NewRecord;
-use lockgate_storage::log::{LogError, Partition};
+use lockgate_handlers::{NewTopic, Services, create_topics, testing};
+use lockgate_log::records::NewRecord;
+use lockgate_log::{LogError, Partition};
 use uuid::Uuid;
 
 use super::Follower;

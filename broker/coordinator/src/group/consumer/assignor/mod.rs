@@ -14,52 +14,24 @@ mod zones;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub use lockgate_catalog::group_config::Assignor;
 use uuid::Uuid;
 
 use super::assignment::Assignment;
 
-/// A server-side assignor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Assignor {
-    /// Balances the number of partitions, and moves as few as possible.
-    Uniform,
-    /// Assigns a range of each topic, so that topics with equal partition counts are co-partitioned.
-    Range,
-}
-
-impl Assignor {
-    pub const ALL: [Assignor; 2] = [Assignor::Uniform, Assignor::Range];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Assignor::Uniform => "uniform",
-            Assignor::Range => "range",
-        }
-    }
-
-    /// Accepts names and, as `group.consumer.assignors` does, Kafka's Java classes.
-    pub fn parse(name: &str) -> Option<Self> {
-        match name {
-            "uniform" | "org.apache.kafka.coordinator.group.assignor.UniformAssignor" => Some(Self::Uniform),
-            "range" | "org.apache.kafka.coordinator.group.assignor.RangeAssignor" => Some(Self::Range),
-            _ => None,
-        }
-    }
-
-    /// Returns an assignment for each member.
-    pub(super) fn assign(self, spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
-        let plain = match self {
-            Assignor::Range => range::assign(spec),
-            Assignor::Uniform if spec.is_homogeneous() => uniform_homogeneous::assign(spec),
-            Assignor::Uniform => uniform_heterogeneous::assign(spec),
-        };
-        let by_zone = match self {
-            _ if spec.zones.is_empty() => None,
-            Assignor::Range => zones::range(spec),
-            Assignor::Uniform => zones::uniform(spec, &plain),
-        };
-        by_zone.unwrap_or(plain)
-    }
+/// Returns an assignment for each member.
+pub(super) fn assign(assignor: Assignor, spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
+    let plain = match assignor {
+        Assignor::Range => range::assign(spec),
+        Assignor::Uniform if spec.is_homogeneous() => uniform_homogeneous::assign(spec),
+        Assignor::Uniform => uniform_heterogeneous::assign(spec),
+    };
+    let by_zone = match assignor {
+        _ if spec.zones.is_empty() => None,
+        Assignor::Range => zones::range(spec),
+        Assignor::Uniform => zones::uniform(spec, &plain),
+    };
+    by_zone.unwrap_or(plain)
 }
 
 /// The number of a zone that has both members and shards.

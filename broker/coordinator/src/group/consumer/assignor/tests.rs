@@ -37,7 +37,7 @@ type Expected<'a> = &'a [(&'a str, &'a [(u128, &'a [i32])])];
 fn check(assignor: Assignor, spec: &GroupSpec, expected: Expected<'_>) {
     let expected: BTreeMap<Arc<str>, Assignment> =
         expected.iter().map(|(id, owned)| (Arc::from(*id), partitions(owned))).collect();
-    assert_eq!(assignor.assign(spec), expected);
+    assert_eq!(super::assign(assignor, spec), expected);
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn random_assignments_are_complete() {
         }
         let spec = GroupSpec { members, topics, zones: BTreeMap::new() };
         for assignor in Assignor::ALL {
-            let assigned = assignor.assign(&spec);
+            let assigned = super::assign(assignor, &spec);
             let mut given: Vec<_> = assigned.values().flat_map(Assignment::partitions).collect();
             given.sort();
             let wanted: BTreeSet<_> = spec.members.values().flat_map(|member| member.topics.iter().copied()).collect();

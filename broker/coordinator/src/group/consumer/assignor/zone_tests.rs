@@ -56,7 +56,7 @@ fn subscribed_partitions(spec: &GroupSpec) -> Vec<(Uuid, i32)> {
 
 /// Checks that each subscribed partition has one subscriber as its owner, and that a repetition moves nothing.
 fn assign_and_own(assignor: Assignor, spec: &mut GroupSpec) -> Assignments {
-    let assigned = assignor.assign(spec);
+    let assigned = super::assign(assignor, spec);
     let mut given: Vec<_> = assigned.values().flat_map(Assignment::partitions).collect();
     given.sort();
     assert_eq!(given, subscribed_partitions(spec), "{spec:?}");
@@ -64,13 +64,13 @@ fn assign_and_own(assignor: Assignor, spec: &mut GroupSpec) -> Assignments {
         assert!(assigned[id].topics().all(|(topic, _)| member.topics.contains(&topic)), "{id}: {assigned:?}");
         member.owned = assigned[id].clone();
     }
-    assert_eq!(assignor.assign(spec), assigned, "{spec:?}");
+    assert_eq!(super::assign(assignor, spec), assigned, "{spec:?}");
     assigned
 }
 
 fn without_zones(assignor: Assignor, spec: &mut GroupSpec) -> Assignments {
     let zones = std::mem::take(&mut spec.zones);
-    let assigned = assignor.assign(spec);
+    let assigned = super::assign(assignor, spec);
     spec.zones = zones;
     assigned
 }
@@ -183,7 +183,7 @@ fn group_with_too_many_links_gets_the_plain_assignment() {
         for assignor in Assignor::ALL {
             let mut spec =
                 spec(vec![(0..zones).rev().map(Some).collect()], (0..zones).map(|zone| (Some(zone), vec![0])));
-            let assigned = assignor.assign(&spec);
+            let assigned = super::assign(assignor, &spec);
             assert_eq!(spec.local_partitions(&assigned) == zones, is_local);
             assert_eq!(assigned == without_zones(assignor, &mut spec), !is_local);
         }

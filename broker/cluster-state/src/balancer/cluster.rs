@@ -1,0 +1,118 @@
+//! What the balancer knows about a cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use thiserror::Error;
+
+pub type BrokerId = i32;
+pub type ShardId = u32;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct PartitionKey {
+    pub topic: u128,
+    pub index: i32,
+}
+
+/// Traffic per second.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Load {
+    pub bytes_in: f64,
+    pub bytes_out: f64,
+    /// Appended batches.
+    pub writes: f64,
+}
+
+impl Load {
+    /// This load and `factor` times another one.
+    pub fn plus(self, other: Self, factor: f64) -> Self {
+        Self {
+            bytes_in: self.bytes_in + other.bytes_in * factor,
+            bytes_out: self.bytes_out + other.bytes_out * factor,
+            writes: self.writes + other.writes * factor,
+        }
+    }
+
+    /// Bytes in and out. The bound keeps sums from overflowing for any report.
+    pub(crate) fn bytes(self) -> u64 {
+        ((self.bytes_in + self.bytes_out).round() as u64).min(1 << 36)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Broker {
+    pub id: BrokerId,
+    /// Differs after a restart.
+    pub incarnation: u128,
+    pub zone: Arc<str>,
+    pub draining: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Partition {
+    pub key: PartitionKey,
+    pub shard: ShardId,
+    /// It stays: a person has placed it, or its last move has not finished.
+    pub is_pinned: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    pub brokers: Vec<Broker>,
+    /// Number of data shards, which are numbered from 1.
+    pub shards: u32,
+    pub owners: BTreeMap<ShardId, BrokerId>,
+    /// Of all topics, internal ones included.
+    pub partitions: Vec<Partition>,
+    /// Without those that have taken longer than [`MOVE_WAIT`](crate::balancer::limits::MOVE_WAIT).
+    pub moves_in_progress: usize,
+    /// All brokers send heartbeats, and no shard is about to change its owner.
+    pub shards_are_balanced: bool,
+    pub has_several_releases: bool,
+}
+
+/// Why nothing may move now.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+pub enum Unsettled {
+    #[error("shard {0} has no owner")]
+    NoOwner(ShardId),
+    #[error("broker {0} is handing its shards over")]
+    Draining(BrokerId),
+    #[error("a broker sends no heartbeats, or shard moves are pending")]
+    ShardsMove,
+    #[error("partitions are moving")]
+    PartitionsMove,
+    #[error("broker {0} has not reported its load")]
+    NoReport(BrokerId),
+    #[error("loads are being measured")]
+    Measuring,
+}
+
+impl Cluster {
+    /// Brokers that accept shards.
+    pub(crate) fn serving(&self) -> impl Iterator<Item = &Broker> {
+        self.brokers.iter().filter(|broker| !broker.draining)
+    }
+
+    /// Afterwards every shard has an owner that accepts shards.
+    pub(crate) fn check_settled(&self) -> Result<(), Unsettled> {
+        let draining: BTreeMap<_, _> = self.brokers.iter().map(|broker| (broker.id, broker.draining)).collect();
+        for shard in 1..=self.shards {
+            match self.owners.get(&shard).and_then(|owner| draining.get_key_value(owner)) {
+                None => return Err(Unsettled::NoOwner(shard)),
+                Some((owner, true)) => return Err(Unsettled::Draining(*owner)),
+                Some((_, false)) => {}
+            }
+        }
+        match (self.shards_are_balanced, self.moves_in_progress) {
+            (false, _) => Err(Unsettled::ShardsMove),
+            (true, 1..) => Err(Unsettled::PartitionsMove),
+            (true, 0) => Ok(()),
+        }
+    }
+
+    /// Whether a rolling upgrade or work on a machine is under way, after which the same brokers will serve again.
+    pub(crate) fn is_in_maintenance(&self) -> bool {
+        self.has_several_releases || self.brokers.iter().any(|broker| broker.draining)
+    }
+}

@@ -1,0 +1,47 @@
+//! Spreads partitions without a load by their number: first those of each topic, then all. Only the command does that.
+
+use crate::balancer::Reason;
+use crate::balancer::layout::Layout;
+use crate::balancer::limits::{IDLE_LOAD, SIGNIFICANT_LOAD};
+
+/// Bounds the time for a plan. A few passes are usual.
+const MAX_PASSES: usize = 8;
+
+pub(crate) fn even_out(layout: &mut Layout) {
+    let topics: Vec<_> = (0..layout.topics.len()).filter(|topic| layout.is_spread_by_count(*topic)).collect();
+    for _ in 0..MAX_PASSES {
+        if topics.iter().filter(|topic| spread(layout, **topic)).count() == 0 {
+            return;
+        }
+    }
+}
+
+/// Returns whether a partition has moved.
+fn spread(layout: &mut Layout, topic: usize) -> bool {
+    let partitions = layout.topics[topic].partitions.clone();
+    let mut counts = layout.count_by_broker(&partitions);
+    let mut has_moved = false;
+    for partition in partitions {
+        if let Some(to) = target(layout, partition, &counts) {
+            counts[layout.partitions[partition].broker] -= 1;
+            counts[to] += 1;
+            layout.relocate(partition, to, Reason::PartitionCount);
+            has_moved = true;
+        }
+    }
+    has_moved
+}
+
+fn target(layout: &Layout, partition: usize, counts: &[u32]) -> Option<usize> {
+    let load = &layout.partitions[partition];
+    let (from, in_zone) = (&layout.brokers[load.broker], &layout.topics[load.topic].in_zone);
+    let is_allowed = |at: &usize| {
+        let to = &layout.brokers[*at];
+        // A significant load would have to be moved away again.
+        let has_room = load.bytes < IDLE_LOAD || to.bytes + load.bytes <= SIGNIFICANT_LOAD;
+        has_room && (to.zone == from.zone || in_zone[to.zone] < in_zone[from.zone])
+    };
+    let to = (0..counts.len()).filter(is_allowed).min_by_key(|at| (counts[*at], layout.brokers[*at].partitions))?;
+    let is_better = (counts[to] + 1, layout.brokers[to].partitions + 1) < (counts[load.broker], from.partitions);
+    (is_better && !load.partition.is_pinned).then_some(to)
+}

@@ -1,0 +1,63 @@
+//! The recent load of each partition. It stays valid when the partition moves.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use crate::balancer::{Load, PartitionKey};
+
+/// Totals of the current and the previous window. Unlike a decaying mean, they forget a burst of any size.
+#[derive(Default)]
+pub(crate) struct LoadHistory {
+    lengths: [Duration; 2],
+    /// Only partitions with traffic.
+    totals: HashMap<PartitionKey, [Load; 2]>,
+}
+
+impl LoadHistory {
+    /// Adds the loads of all partitions with traffic during `interval`.
+    pub(crate) fn add<'a>(
+        &mut self,
+        window: Duration,
+        interval: Duration,
+        loads: impl Iterator<Item = &'a (PartitionKey, Load)>,
+    ) {
+        if self.lengths[0] >= window {
+            self.lengths = [Duration::ZERO, self.lengths[0]];
+            self.totals.retain(|_, totals| {
+                *totals = [Load::default(), totals[0]];
+                totals[1] != Load::default()
+            });
+        }
+        self.lengths[0] += interval;
+        for (key, load) in loads {
+            let [current, _] = self.totals.entry(*key).or_default();
+            *current = current.plus(*load, interval.as_secs_f64());
+        }
+    }
+
+    pub(crate) fn load(&self, key: PartitionKey) -> Load {
+        let Some([current, previous]) = self.totals.get(&key) else { return Load::default() };
+        let seconds = (self.lengths[0] + self.lengths[1]).as_secs_f64();
+        Load::default().plus(current.plus(*previous, 1.0), seconds.recip())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn load_is_the_mean_of_two_windows_and_idle_partitions_are_forgotten() {
+        let key = PartitionKey { topic: 1, index: 0 };
+        let (window, interval) = (Duration::from_secs(10), Duration::from_secs(5));
+        let mut history = LoadHistory::default();
+        history.add(window, interval, [(key, Load { bytes_in: 900.0, bytes_out: 300.0, writes: 1.0 })].iter());
+        let mut means = vec![history.load(key).bytes()];
+        for _ in 0..4 {
+            history.add(window, interval, [].iter());
+            means.push(history.load(key).bytes());
+        }
+        assert_eq!(means, [1_200, 600, 400, 300, 0]);
+        assert!(history.totals.is_empty());
+    }
+}

@@ -1,0 +1,218 @@
+//! Partitions on brokers while a plan is made, with the sums that its steps need. Brokers, zones, topics and partitions are
+//! positions in the lists here.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use crate::balancer::history::LoadHistory;
+use crate::balancer::limits::{BUSY_WRITES, IDLE_LOAD, SIGNIFICANT_LOAD};
+use crate::balancer::placement::zone_positions;
+use crate::balancer::{BrokerId, Cluster, Partition, Reason, ShardId};
+
+#[derive(Clone)]
+pub(crate) struct Layout {
+    pub(crate) brokers: Vec<BrokerLoad>,
+    pub(crate) zones: Vec<ZoneLoad>,
+    /// Both with the most bytes first.
+    pub(crate) topics: Vec<TopicLoad>,
+    pub(crate) partitions: Vec<PartitionLoad>,
+    /// As they are before the plan.
+    pub(crate) shards: BTreeMap<ShardId, ShardLoad>,
+    /// No broker has a significant load.
+    pub(crate) is_quiet: bool,
+}
+
+#[derive(Clone)]
+pub(crate) struct BrokerLoad {
+    pub(crate) id: BrokerId,
+    pub(crate) zone: usize,
+    /// The shard that receives partitions; `None` until one is added.
+    pub(crate) shard: Option<ShardId>,
+    pub(crate) bytes: u64,
+    pub(crate) partitions: usize,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct ZoneLoad {
+    /// Bytes and position of each broker.
+    pub(crate) brokers: BTreeSet<(u64, usize)>,
+    pub(crate) bytes: u64,
+}
+
+#[derive(Clone)]
+pub(crate) struct TopicLoad {
+    pub(crate) partitions: Vec<usize>,
+    pub(crate) bytes: u64,
+    /// Number of partitions by zone.
+    pub(crate) in_zone: Vec<u32>,
+}
+
+#[derive(Clone)]
+pub(crate) struct PartitionLoad {
+    pub(crate) partition: Partition,
+    pub(crate) topic: usize,
+    pub(crate) bytes: u64,
+    pub(crate) writes: f64,
+    /// Its broker before and after the plan.
+    pub(crate) origin: usize,
+    pub(crate) broker: usize,
+    /// Of the first step that moved it.
+    pub(crate) reason: Option<Reason>,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct ShardLoad {
+    pub(crate) owner: BrokerId,
+    pub(crate) partitions: usize,
+    pub(crate) writes: f64,
+    pub(crate) has_pinned: bool,
+}
+
+impl ShardLoad {
+    pub(crate) fn is_busy(&self) -> bool {
+        self.writes >= BUSY_WRITES
+    }
+}
+
+impl Layout {
+    /// The layout of a settled cluster. Brokers without a shard are a part of it if `may_add_shards` and the cluster is not quiet.
+    pub(crate) fn new(cluster: &Cluster, history: &LoadHistory, may_add_shards: bool) -> Self {
+        let mut shards: BTreeMap<_, _> = cluster
+            .owners
+            .iter()
+            .map(|(shard, owner)| (*shard, ShardLoad { owner: *owner, ..ShardLoad::default() }))
+            .collect();
+        let mut broker_bytes: BTreeMap<BrokerId, u64> = BTreeMap::new();
+        let mut topic_bytes: HashMap<u128, u64> = HashMap::new();
+        let mut loads = Vec::with_capacity(cluster.partitions.len());
+        for partition in &cluster.partitions {
+            let load = history.load(partition.key);
+            let shard = shards.get_mut(&partition.shard).expect("every shard of a settled cluster has an owner");
+            shard.partitions += 1;
+            shard.writes += load.writes;
+            shard.has_pinned |= partition.is_pinned;
+            *broker_bytes.entry(shard.owner).or_default() += load.bytes();
+            *topic_bytes.entry(partition.key.topic).or_default() += load.bytes();
+            loads.push((*partition, load));
+        }
+        let is_quiet = broker_bytes.values().all(|bytes| *bytes <= SIGNIFICANT_LOAD);
+        let (brokers, zones) = empty_brokers(cluster, &shards, may_add_shards && !is_quiet);
+        let mut topics: Vec<_> = topic_bytes.into_iter().collect();
+        topics.sort_unstable_by_key(|(id, bytes)| (Reverse(*bytes), *id));
+        let topic_at: HashMap<_, _> = topics.iter().enumerate().map(|(at, (id, _))| (*id, at)).collect();
+        let broker_at: BTreeMap<_, _> = brokers.iter().enumerate().map(|(at, broker)| (broker.id, at)).collect();
+        let topic = |(_, bytes)| TopicLoad { partitions: Vec::new(), bytes, in_zone: vec![0; zones.len()] };
+        let topics = topics.into_iter().map(topic).collect();
+        let mut layout = Self { brokers, zones, topics, partitions: Vec::with_capacity(loads.len()), shards, is_quiet };
+        loads.sort_unstable_by_key(|(partition, load)| (Reverse(load.bytes()), partition.key));
+        for (at, (partition, load)) in loads.into_iter().enumerate() {
+            let (topic, broker) = (topic_at[&partition.key.topic], broker_at[&layout.shards[&partition.shard].owner]);
+            let (bytes, writes) = (load.bytes(), load.writes);
+            layout.partitions.push(PartitionLoad {
+                partition,
+                topic,
+                bytes,
+                writes,
+                origin: broker,
+                broker,
+                reason: None,
+            });
+            layout.topics[topic].partitions.push(at);
+            layout.put(at, broker);
+        }
+        layout
+    }
+
+    /// Removes a partition from the sums, until it is [put](Self::put) somewhere.
+    pub(crate) fn take(&mut self, partition: usize, reason: Reason) {
+        let partition = &mut self.partitions[partition];
+        partition.reason.get_or_insert(reason);
+        let broker = &mut self.brokers[partition.broker];
+        let zone = &mut self.zones[broker.zone];
+        zone.brokers.remove(&(broker.bytes, partition.broker));
+        broker.bytes -= partition.bytes;
+        broker.partitions -= 1;
+        zone.brokers.insert((broker.bytes, partition.broker));
+        zone.bytes -= partition.bytes;
+        self.topics[partition.topic].in_zone[broker.zone] -= 1;
+    }
+
+    pub(crate) fn put(&mut self, partition: usize, to: usize) {
+        let partition = &mut self.partitions[partition];
+        partition.broker = to;
+        let broker = &mut self.brokers[to];
+        let zone = &mut self.zones[broker.zone];
+        zone.brokers.remove(&(broker.bytes, to));
+        broker.bytes += partition.bytes;
+        broker.partitions += 1;
+        zone.brokers.insert((broker.bytes, to));
+        zone.bytes += partition.bytes;
+        self.topics[partition.topic].in_zone[broker.zone] += 1;
+    }
+
+    pub(crate) fn relocate(&mut self, partition: usize, to: usize, reason: Reason) {
+        self.take(partition, reason);
+        self.put(partition, to);
+    }
+
+    /// The shard of a partition after the plan; `None` for one that has to be added.
+    pub(crate) fn shard_of(&self, partition: &PartitionLoad) -> Option<ShardId> {
+        let stays = partition.broker == partition.origin && partition.reason != Some(Reason::BusyShards);
+        if stays { Some(partition.partition.shard) } else { self.brokers[partition.broker].shard }
+    }
+
+    /// Whether the bytes of a topic say too little, so that its partitions are spread by their number.
+    pub(crate) fn is_spread_by_count(&self, topic: usize) -> bool {
+        self.is_quiet || self.topics[topic].bytes < IDLE_LOAD
+    }
+
+    /// How many of these partitions each broker has.
+    pub(crate) fn count_by_broker<'a>(&self, partitions: impl IntoIterator<Item = &'a usize>) -> Vec<u32> {
+        let mut counts = vec![0; self.brokers.len()];
+        partitions.into_iter().for_each(|partition| counts[self.partitions[*partition].broker] += 1);
+        counts
+    }
+
+    /// The zone that a new partition with this number would get, if that has less than its share of the topic.
+    pub(crate) fn preferred_zone(&self, partition: usize) -> Option<usize> {
+        let load = &self.partitions[partition];
+        let (topic, zone) = (&self.topics[load.topic], load.partition.key.index as usize % self.zones.len());
+        ((topic.in_zone[zone] as usize) < topic.partitions.len() / self.zones.len()).then_some(zone)
+    }
+
+    /// The broker for another partition of a topic: the least loaded one in `zone`, or else in the zones with the fewest.
+    /// `counts`: the topic's partitions by broker.
+    pub(crate) fn receiver(&self, topic: usize, zone: Option<usize>, counts: &[u32]) -> usize {
+        let by_count = self.is_spread_by_count(topic);
+        let rank = |at: &usize| {
+            let broker = &self.brokers[*at];
+            let bytes = if by_count { 0 } else { broker.bytes };
+            (Some(broker.zone) != zone, self.topics[topic].in_zone[broker.zone], bytes, counts[*at], broker.partitions)
+        };
+        (0..self.brokers.len()).min_by_key(rank).expect("a partition has an owner")
+    }
+}
+
+fn empty_brokers(
+    cluster: &Cluster,
+    shards: &BTreeMap<ShardId, ShardLoad>,
+    without_shards_too: bool,
+) -> (Vec<BrokerLoad>, Vec<ZoneLoad>) {
+    // The last one of a broker stays: a busy shard that cannot be emptied, or else the one that would take the most moves.
+    let mut ranked: Vec<_> = shards.iter().collect();
+    ranked.sort_by_key(|(_, shard)| (shard.is_busy(), shard.is_busy() && shard.has_pinned, shard.partitions));
+    let mut receiving = BTreeMap::new();
+    receiving.extend(ranked.into_iter().map(|(number, shard)| (shard.owner, *number)));
+    let serving = || cluster.serving().filter(|broker| without_shards_too || receiving.contains_key(&broker.id));
+    let zone_at = zone_positions(serving().map(|broker| &*broker.zone));
+    let (mut brokers, mut zones) = (Vec::new(), vec![ZoneLoad::default(); zone_at.len()]);
+    // Among equals the first broker is chosen, so shards are added only when the existing ones are in use.
+    let (with_shard, without): (Vec<_>, Vec<_>) = serving().partition(|broker| receiving.contains_key(&broker.id));
+    for broker in with_shard.into_iter().chain(without) {
+        let zone = zone_at[&*broker.zone];
+        zones[zone].brokers.insert((0, brokers.len()));
+        let shard = receiving.get(&broker.id).copied();
+        brokers.push(BrokerLoad { id: broker.id, zone, shard, bytes: 0, partitions: 0 });
+    }
+    (brokers, zones)
+}

@@ -1,0 +1,159 @@
+//! What is uneven in a settled cluster, and the moves that repair it. Both depend only on the cluster and its loads.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use crate::balancer::history::LoadHistory;
+use crate::balancer::layout::Layout;
+use crate::balancer::{BrokerId, Cluster, PartitionKey, ShardId, bytes, counts, shards, zones};
+
+/// What is worth moves if it lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Finding {
+    BusyShards,
+    Zones,
+    Overloaded(BrokerId),
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::BusyShards => formatter.write_str("more shards are busy than there are brokers"),
+            Self::Zones => formatter.write_str("topics are spread unevenly over the zones"),
+            Self::Overloaded(broker) => write!(formatter, "broker {broker} has more load than others"),
+        }
+    }
+}
+
+/// Why a partition moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    BusyShards,
+    Zones,
+    Load,
+    PartitionCount,
+}
+
+impl Reason {
+    pub const ALL: [Self; 4] = [Self::BusyShards, Self::Zones, Self::Load, Self::PartitionCount];
+
+    /// For status, logs and the label of a metric.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::BusyShards => "busy-shards",
+            Self::Zones => "uneven-zones",
+            Self::Load => "uneven-load",
+            Self::PartitionCount => "uneven-count",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Move {
+    pub partition: PartitionKey,
+    pub from_shard: ShardId,
+    /// `None` if the shard has to be added first.
+    pub to_shard: Option<ShardId>,
+    pub from_broker: BrokerId,
+    pub to_broker: BrokerId,
+    /// In and out per second.
+    pub bytes: u64,
+    pub reason: Reason,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// If there are any, the moves are only a forecast: the plan is made again when the new shards have owners.
+    pub shards_to_add: u32,
+    /// The largest first.
+    pub moves: Vec<Move>,
+}
+
+/// Who asks for a plan. A person also wants what gains nothing at the present load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trigger {
+    Automatic,
+    Command,
+}
+
+pub(crate) struct Findings {
+    pub(crate) found: Vec<Finding>,
+    /// No broker has a significant load.
+    pub(crate) is_quiet: bool,
+}
+
+pub(crate) fn examine(cluster: &Cluster, history: &LoadHistory) -> Findings {
+    let layout = Layout::new(cluster, history, room_for_shards(cluster) > 0);
+    let mut found: Vec<_> =
+        bytes::overloaded(&layout).into_iter().map(|broker| Finding::Overloaded(layout.brokers[broker].id)).collect();
+    found.extend((!zones::costly_topics(&layout).is_empty()).then_some(Finding::Zones));
+    found.extend(has_surplus_shards(cluster, &layout).then_some(Finding::BusyShards));
+    Findings { found, is_quiet: layout.is_quiet }
+}
+
+pub(crate) fn plan(cluster: &Cluster, history: &LoadHistory, trigger: Trigger) -> Plan {
+    let room = room_for_shards(cluster);
+    let mut moves = plan_moves(cluster, Layout::new(cluster, history, room > 0), trigger);
+    let without_shard = moves.iter().filter(|planned| planned.to_shard.is_none());
+    let receivers: BTreeSet<_> =
+        without_shard.clone().filter(|planned| planned.bytes > 0).map(|planned| planned.to_broker).collect();
+    // Idle partitions are no reason for a shard.
+    if receivers.is_empty() && without_shard.count() > 0 {
+        moves = plan_moves(cluster, Layout::new(cluster, history, false), trigger);
+    }
+    Plan { shards_to_add: receivers.len().min(room) as u32, moves }
+}
+
+/// With as many shards as brokers, each broker gets one, unless it cannot accept any.
+fn room_for_shards(cluster: &Cluster) -> usize {
+    cluster.serving().count().saturating_sub(cluster.shards as usize)
+}
+
+fn has_surplus_shards(cluster: &Cluster, layout: &Layout) -> bool {
+    !shards::surplus(layout).is_empty() && shards::busy_count(layout) > cluster.serving().count()
+}
+
+fn plan_moves(cluster: &Cluster, mut layout: Layout, trigger: Trigger) -> Vec<Move> {
+    if !has_surplus_shards(cluster, &layout) {
+        let mut evened = layout.clone();
+        even_out(&mut evened, trigger);
+        // The moves may make more shards busy.
+        if !has_surplus_shards(cluster, &evened) {
+            return moves_of(&evened);
+        }
+    }
+    shards::empty_surplus(&mut layout);
+    even_out(&mut layout, trigger);
+    moves_of(&layout)
+}
+
+fn even_out(layout: &mut Layout, trigger: Trigger) {
+    let topics = match trigger {
+        Trigger::Automatic => zones::costly_topics(layout),
+        Trigger::Command => zones::uneven_topics(layout),
+    };
+    topics.into_iter().for_each(|topic| zones::spread(layout, topic));
+    bytes::even_out(layout);
+    if trigger == Trigger::Command {
+        counts::even_out(layout);
+    }
+}
+
+fn moves_of(layout: &Layout) -> Vec<Move> {
+    let moves = layout.partitions.iter().filter_map(|load| {
+        let (reason, from_shard, to_shard) = (load.reason?, load.partition.shard, layout.shard_of(load));
+        assert!(!load.partition.is_pinned, "a pinned partition is never moved");
+        let (from_broker, to_broker) = (layout.brokers[load.origin].id, layout.brokers[load.broker].id);
+        let (partition, bytes) = (load.partition.key, load.bytes);
+        (to_shard != Some(from_shard)).then_some(Move {
+            partition,
+            from_shard,
+            to_shard,
+            from_broker,
+            to_broker,
+            bytes,
+            reason,
+        })
+    });
+    moves.collect()
+}

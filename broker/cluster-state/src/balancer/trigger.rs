@@ -1,0 +1,205 @@
+//! When to move: follows the loads over time, and hands out the moves of a plan in batches.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::time::Duration;
+
+use crate::balancer::history::LoadHistory;
+use crate::balancer::plan::{self, Trigger};
+use crate::balancer::{Broker, BrokerId, Cluster, Finding, Load, Move, PartitionKey, Plan, ShardId, Unsettled, limits};
+
+/// The loads of the partitions with traffic, by the broker that has reported them.
+pub type LoadReports = BTreeMap<BrokerId, Vec<(PartitionKey, Load)>>;
+
+/// See [`limits`].
+#[derive(Clone, Copy, Debug)]
+pub struct BalancerTiming {
+    pub poll_interval: Duration,
+    window: Duration,
+    delay: Duration,
+    change_delay: Duration,
+    change_period: Duration,
+}
+
+impl BalancerTiming {
+    /// The documented durations times `factor`, which is 1 outside of tests.
+    pub fn scaled(factor: f64) -> Self {
+        Self {
+            poll_interval: limits::LOAD_POLL_INTERVAL.mul_f64(factor),
+            window: limits::LOAD_WINDOW.mul_f64(factor),
+            delay: limits::IMBALANCE_DELAY.mul_f64(factor),
+            change_delay: limits::BROKER_CHANGE_DELAY.mul_f64(factor),
+            change_period: limits::BROKER_CHANGE_PERIOD.mul_f64(factor),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Decision {
+    Wait(Wait),
+    AddShards(u32),
+    /// Each has a target shard.
+    Move {
+        moves: Vec<Move>,
+        by_command: bool,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wait {
+    Unsettled(Unsettled),
+    Finding { finding: Finding, remaining: Duration },
+    NothingToMove,
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unsettled(reason) => write!(formatter, "waiting: {reason}"),
+            Self::Finding { finding, remaining } => {
+                write!(formatter, "{finding}; partitions move if that lasts {} s more", remaining.as_secs().max(1))
+            }
+            Self::NothingToMove => formatter.write_str("nothing to move"),
+        }
+    }
+}
+
+/// The balancer of one controller. The next controller starts with a new one.
+pub struct Balancer {
+    timing: BalancerTiming,
+    history: LoadHistory,
+    /// As last seen.
+    brokers: Vec<Broker>,
+    owners: BTreeMap<ShardId, BrokerId>,
+    /// Whether the loads of all present brokers are known.
+    measured: Result<(), Unsettled>,
+    /// The cluster has been settled since the last poll. Otherwise clients have paused or caught up.
+    is_undisturbed: bool,
+    /// Measured time since a broker has joined or left: all, and that with a significant load.
+    since_change: Duration,
+    loaded_since_change: Duration,
+    is_quiet: bool,
+    /// For how long each has lasted.
+    findings: BTreeMap<Finding, Duration>,
+    /// The rest of the current plan.
+    planned: VecDeque<Move>,
+    trigger: Trigger,
+}
+
+impl Balancer {
+    pub fn new(timing: BalancerTiming) -> Self {
+        Self {
+            timing,
+            history: LoadHistory::default(),
+            brokers: Vec::new(),
+            owners: BTreeMap::new(),
+            measured: Err(Unsettled::Measuring),
+            is_undisturbed: false,
+            since_change: Duration::ZERO,
+            loaded_since_change: Duration::ZERO,
+            is_quiet: true,
+            findings: BTreeMap::new(),
+            planned: VecDeque::new(),
+            trigger: Trigger::Automatic,
+        }
+    }
+
+    /// Takes the result of a poll. `interval`: the time since the previous one, for which the brokers have reported.
+    pub fn record(&mut self, cluster: &Cluster, interval: Duration, reports: &LoadReports) {
+        let is_settled = self.follow(cluster).is_ok();
+        let silent = cluster.serving().find(|broker| !reports.contains_key(&broker.id));
+        let was_undisturbed = std::mem::replace(&mut self.is_undisturbed, is_settled && silent.is_none());
+        self.measured = match silent {
+            Some(broker) => Err(Unsettled::NoReport(broker.id)),
+            None => self.measured.or(Err(Unsettled::Measuring)),
+        };
+        if !was_undisturbed || !self.is_undisturbed || interval.is_zero() {
+            return;
+        }
+        self.measured = Ok(());
+        self.history.add(self.timing.window, interval, reports.values().flatten());
+        let findings = plan::examine(cluster, &self.history);
+        let lasted = |finding| (finding, self.findings.get(&finding).copied().unwrap_or_default() + interval);
+        self.findings = findings.found.into_iter().map(lasted).collect();
+        self.is_quiet = findings.is_quiet;
+        self.since_change += interval;
+        if !self.is_quiet {
+            self.loaded_since_change += interval;
+        }
+    }
+
+    /// What to do now. Without `is_automatic`, only the plan of a command is continued.
+    pub fn decide(&mut self, cluster: &Cluster, is_automatic: bool) -> Decision {
+        if let Err(reason) = self.follow(cluster).and(self.measured) {
+            return Decision::Wait(Wait::Unsettled(reason));
+        }
+        let oldest = self.findings.iter().max_by_key(|(_, lasted)| **lasted);
+        if let Some((&finding, &lasted)) = oldest.filter(|_| is_automatic && self.planned.is_empty()) {
+            let remaining = self.delay(cluster).saturating_sub(lasted);
+            if !remaining.is_zero() {
+                return Decision::Wait(Wait::Finding { finding, remaining });
+            }
+            let plan = plan::plan(cluster, &self.history, Trigger::Automatic);
+            // The findings stay, so the moves follow as soon as the shards have owners.
+            if plan.shards_to_add > 0 {
+                return Decision::AddShards(plan.shards_to_add);
+            }
+            self.adopt(plan.moves, Trigger::Automatic);
+        }
+        if self.planned.is_empty() {
+            return Decision::Wait(Wait::NothingToMove);
+        }
+        self.is_undisturbed = false;
+        let moves = self.planned.drain(..self.planned.len().min(limits::MOVES_AT_ONCE)).collect();
+        Decision::Move { moves, by_command: self.trigger == Trigger::Command }
+    }
+
+    /// The plan for `lockgate cluster rebalance`. Unless it is a dry run or needs more shards, [`Self::decide`] continues with it.
+    pub fn rebalance(&mut self, cluster: &Cluster, dry_run: bool) -> Result<Plan, Unsettled> {
+        self.follow(cluster).and(self.measured)?;
+        if !self.planned.is_empty() {
+            return Err(Unsettled::PartitionsMove);
+        }
+        let plan = plan::plan(cluster, &self.history, Trigger::Command);
+        if !dry_run && plan.shards_to_add == 0 {
+            self.adopt(plan.moves.clone(), Trigger::Command);
+        }
+        Ok(plan)
+    }
+
+    /// Moves of the current plan that have not been started.
+    pub fn planned_moves(&self) -> usize {
+        self.planned.len()
+    }
+
+    fn adopt(&mut self, moves: Vec<Move>, trigger: Trigger) {
+        self.findings.clear();
+        (self.planned, self.trigger) = (moves.into(), trigger);
+    }
+
+    /// Drops what a change of brokers or owners has made obsolete, and checks that the cluster is settled.
+    fn follow(&mut self, cluster: &Cluster) -> Result<(), Unsettled> {
+        let has_other_brokers = self.brokers != cluster.brokers;
+        if has_other_brokers {
+            self.brokers.clone_from(&cluster.brokers);
+            self.measured = Err(Unsettled::Measuring);
+            (self.since_change, self.loaded_since_change) = (Duration::ZERO, Duration::ZERO);
+            self.findings.clear();
+        }
+        if has_other_brokers || self.owners != cluster.owners {
+            self.owners.clone_from(&cluster.owners);
+            self.is_undisturbed = false;
+            self.planned.clear();
+        }
+        cluster.check_settled().inspect_err(|_| self.is_undisturbed = false)
+    }
+
+    /// Brokers that were added ahead of their load get it as quickly as those that were added for it.
+    fn delay(&self, cluster: &Cluster) -> Duration {
+        let since_change = if self.is_quiet { self.since_change } else { self.loaded_since_change };
+        match since_change <= self.timing.change_period && !cluster.is_in_maintenance() {
+            true => self.timing.change_delay,
+            false => self.timing.delay,
+        }
+    }
+}

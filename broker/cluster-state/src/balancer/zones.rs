@@ -1,0 +1,84 @@
+//! Gives each topic equally many partitions in each zone, so that clients can stay in theirs.
+
+use std::collections::BTreeSet;
+
+use crate::balancer::Reason;
+use crate::balancer::layout::Layout;
+use crate::balancer::limits::{IDLE_LOAD, SIGNIFICANT_LOAD};
+
+/// Topics with a partition that may move, in a zone that has two more than another one.
+pub(crate) fn uneven_topics(layout: &Layout) -> Vec<usize> {
+    let is_uneven = |topic: &usize| {
+        let topic = &layout.topics[*topic];
+        let fewest = topic.in_zone.iter().min().copied().unwrap_or(0);
+        let mut partitions = topic.partitions.iter().map(|partition| &layout.partitions[*partition]);
+        partitions
+            .any(|load| !load.partition.is_pinned && topic.in_zone[layout.brokers[load.broker].zone] >= fewest + 2)
+    };
+    (0..layout.topics.len()).filter(is_uneven).collect()
+}
+
+/// The uneven topics that are not idle, if together they have a significant load.
+pub(crate) fn costly_topics(layout: &Layout) -> Vec<usize> {
+    let mut topics = uneven_topics(layout);
+    topics.retain(|topic| layout.topics[*topic].bytes >= IDLE_LOAD);
+    let bytes: u64 = topics.iter().map(|topic| layout.topics[*topic].bytes).sum();
+    if bytes > SIGNIFICANT_LOAD { topics } else { Vec::new() }
+}
+
+pub(crate) fn spread(layout: &mut Layout, topic: usize) {
+    let mut counts = layout.count_by_broker(&layout.topics[topic].partitions);
+    move_to_preferred_zones(layout, topic, &mut counts);
+    let mut zone_bytes = vec![0; layout.zones.len()];
+    let mut movable = vec![BTreeSet::new(); layout.brokers.len()];
+    for &at in &layout.topics[topic].partitions {
+        let load = &layout.partitions[at];
+        zone_bytes[layout.brokers[load.broker].zone] += load.bytes;
+        if !load.partition.is_pinned {
+            movable[load.broker].insert((load.bytes, at));
+        }
+    }
+    let by_count = layout.is_spread_by_count(topic);
+    loop {
+        let in_zone = &layout.topics[topic].in_zone;
+        let rank = |at: &usize| {
+            let broker = &layout.brokers[*at];
+            (in_zone[broker.zone], if by_count { 0 } else { broker.bytes }, counts[*at], broker.partitions)
+        };
+        let Some(from) = (0..movable.len()).filter(|at| !movable[*at].is_empty()).max_by_key(rank) else { return };
+        let to = layout.receiver(topic, None, &counts);
+        let (from_zone, to_zone) = (layout.brokers[from].zone, layout.brokers[to].zone);
+        let difference = in_zone[from_zone] - in_zone[to_zone];
+        if difference < 2 {
+            return;
+        }
+        // With partitions of this size, the two zones get equal bytes when they have equal numbers.
+        let ideal = zone_bytes[from_zone].saturating_sub(zone_bytes[to_zone]) / u64::from(difference);
+        let nearest = [movable[from].range(..(ideal, 0)).next_back(), movable[from].range((ideal, 0)..).next()];
+        let nearest = nearest.into_iter().flatten().min_by_key(|(bytes, _)| bytes.abs_diff(ideal));
+        let (bytes, partition) = *nearest.expect("the broker has a movable partition");
+        movable[from].remove(&(bytes, partition));
+        layout.relocate(partition, to, Reason::Zones);
+        counts[from] -= 1;
+        counts[to] += 1;
+        zone_bytes[from_zone] -= bytes;
+        zone_bytes[to_zone] += bytes;
+    }
+}
+
+/// Zones with more than their share give those partitions away first whose number belongs to another zone.
+fn move_to_preferred_zones(layout: &mut Layout, topic: usize, counts: &mut [u32]) {
+    let partitions = layout.topics[topic].partitions.clone();
+    let most = partitions.len().div_ceil(layout.zones.len());
+    for partition in partitions {
+        let load = &layout.partitions[partition];
+        let (from, is_pinned) = (load.broker, load.partition.is_pinned);
+        let has_too_many = layout.topics[topic].in_zone[layout.brokers[from].zone] as usize > most;
+        if let Some(zone) = layout.preferred_zone(partition).filter(|_| has_too_many && !is_pinned) {
+            let to = layout.receiver(topic, Some(zone), counts);
+            layout.relocate(partition, to, Reason::Zones);
+            counts[from] -= 1;
+            counts[to] += 1;
+        }
+    }
+}

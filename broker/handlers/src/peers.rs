@@ -1,0 +1,37 @@
+//! What brokers of a cluster ask of each other to answer clients. `cluster::rpc` carries it.
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use kafka_protocol::ResponseError;
+use lockgate_cluster_state::Address;
+use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest};
+use lockgate_share_groups::leader::{SharePeerRequest, SharePeerResponse};
+
+use super::RelayedRequest;
+use crate::schemas::{SchemaLogRequest, SchemaLogResponse};
+
+/// The other brokers of the cluster.
+pub trait PeerBrokers: Send + Sync + 'static {
+    /// Sends a transaction marker to the leader of its partition.
+    fn write_marker(&self, to: Address, marker_request: MarkerRequest) -> BoxFuture<'_, MarkerOutcome>;
+    /// Asks the coordinator of a transactional id for the partitions that do not belong to the transaction.
+    fn add_or_verify(
+        &self,
+        to: Address,
+        verification: VerifyPartitionsRequest,
+    ) -> BoxFuture<'_, Result<TransactionPartitions, ResponseError>>;
+    /// Sends a request to the leader of the schema registry's topic.
+    fn exchange_schemas(
+        &self,
+        to: Address,
+        request: SchemaLogRequest,
+    ) -> BoxFuture<'_, Result<SchemaLogResponse, String>>;
+    /// Sends a request to the coordinator of a share group, or the leader of a dead letter topic.
+    fn exchange_share(
+        &self,
+        to: Address,
+        request: SharePeerRequest,
+    ) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>>;
+    /// Relays a client's request to a broker. Returns the body of the response, or why there is none.
+    fn answer(&self, to: Address, request: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>>;
+}

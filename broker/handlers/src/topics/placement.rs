@@ -1,0 +1,65 @@
+//! The shards of new partitions in a cluster that is balanced by load.
+
+use std::collections::BTreeMap;
+
+use lockgate_catalog::CatalogImage;
+use lockgate_cluster_state::View;
+use lockgate_cluster_state::balancer::{OwnedShard, place_partitions};
+
+/// Chooses one shard of each broker. `None` while shards are about to change their owners: then only all shards together
+/// are sure to be spread over all brokers.
+pub(super) fn on_each_broker(image: &CatalogImage, view: &View, existing: &[u32], count: usize) -> Option<Vec<u32>> {
+    let serving = view.brokers.iter().filter(|(_, broker)| !broker.draining);
+    // The controller spreads shards by their number, and counts its own shard 0.
+    let mut held: BTreeMap<_, _> = serving.map(|(id, _)| (*id, u32::from(view.controller_id == Some(*id)))).collect();
+    let mut shards = Vec::new();
+    for shard in 1..=image.data_shards {
+        let owner = view.shards.get(&shard)?.owner;
+        *held.get_mut(&owner)? += 1;
+        let partitions = image.shard_loads.get(&shard).map_or(0, |count| count.unsigned_abs());
+        shards.push(OwnedShard { shard, owner, zone: &view.brokers[&owner].zone, partitions });
+    }
+    let controller_is_idle = shards.iter().all(|shard| Some(shard.owner) != view.controller_id);
+    let most = if controller_is_idle { 1 } else { held.values().min()? + 1 };
+    held.values().all(|count| *count <= most).then(|| place_partitions(&shards, existing, count))?
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_cluster_state::{BrokerId, BrokerView, Incarnation, ShardView};
+
+    use super::*;
+
+    /// Three brokers, of which 0 is the controller, and the owners of four shards.
+    fn placed(owners: &[BrokerId], draining: Option<BrokerId>) -> Option<Vec<u32>> {
+        let incarnation = Incarnation(uuid::Uuid::nil());
+        let broker = |id| BrokerView {
+            incarnation,
+            address: "broker:9094".into(),
+            listeners: Vec::new().into(),
+            zone: format!("zone-{id}").into(),
+            metrics: None,
+            draining: draining == Some(id),
+        };
+        let view = View {
+            controller_id: Some(0),
+            brokers: (0..3).map(|id| (id, broker(id))).collect(),
+            shards: (1..)
+                .zip(owners)
+                .map(|(shard, &owner)| (shard, ShardView { owner, incarnation, epoch: 1 }))
+                .collect(),
+            ..View::default()
+        };
+        on_each_broker(&CatalogImage { data_shards: 4, ..CatalogImage::default() }, &view, &[], 6)
+    }
+
+    #[test]
+    fn new_partitions_go_to_one_shard_of_each_broker_unless_shards_are_about_to_move() {
+        assert_eq!(placed(&[0, 1, 1, 2], None), Some(vec![1, 3, 4, 1, 3, 4]));
+        assert_eq!(placed(&[0, 0, 1, 1], Some(2)), Some(vec![2, 4, 2, 4, 2, 4]), "a drained broker gets none");
+        assert_eq!(placed(&[0, 1, 1, 2], Some(2)), None, "a drain");
+        assert_eq!(placed(&[0, 1, 2], None), None, "a failover");
+        assert_eq!(placed(&[0, 0, 1, 2], None), None, "a broker has just joined");
+        assert_eq!(placed(&[1, 1, 2, 2], None), None, "the controller is about to get a shard");
+    }
+}

@@ -1,0 +1,211 @@
+//! Entries on their way to the bucket, within a limit of bytes per minute and a limit of memory.
+//!
+//! Each kind of entry may use a quarter of both limits, so a flood of one kind drops no entry of another. Only audit
+//! entries of changes may also use what the others leave.
+
+use std::sync::Arc;
+
+use lockgate_common::clock::Clock;
+use lockgate_common::extensions::{LogEntry, LogLevel, LogStream, LogValue};
+use parking_lot::Mutex;
+
+use crate::logs::limits::{LOG_BUFFER_BYTES, LOG_OBJECT_BYTES};
+use crate::logs::object::{HOUR_MS, ObjectName, encode_line};
+use crate::logs::{AUDIT_TARGET, DROPPED_TARGET};
+use crate::metrics::ObservedLogs;
+
+const MINUTE_MS: i64 = 60_000;
+const KINDS: usize = EntryKind::ALL.len();
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EntryKind {
+    /// Entries of the log below the level `warn`.
+    Info,
+    /// Warnings and errors.
+    Problem,
+    /// Audit entries of denied operations and failed authentications, which any client can cause.
+    Refusal,
+    /// All other audit entries.
+    Change,
+}
+
+impl EntryKind {
+    const ALL: [Self; 4] = [Self::Info, Self::Problem, Self::Refusal, Self::Change];
+
+    pub(crate) fn of(entry: &LogEntry) -> Self {
+        match (entry.target == AUDIT_TARGET, entry.level >= LogLevel::Warn) {
+            (false, false) => Self::Info,
+            (false, true) => Self::Problem,
+            (true, true) => Self::Refusal,
+            (true, false) => Self::Change,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Info => "info",
+            Self::Problem => "problem",
+            Self::Refusal => "refusal",
+            Self::Change => "change",
+        }
+    }
+
+    fn stream(self) -> LogStream {
+        match self {
+            Self::Info | Self::Problem => LogStream::Broker,
+            Self::Refusal | Self::Change => LogStream::Audit,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+struct BytesByKind([usize; KINDS]);
+
+impl BytesByKind {
+    fn total(&self) -> usize {
+        self.0.iter().sum()
+    }
+
+    fn has_room(&self, kind: EntryKind, bytes: usize, limit: usize) -> bool {
+        self.total() + bytes <= limit && (kind == EntryKind::Change || self.0[kind as usize] + bytes <= limit / KINDS)
+    }
+}
+
+/// The entries of one object.
+pub(crate) struct Batch {
+    pub(crate) stream: LogStream,
+    pub(crate) name: ObjectName,
+    pub(crate) lines: Vec<u8>,
+    /// What the entries take of the buffer.
+    reserved: BytesByKind,
+}
+
+#[derive(Clone, Copy, Default)]
+struct DroppedEntries {
+    total: u64,
+    /// Those that no entry has counted yet.
+    unreported: u64,
+    last_ms: i64,
+}
+
+#[derive(Default)]
+struct BufferState {
+    batches: Vec<Batch>,
+    next_number: u64,
+    minute: i64,
+    in_minute: BytesByKind,
+    /// Includes the batches that the uploader has taken.
+    pending: BytesByKind,
+    dropped: [DroppedEntries; KINDS],
+    uploads: u64,
+    uploaded_bytes: u64,
+    failed_uploads: u64,
+}
+
+/// One per process.
+pub struct LogBuffer {
+    clock: Arc<dyn Clock>,
+    bytes_per_minute: usize,
+    process: u64,
+    state: Mutex<BufferState>,
+}
+
+impl LogBuffer {
+    pub fn new(bytes_per_minute: usize, clock: Arc<dyn Clock>) -> Arc<Self> {
+        Arc::new(Self { clock, bytes_per_minute, process: rand::random(), state: Mutex::default() })
+    }
+
+    /// Adds an entry with the current time, or counts it as dropped.
+    pub(crate) fn add(&self, entry: LogEntry) {
+        let time_ms = self.clock.now_ms();
+        let kind = EntryKind::of(&entry);
+        let line = encode_line(&LogEntry { time_ms, ..entry });
+        let mut state = self.state.lock();
+        // A thread may arrive late with a time of the previous minute, which must not renew the limit.
+        if !(0..=1).contains(&(state.minute - time_ms / MINUTE_MS)) {
+            (state.minute, state.in_minute) = (time_ms / MINUTE_MS, BytesByKind::default());
+        }
+        if state.in_minute.has_room(kind, line.len(), self.bytes_per_minute)
+            && state.pending.has_room(kind, line.len(), LOG_BUFFER_BYTES)
+        {
+            state.in_minute.0[kind as usize] += line.len();
+            state.pending.0[kind as usize] += line.len();
+            self.append(&mut state, kind.stream(), time_ms, &line).reserved.0[kind as usize] += line.len();
+        } else {
+            let dropped = &mut state.dropped[kind as usize];
+            *dropped =
+                DroppedEntries { total: dropped.total + 1, unreported: dropped.unreported + 1, last_ms: time_ms };
+        }
+    }
+
+    fn append<'a>(&self, state: &'a mut BufferState, stream: LogStream, time_ms: i64, line: &[u8]) -> &'a mut Batch {
+        let last = state.batches.iter().rposition(|batch| batch.stream == stream);
+        let open = last.filter(|&index| {
+            let batch = &state.batches[index];
+            batch.name.first_ms / HOUR_MS == time_ms / HOUR_MS && batch.lines.len() + line.len() <= LOG_OBJECT_BYTES
+        });
+        let index = open.unwrap_or_else(|| {
+            if let Some(full) = last {
+                state.batches[full].lines.shrink_to_fit();
+            }
+            let (process, number) = (self.process, state.next_number);
+            let name = ObjectName { first_ms: time_ms, last_ms: time_ms, process, number };
+            state.next_number += 1;
+            state.batches.push(Batch { stream, name, lines: Vec::new(), reserved: BytesByKind::default() });
+            state.batches.len() - 1
+        });
+        let batch = &mut state.batches[index];
+        batch.name.first_ms = batch.name.first_ms.min(time_ms);
+        batch.name.last_ms = batch.name.last_ms.max(time_ms);
+        batch.lines.extend_from_slice(line);
+        batch
+    }
+
+    /// All entries, and one for each kind that counts the dropped ones. They take room until [`Self::release`].
+    pub(crate) fn take(&self) -> Vec<Batch> {
+        let mut state = self.state.lock();
+        for kind in EntryKind::ALL {
+            let dropped = &mut state.dropped[kind as usize];
+            let (count, time_ms) = (std::mem::take(&mut dropped.unreported), dropped.last_ms);
+            if count > 0 {
+                self.append(&mut state, kind.stream(), time_ms, &encode_line(&dropped_entry(kind, count, time_ms)));
+            }
+        }
+        std::mem::take(&mut state.batches)
+    }
+
+    /// Frees the room of an uploaded batch.
+    pub(crate) fn release(&self, batch: &Batch) {
+        let mut state = self.state.lock();
+        state.pending.0.iter_mut().zip(batch.reserved.0).for_each(|(pending, reserved)| *pending -= reserved);
+        state.uploads += 1;
+        state.uploaded_bytes += batch.lines.len() as u64;
+    }
+
+    pub(crate) fn count_failed_upload(&self) {
+        self.state.lock().failed_uploads += 1;
+    }
+
+    pub fn observe(&self) -> ObservedLogs {
+        let state = self.state.lock();
+        ObservedLogs {
+            uploads: state.uploads,
+            failed_uploads: state.failed_uploads,
+            uploaded_bytes: state.uploaded_bytes,
+            pending_bytes: state.pending.total(),
+            dropped: EntryKind::ALL.map(|kind| (kind.name(), state.dropped[kind as usize].total)).into(),
+        }
+    }
+}
+
+fn dropped_entry(kind: EntryKind, count: u64, time_ms: i64) -> LogEntry {
+    let fields = [("kind", LogValue::Text(kind.name().to_owned())), ("count", LogValue::Integer(count as i64))];
+    LogEntry {
+        time_ms,
+        level: LogLevel::Warn,
+        target: DROPPED_TARGET.to_owned(),
+        message: "entries dropped: `log.bucket_bytes_per_minute` was reached, or uploads failed".to_owned(),
+        fields: fields.map(|(name, value)| (name.to_owned(), value)).into(),
+        ..LogEntry::default()
+    }
+}

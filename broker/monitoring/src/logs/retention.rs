@@ -1,0 +1,51 @@
+//! Deletes old objects under `logs/`. Each broker does it for all, so the logs of brokers that no longer exist expire too.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt};
+use lockgate_bucket::{Bucket, store_error_reason};
+use lockgate_common::clock::Clock;
+use lockgate_common::extensions::LogStream;
+use object_store::ObjectMeta;
+
+use crate::logs::object::{HOUR_MS, ObjectName, stream_folder};
+
+const RETENTION_INTERVAL: Duration = Duration::from_secs(3_600);
+
+/// Deletes expired objects now and then once an hour. Never returns.
+pub async fn run_retention(bucket: Bucket, days: u32, clock: Arc<dyn Clock>) {
+    loop {
+        let before_ms = clock.expiry_now_ms() - i64::from(days) * 24 * HOUR_MS;
+        for stream in [LogStream::Broker, LogStream::Audit] {
+            if let Err(error) = delete_before(&bucket, stream, before_ms).await {
+                let (folder, error) = (stream_folder(stream), store_error_reason(&error));
+                tracing::warn!(folder, error, "expired logs not deleted: retrying in an hour");
+            }
+        }
+        tokio::time::sleep(RETENTION_INTERVAL).await;
+    }
+}
+
+/// Deletes the objects whose entries are all older than this time.
+pub(crate) async fn delete_before(bucket: &Bucket, stream: LogStream, before_ms: i64) -> object_store::Result<()> {
+    let name_of = |object: &ObjectMeta| object.location.filename().and_then(ObjectName::parse);
+    // Buckets list by name, so the listing ends at the first newer object. A folder on a disk has no order.
+    let is_sorted = !bucket.local;
+    let expired = bucket
+        .store
+        .list(Some(&bucket.path(stream_folder(stream))))
+        .try_filter_map(move |object| ready(Ok(name_of(&object).map(|name| (name, object.location)))))
+        .try_take_while(move |(name, _)| ready(Ok(!is_sorted || name.first_ms < before_ms)))
+        .try_filter_map(move |(name, location)| ready(Ok((name.last_ms < before_ms).then_some(location))));
+    let mut deletions = bucket.store.delete_stream(expired.boxed());
+    while let Some(deletion) = deletions.next().await {
+        match deletion {
+            // Another broker may have been faster.
+            Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}

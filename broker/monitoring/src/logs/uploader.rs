@@ -1,0 +1,207 @@
+//! Writes the buffer to the bucket.
+//!
+//! The uploader has its own thread, runtime and connections. So it takes nothing from the path of records, and it works
+//! before the broker has started and after the broker's runtime has ended.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, mpsc};
+use std::time::Duration;
+use std::{io, panic, thread};
+
+use lockgate_bucket::{Bucket, UrlError, store_error_reason};
+use lockgate_common::extensions::{LogLevel, LogStream};
+use object_store::ObjectStoreExt;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::logs::LogBuffer;
+use crate::logs::buffer::Batch;
+use crate::logs::layer::EntryFields;
+use crate::logs::limits::{LOG_STOP_TIMEOUT, LOG_UPLOAD_INTERVAL};
+use crate::logs::object::{LogSource, encode_line};
+
+/// Time after an early upload in which no other one starts, since a client may be able to cause many panics.
+const EARLY_UPLOAD_PAUSE: Duration = Duration::from_secs(1);
+
+type BrokerIdSource = Box<dyn Fn() -> Option<i32> + Send + Sync>;
+
+/// What the uploader's thread shares with the process.
+pub(crate) struct UploadContext {
+    buffer: Arc<LogBuffer>,
+    host: String,
+    broker_id: OnceLock<BrokerIdSource>,
+    /// A broker that has left its cluster has no id, but its last entries belong to the id that it had.
+    last_id: Mutex<Option<i32>>,
+    upload_early: Notify,
+    stop: Notify,
+    is_stopping: AtomicBool,
+}
+
+impl UploadContext {
+    pub(crate) fn new(buffer: Arc<LogBuffer>, host: String) -> Arc<Self> {
+        Arc::new(Self {
+            buffer,
+            host,
+            broker_id: OnceLock::new(),
+            last_id: Mutex::default(),
+            upload_early: Notify::new(),
+            stop: Notify::new(),
+            is_stopping: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn follow_broker_id(&self, id: BrokerIdSource) {
+        *self.last_id.lock() = self.broker_id.get_or_init(|| id)();
+    }
+
+    fn source(&self) -> LogSource {
+        let mut last_id = self.last_id.lock();
+        *last_id = self.broker_id.get().and_then(|id| id()).or(*last_id);
+        LogSource { host: self.host.clone(), broker: *last_id }
+    }
+}
+
+/// The handle of the uploader's thread.
+pub struct LogUploader {
+    context: Arc<UploadContext>,
+    ended: mpsc::Receiver<()>,
+}
+
+impl LogUploader {
+    /// Starts the thread. It calls `open` before each upload until that succeeds.
+    pub fn start(
+        buffer: Arc<LogBuffer>,
+        host: String,
+        open: impl AsyncFn() -> Result<Bucket, UrlError> + Send + 'static,
+    ) -> io::Result<Self> {
+        let context = UploadContext::new(buffer, host);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (ending, ended) = mpsc::channel();
+        let shared = context.clone();
+        thread::Builder::new().name("log-upload".to_owned()).spawn(move || {
+            runtime.block_on(UploadTask::new(shared, open).run());
+            drop(ending);
+        })?;
+        Ok(Self { context, ended })
+    }
+
+    /// Names the broker in the objects that are uploaded from now on.
+    pub fn follow_broker_id(&self, id: impl Fn() -> Option<i32> + Send + Sync + 'static) {
+        self.context.follow_broker_id(Box::new(id));
+    }
+
+    pub fn buffer(&self) -> &Arc<LogBuffer> {
+        &self.context.buffer
+    }
+
+    /// Adds each panic of the process to the log, and starts an upload. The thread that panics does not wait for it.
+    pub fn capture_panics(&self) {
+        let (context, print) = (self.context.clone(), panic::take_hook());
+        panic::set_hook(Box::new(move |panic| {
+            let mut fields = EntryFields::default();
+            fields.set_text("message", "thread panicked");
+            fields.set_text("thread", thread::current().name().unwrap_or_default());
+            fields.set_text("reason", panic.payload_as_str().unwrap_or_default());
+            if let Some(location) = panic.location() {
+                fields.set_text("location", location);
+            }
+            context.buffer.add(fields.into_entry(LogLevel::Error, "lockgate::panic"));
+            context.upload_early.notify_one();
+            print(panic);
+        }));
+    }
+
+    /// Uploads the remaining entries, and waits for that within a time limit.
+    pub fn stop(self) {
+        self.context.is_stopping.store(true, Ordering::SeqCst);
+        self.context.stop.notify_one();
+        // The sender is only ever dropped.
+        let _ = self.ended.recv_timeout(LOG_STOP_TIMEOUT);
+        let bytes = self.context.buffer.observe().pending_bytes;
+        if bytes > 0 {
+            tracing::warn!(bytes, "end of the log not uploaded");
+        }
+    }
+}
+
+pub(crate) struct UploadTask<O> {
+    context: Arc<UploadContext>,
+    open: O,
+    bucket: Option<Bucket>,
+    /// A batch keeps its name until it is uploaded, so a repeated request makes no duplicates.
+    queue: VecDeque<Batch>,
+    is_failing: bool,
+}
+
+impl<O: AsyncFn() -> Result<Bucket, UrlError>> UploadTask<O> {
+    pub(crate) fn new(context: Arc<UploadContext>, open: O) -> Self {
+        Self { context, open, bucket: None, queue: VecDeque::new(), is_failing: false }
+    }
+
+    async fn run(mut self) {
+        let context = self.context.clone();
+        let mut pause = Duration::ZERO;
+        loop {
+            let early = async {
+                tokio::time::sleep(pause).await;
+                context.upload_early.notified().await;
+            };
+            pause = tokio::select! {
+                () = tokio::time::sleep(LOG_UPLOAD_INTERVAL) => Duration::ZERO,
+                () = context.stop.notified() => Duration::ZERO,
+                () = early => EARLY_UPLOAD_PAUSE,
+            };
+            let is_last = context.is_stopping.load(Ordering::SeqCst);
+            self.upload().await;
+            if is_last {
+                return;
+            }
+        }
+    }
+
+    /// Uploads everything, up to the first failure. Of a series of failures only the start and the end are logged.
+    pub(crate) async fn upload(&mut self) {
+        // After a failure new entries stay in the buffer, where they fill few objects.
+        let mut result = self.upload_queue().await;
+        if result.is_ok() {
+            if std::mem::take(&mut self.is_failing) {
+                tracing::info!("log upload works again");
+            }
+            let mut batches = self.context.buffer.take();
+            // A stop may leave time for only some of them.
+            batches.sort_by_key(|batch| batch.stream != LogStream::Audit);
+            self.queue = batches.into();
+            result = self.upload_queue().await;
+        }
+        if let Err(error) = result {
+            self.context.buffer.count_failed_upload();
+            if !std::mem::replace(&mut self.is_failing, true) {
+                tracing::warn!(%error, "log upload failed: keeping entries in memory and retrying");
+            }
+        }
+    }
+
+    async fn upload_queue(&mut self) -> Result<(), UploadError> {
+        while let Some(batch) = self.queue.front() {
+            let bucket = match &mut self.bucket {
+                Some(bucket) => bucket,
+                closed => closed.insert((self.open)().await?),
+            };
+            let mut content = encode_line(&self.context.source());
+            content.extend_from_slice(&batch.lines);
+            bucket.store.put(&bucket.path(&batch.name.path(batch.stream)), content.into()).await?;
+            self.context.buffer.release(batch);
+            self.queue.pop_front();
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum UploadError {
+    #[error(transparent)]
+    Open(#[from] UrlError),
+    #[error("{}", store_error_reason(.0))]
+    Store(#[from] object_store::Error),
+}

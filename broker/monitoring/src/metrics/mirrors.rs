@@ -1,0 +1,131 @@
+//! Metrics of the mirrored partitions that this broker leads. They exist only while the cluster has a mirror.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+
+use super::Metrics;
+use super::observed::gauge;
+
+/// One mirror. Names of mirrors and topics have no characters that a label has to escape.
+#[derive(Clone, Debug, Default)]
+pub struct ObservedMirror {
+    pub name: String,
+    pub topics: Vec<ObservedMirrorTopic>,
+    /// By state.
+    pub partitions: Vec<(&'static str, u64)>,
+    pub fetched_bytes: u64,
+    pub errors: u64,
+    pub lost_offsets: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ObservedMirrorTopic {
+    pub name: String,
+    /// `None` until the source of one of the partitions was seen.
+    pub lag_records: Option<i64>,
+    pub lag_seconds: u64,
+}
+
+type MirrorsSource = Box<dyn Fn() -> Vec<ObservedMirror> + Send + Sync>;
+
+#[derive(Clone, Default)]
+pub(super) struct MirrorsCollector(Arc<OnceLock<MirrorsSource>>);
+
+impl Metrics {
+    /// Asks `source` at each scrape from now on.
+    pub fn observe_mirrors(&self, source: impl Fn() -> Vec<ObservedMirror> + Send + Sync + 'static) {
+        self.mirrors.0.get_or_init(|| Box::new(source));
+    }
+}
+
+impl fmt::Debug for MirrorsCollector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MirrorsCollector").finish_non_exhaustive()
+    }
+}
+
+impl Collector for MirrorsCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let mirrors = self.0.get().map_or_else(Vec::new, |source| source());
+        if mirrors.is_empty() {
+            return Ok(());
+        }
+        let mut by_topic = |name, help, value: fn(&ObservedMirrorTopic) -> Option<i64>| {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            for mirror in &mirrors {
+                for (topic, value) in mirror.topics.iter().filter_map(|topic| Some((topic, value(topic)?))) {
+                    let labels = [("mirror", mirror.name.as_str()), ("topic", topic.name.as_str())];
+                    ConstGauge::new(value).encode(family.encode_family(&labels)?)?;
+                }
+            }
+            fmt::Result::Ok(())
+        };
+        let help = "Offsets that the source has and the mirrored topic lacks, as the sum of this broker's partitions";
+        by_topic("lockgate_mirror_lag_records", help, |topic| topic.lag_records)?;
+        let help =
+            "Time since a mirrored topic had all that the source had, as the maximum of this broker's partitions";
+        by_topic("lockgate_mirror_lag_seconds", help, |topic| Some(gauge(topic.lag_seconds)))?;
+        let help = "Mirrored partitions that this broker leads, by state";
+        let mut family = encoder.encode_descriptor("lockgate_mirror_partitions", help, None, MetricType::Gauge)?;
+        for mirror in &mirrors {
+            for &(state, count) in &mirror.partitions {
+                let labels = [("mirror", mirror.name.as_str()), ("state", state)];
+                ConstGauge::new(gauge(count)).encode(family.encode_family(&labels)?)?;
+            }
+        }
+        let mut by_mirror = |name, help, total: fn(&ObservedMirror) -> u64| {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+            mirrors.iter().try_for_each(|mirror| {
+                ConstCounter::new(total(mirror)).encode(family.encode_family(&[("mirror", mirror.name.as_str())])?)
+            })
+        };
+        let help = "Bytes of record batches fetched from a mirror's source";
+        by_mirror("lockgate_mirror_fetched_bytes", help, |mirror| mirror.fetched_bytes)?;
+        let help = "Failed attempts to mirror a partition, also because its leader has changed";
+        by_mirror("lockgate_mirror_errors", help, |mirror| mirror.errors)?;
+        let help = "Offsets that the source deleted before they were mirrored";
+        by_mirror("lockgate_mirror_lost_offsets", help, |mirror| mirror.lost_offsets)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::ObservedState;
+
+    #[test]
+    fn metrics_of_mirrors_exist_only_with_a_mirror() {
+        let metrics = Metrics::new(0);
+        metrics.observe_mirrors(Vec::new);
+        assert!(!metrics.text(&ObservedState::default()).contains("lockgate_mirror"));
+        let topic = |name: &str, lag_records| ObservedMirrorTopic { name: name.into(), lag_records, lag_seconds: 7 };
+        let mirror = ObservedMirror {
+            name: "old".into(),
+            topics: vec![topic("orders", Some(5)), topic("unseen", None)],
+            partitions: vec![("mirroring", 4)],
+            fetched_bytes: 1,
+            errors: 2,
+            lost_offsets: 3,
+        };
+        let metrics = Metrics::new(0);
+        metrics.observe_mirrors(move || vec![mirror.clone()]);
+        let text = metrics.text(&ObservedState::default());
+        let lines: Vec<_> = text.lines().filter(|line| line.starts_with("lockgate_mirror")).collect();
+        let expected = [
+            "lockgate_mirror_lag_records{mirror=\"old\",topic=\"orders\"} 5",
+            "lockgate_mirror_lag_seconds{mirror=\"old\",topic=\"orders\"} 7",
+            "lockgate_mirror_lag_seconds{mirror=\"old\",topic=\"unseen\"} 7",
+            "lockgate_mirror_partitions{mirror=\"old\",state=\"mirroring\"} 4",
+            "lockgate_mirror_fetched_bytes_total{mirror=\"old\"} 1",
+            "lockgate_mirror_errors_total{mirror=\"old\"} 2",
+            "lockgate_mirror_lost_offsets_total{mirror=\"old\"} 3",
+        ];
+        assert_eq!(lines, expected);
+    }
+}

@@ -1,0 +1,210 @@
+//! Metrics of share groups by group and topic, for the partitions that this broker leads.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+
+use super::Metrics;
+use super::limits::{MAX_SHARE_PAIRS, SHARE_SERIES_RETENTION};
+use super::observed::gauge;
+
+/// Series of one pair of group and topic.
+const SERIES_PER_PAIR: usize = 9;
+
+/// Numbers of records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShareCounts {
+    pub accepted: u64,
+    pub rejected: u64,
+    pub redelivered: u64,
+    pub exhausted: u64,
+    pub lock_timeouts: u64,
+    pub dead_letters: u64,
+}
+
+/// Records that were delivered and are not finished.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OpenRecords {
+    pub in_flight: u64,
+    pub awaiting_dead_letter: u64,
+    pub oldest: Duration,
+}
+
+#[derive(Clone, Debug)]
+pub struct ObservedShare {
+    pub group: String,
+    pub topic: String,
+    pub open: OpenRecords,
+    pub totals: ShareCounts,
+}
+
+/// Passes group, topic and open records of each partition in use to its argument.
+type SharesSource = Box<dyn Fn(&mut dyn FnMut(&str, &str, OpenRecords)) + Send + Sync>;
+
+struct Entry {
+    totals: ShareCounts,
+    used: Instant,
+}
+
+#[derive(Default)]
+struct Shares {
+    source: OnceLock<SharesSource>,
+    pairs: Mutex<BTreeMap<(String, String), Entry>>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct SharesCollector(Arc<Shares>);
+
+impl Metrics {
+    /// Asks `source` at each scrape from now on.
+    pub fn observe_shares(&self, source: impl Fn(&mut dyn FnMut(&str, &str, OpenRecords)) + Send + Sync + 'static) {
+        self.shares.0.source.get_or_init(|| Box::new(source));
+    }
+
+    pub fn count_share(&self, group: &str, topic: &str, counts: ShareCounts) {
+        if counts != ShareCounts::default() {
+            self.shares.add((group.to_owned(), topic.to_owned()), counts, Instant::now());
+        }
+    }
+
+    /// What a scrape would report.
+    pub fn shares(&self) -> Vec<ObservedShare> {
+        self.shares.observe(Instant::now()).0
+    }
+
+    /// The series of groups and topics in use that a scrape would omit, because there are too many.
+    pub fn omitted_share_series(&self) -> usize {
+        self.shares.observe(Instant::now()).1 * SERIES_PER_PAIR
+    }
+}
+
+impl SharesCollector {
+    fn add(&self, pair: (String, String), counts: ShareCounts, now: Instant) {
+        let mut pairs = self.0.pairs.lock();
+        if pairs.len() >= MAX_SHARE_PAIRS && !pairs.contains_key(&pair) {
+            return;
+        }
+        let Entry { totals, used } = pairs.entry(pair).or_insert(Entry { totals: ShareCounts::default(), used: now });
+        *used = now;
+        totals.accepted += counts.accepted;
+        totals.rejected += counts.rejected;
+        totals.redelivered += counts.redelivered;
+        totals.exhausted += counts.exhausted;
+        totals.lock_timeouts += counts.lock_timeouts;
+        totals.dead_letters += counts.dead_letters;
+    }
+
+    /// Also returns the number of pairs in use that have no room.
+    fn observe(&self, now: Instant) -> (Vec<ObservedShare>, usize) {
+        let mut live = BTreeMap::<(String, String), OpenRecords>::new();
+        if let Some(source) = self.0.source.get() {
+            source(&mut |group, topic, open| {
+                let sum = live.entry((group.to_owned(), topic.to_owned())).or_default();
+                sum.in_flight += open.in_flight;
+                sum.awaiting_dead_letter += open.awaiting_dead_letter;
+                sum.oldest = sum.oldest.max(open.oldest);
+            });
+        }
+        let mut pairs = self.0.pairs.lock();
+        let has_room = pairs.len() + live.keys().filter(|pair| !pairs.contains_key(*pair)).count() <= MAX_SHARE_PAIRS;
+        pairs.retain(|pair, entry| live.contains_key(pair) || has_room && now < entry.used + SHARE_SERIES_RETENTION);
+        drop(pairs);
+        live.keys().for_each(|pair| self.add(pair.clone(), ShareCounts::default(), now));
+        let observed = |(pair, entry): (&(String, String), &Entry)| ObservedShare {
+            group: pair.0.clone(),
+            topic: pair.1.clone(),
+            open: live.get(pair).copied().unwrap_or_default(),
+            totals: entry.totals,
+        };
+        let pairs = self.0.pairs.lock();
+        (pairs.iter().map(observed).collect(), live.keys().filter(|pair| !pairs.contains_key(*pair)).count())
+    }
+}
+
+impl fmt::Debug for SharesCollector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharesCollector").finish_non_exhaustive()
+    }
+}
+
+impl Collector for SharesCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        use MetricType::{Counter, Gauge};
+        let (shares, _) = self.observe(Instant::now());
+        if shares.is_empty() {
+            return Ok(());
+        }
+        let mut family = |name, kind: MetricType, help, value: fn(&ObservedShare) -> u64| {
+            let is_counter = matches!(kind, Counter);
+            let mut family = encoder.encode_descriptor(name, help, None, kind)?;
+            shares.iter().try_for_each(|share| {
+                let labels = [("group", share.group.as_str()), ("topic", share.topic.as_str())];
+                let series = family.encode_family(&labels)?;
+                match is_counter {
+                    true => ConstCounter::new(value(share)).encode(series),
+                    false => ConstGauge::new(gauge(value(share))).encode(series),
+                }
+            })
+        };
+        family("lockgate_share_records_in_flight", Gauge, "Records that members hold", |share| share.open.in_flight)?;
+        let help = "Records whose dead letters are not stored yet";
+        family("lockgate_share_dead_letters_pending", Gauge, help, |share| share.open.awaiting_dead_letter)?;
+        let help = "Time since the first delivery of the oldest record that is not finished";
+        family("lockgate_share_oldest_open_record_seconds", Gauge, help, |share| share.open.oldest.as_secs())?;
+        family("lockgate_share_accepted_records", Counter, "Accepted records", |share| share.totals.accepted)?;
+        family("lockgate_share_rejected_records", Counter, "Rejected records", |share| share.totals.rejected)?;
+        let help = "Deliveries after a record's first";
+        family("lockgate_share_redeliveries", Counter, help, |share| share.totals.redelivered)?;
+        let help = "Records that reached the delivery limit";
+        family("lockgate_share_exhausted_records", Counter, help, |share| share.totals.exhausted)?;
+        let help = "Records whose lock timed out";
+        family("lockgate_share_lock_timeouts", Counter, help, |share| share.totals.lock_timeouts)?;
+        family("lockgate_share_dead_letters", Counter, "Stored dead letters", |share| share.totals.dead_letters)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::ObservedState;
+
+    #[test]
+    fn partitions_are_added_up_and_unused_series_are_bounded_and_expire() {
+        let metrics = Metrics::new(0);
+        assert!(!metrics.text(&ObservedState::default()).contains("lockgate_share_"));
+        let open = |n| OpenRecords { in_flight: n, awaiting_dead_letter: 0, oldest: Duration::from_secs(n) };
+        metrics.observe_shares(move |visit| [2, 5].into_iter().for_each(|n| visit("a\"b", "t", open(n))));
+        let counts = ShareCounts { redelivered: 3, ..Default::default() };
+        metrics.count_share("a\"b", "t", counts);
+        let text = metrics.text(&ObservedState::default());
+        for (name, value) in [("records_in_flight", 7), ("oldest_open_record_seconds", 5), ("redeliveries_total", 3)] {
+            assert!(
+                text.contains(&format!("lockgate_share_{name}{{group=\"a\\\"b\",topic=\"t\"}} {value}\n")),
+                "{text}"
+            );
+        }
+        (0..MAX_SHARE_PAIRS).for_each(|group| metrics.count_share(&group.to_string(), "t", counts));
+        assert_eq!(metrics.shares().len(), MAX_SHARE_PAIRS);
+        assert_eq!(metrics.shares.observe(Instant::now() + SHARE_SERIES_RETENTION).0.len(), 1);
+    }
+
+    #[test]
+    fn pairs_in_use_replace_unused_ones_and_are_counted_if_they_have_no_room() {
+        let metrics = Metrics::new(0);
+        metrics.count_share("unused", "t", ShareCounts { accepted: 1, ..Default::default() });
+        let series = metrics.text(&ObservedState::default()).matches("\nlockgate_share_").count();
+        assert_eq!(metrics.omitted_share_series(), 0);
+        metrics.observe_shares(|visit| {
+            (0..MAX_SHARE_PAIRS + 2).for_each(|group| visit(&group.to_string(), "t", OpenRecords::default()));
+        });
+        assert_eq!((metrics.omitted_share_series(), metrics.shares().len()), (2 * series, MAX_SHARE_PAIRS));
+    }
+}

@@ -1,0 +1,40 @@
+//! ACLs for subjects. Those of a topic also apply to the subjects `TOPIC-key` and `TOPIC-value`.
+
+use lockgate_auth::Access;
+use lockgate_catalog::TopicName;
+use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
+
+use crate::model::{Action, Permissions};
+
+fn operation(action: Action) -> Operation {
+    match action {
+        Action::Read => Operation::Describe,
+        Action::Register => Operation::Write,
+        Action::Delete => Operation::Delete,
+        Action::Configure => Operation::AlterConfigs,
+    }
+}
+
+/// The resources whose ACLs apply to a subject.
+fn resources(subject: &str) -> Vec<(ResourceType, &str)> {
+    let topic =
+        subject.strip_suffix("-key").or(subject.strip_suffix("-value")).filter(|topic| TopicName::parse(topic).is_ok());
+    let own = if subject.is_empty() { (ResourceType::Cluster, CLUSTER_NAME) } else { (ResourceType::Subject, subject) };
+    std::iter::once(own).chain(topic.map(|topic| (ResourceType::Topic, topic))).collect()
+}
+
+/// The permissions of a session for subjects.
+pub struct SubjectAccess<'a>(pub &'a Access);
+
+impl Permissions for SubjectAccess<'_> {
+    fn allows(&self, action: Action, subject: &str) -> bool {
+        self.0.allows_together(operation(action), &resources(subject))
+    }
+
+    fn deny(&self, action: Action, subject: &str) -> String {
+        let (operation, resources) = (operation(action), resources(subject));
+        self.0.log_denied(operation, resources[0].0, resources[0].1);
+        let names: Vec<_> = resources.iter().map(|(kind, name)| format!("{kind:?} '{name}'")).collect();
+        format!("{} needs {operation:?} on {}.", self.0.session().principal, names.join(" or "))
+    }
+}

@@ -1,0 +1,110 @@
+//! The registry's REST API on one connection: authentication, bodies and media types.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::{Body, Incoming};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
+use hyper::{Request, Response, StatusCode};
+use lockgate_auth::Session;
+use lockgate_auth::credentials::HttpCredentials;
+use lockgate_common::names::REGISTRY_MEDIA_TYPE as MEDIA_TYPE;
+use lockgate_handlers::Services;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Semaphore;
+
+use crate::SchemaRegistry;
+use crate::model::ApiError;
+
+/// The largest schema fits with all its quotes escaped.
+pub(super) const MAX_BODY_BYTES: usize = 5 << 20;
+/// Bodies in memory, of all connections (bytes).
+static BODY_BUDGET: Semaphore = Semaphore::const_new(64 << 20);
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longer than clients keep idle connections, so that they do not send a request into one that is being closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// A form on a web page cannot send these.
+const ACCEPTED_TYPES: [&str; 4] =
+    [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream"];
+
+/// `peer` has the principal of the client's certificate, or the anonymous one.
+pub async fn serve(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    peer: Session,
+    registry: Arc<SchemaRegistry>,
+    services: Arc<Services>,
+) {
+    let stop = services.stopping.clone();
+    let respond = move |request| {
+        let (registry, services, peer) = (registry.clone(), services.clone(), peer.clone());
+        async move {
+            let answer = answer(&registry, &services, peer, request).await;
+            response(answer.unwrap_or_else(|error| super::finish(&services, Err(error))))
+        }
+    };
+    lockgate_monitoring::http::serve_requests(stream, respond, IDLE_TIMEOUT, stop).await;
+}
+
+async fn answer(
+    registry: &SchemaRegistry,
+    services: &Services,
+    peer: Session,
+    request: Request<Incoming>,
+) -> Result<(u16, String), ApiError> {
+    let (head, body) = request.into_parts();
+    let session = Arc::new(authenticate(services, peer, head.headers.get(AUTHORIZATION)).await?);
+    let media_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
+    let is_accepted = |given: &str| ACCEPTED_TYPES.iter().any(|known| known.eq_ignore_ascii_case(given.trim()));
+    if matches!(head.method.as_str(), "POST" | "PUT") && !media_type.is_some_and(is_accepted) {
+        return Err(ApiError::new(415, format!("Send the header Content-Type: {MEDIA_TYPE}")));
+    }
+    let length = body.size_hint().exact().unwrap_or(MAX_BODY_BYTES as u64);
+    if length > MAX_BODY_BYTES as u64 {
+        return Err(body_too_large());
+    }
+    let _permit = BODY_BUDGET.acquire_many(length as u32).await;
+    let body = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
+    let body =
+        body.map_err(|_| ApiError::new(408, "Timed out reading the request body."))?.map_err(|_| body_too_large())?;
+    let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
+    Ok(super::respond(
+        registry,
+        services,
+        &session,
+        crate::model::Request::new(head.method.as_str(), target, body.to_bytes().into()),
+    )
+    .await)
+}
+
+async fn authenticate(services: &Services, peer: Session, header: Option<&HeaderValue>) -> Result<Session, ApiError> {
+    let settings = &services.config.schema_registry;
+    if !settings.protocol.sasl() {
+        return Ok(peer);
+    }
+    let refusal = || ApiError::new(401, "Unauthorized: the credentials are missing or wrong.");
+    let credentials = header.and_then(|header| HttpCredentials::from_header(header.to_str().ok()?));
+    let credentials =
+        credentials.filter(|credentials| settings.mechanisms.contains(&credentials.mechanism())).ok_or_else(refusal)?;
+    let clients = &services.clients;
+    let (principal, _) =
+        credentials.verify(&clients.authenticator, clients.authorizer.audit(), &peer).await.ok_or_else(refusal)?;
+    Ok(Session { principal, ..peer })
+}
+
+pub(super) fn body_too_large() -> ApiError {
+    ApiError::new(413, format!("The request has more than {MAX_BODY_BYTES} bytes."))
+}
+
+fn response((status, body): (u16, String)) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::from(body));
+    *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    if status == StatusCode::UNAUTHORIZED {
+        headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Lockgate\", charset=\"UTF-8\""));
+    }
+    response
+}

@@ -1,0 +1,137 @@
+//! The topic `_schemas`: its creation, and reads and conditional appends at its leader.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use lockgate_catalog::topic_config::log_config;
+use lockgate_handlers::schemas::{CLEANUP_POLICY, COMPACT, SCHEMAS_TOPIC, SchemaLogRequest, SchemaLogResponse};
+use lockgate_handlers::{LeaderLocation, NewTopic, Services, create_topics};
+use lockgate_log::records::NewRecord;
+use lockgate_log::store::Offset;
+use lockgate_log::{IsolationLevel, LogError, Partition, read_slice};
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use crate::model::ApiError;
+
+/// Small, because each thread that reads keeps such a buffer for a while.
+const READ_BYTES: usize = 128 << 10;
+/// The largest schema fits with all its quotes escaped, and a batch fits into a request between brokers.
+const MAX_BATCH_BYTES: usize = 5 << 20;
+/// More than a batch needs for its header, and for each record besides key and value.
+const RECORD_OVERHEAD_BYTES: usize = 64;
+/// While brokers compete, the one that appended gets its answer this much later, so that the next append is another one's.
+const YIELD_PAUSE: Duration = Duration::from_millis(20);
+const COMPETITION_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) struct SchemaLog {
+    last_conflict: Mutex<Option<Instant>>,
+    /// The bucket has this topic up to this offset.
+    persisted: Mutex<(Uuid, Offset)>,
+}
+
+impl SchemaLog {
+    /// Sends a request to the topic's leader. All errors may be temporary.
+    pub(super) async fn send(
+        &self,
+        services: &Services,
+        request: SchemaLogRequest,
+    ) -> Result<SchemaLogResponse, String> {
+        let topic = services.cluster.catalog.image().topic_by_id(request.topic).cloned().ok_or("it was deleted")?;
+        match (services.cluster.leader_location(&topic, 0), &services.cluster.peers) {
+            (LeaderLocation::ThisBroker, _) | (_, None) => {
+                self.answer(services, request).await.map_err(|error| error.to_string())
+            }
+            (LeaderLocation::Peer(address), Some(peers)) => peers.exchange_schemas(address, request).await,
+            (LeaderLocation::Unavailable, _) => Err("it has no leader".to_owned()),
+        }
+    }
+
+    /// Answers as the topic's leader.
+    pub(crate) async fn answer(
+        &self,
+        services: &Services,
+        request: SchemaLogRequest,
+    ) -> Result<SchemaLogResponse, LogError> {
+        let topic =
+            services.cluster.catalog.image().topic(SCHEMAS_TOPIC).filter(|topic| topic.id == request.topic).cloned();
+        let topic = topic.ok_or(LogError::UnknownPartition)?;
+        let partition = services.cluster.partition(&topic, 0)?;
+        let is_appended =
+            !request.records.is_empty() && self.append(&partition, &request, services.clock.now_ms()).await?;
+        let bounds = partition.bounds();
+        let from = request.offset.min(bounds.high_watermark).max(bounds.log_start);
+        let fetched = partition.fetch(from, READ_BYTES, true, IsolationLevel::ReadUncommitted).await?;
+        let high_watermark = fetched.bounds.high_watermark;
+        let next_offset = if fetched.slice.is_empty() { high_watermark } else { fetched.slice.next_offset };
+        let batches = read_slice(fetched.slice).await?;
+        let (persisted_topic, persisted_end) = *self.persisted.lock();
+        if persisted_topic != topic.id || persisted_end < next_offset {
+            // An id that a lost journal took back would be given to another schema.
+            partition.persist().await?;
+            *self.persisted.lock() = (topic.id, high_watermark);
+        }
+        if is_appended && self.last_conflict.lock().is_some_and(|at| at.elapsed() < COMPETITION_TIME) {
+            tokio::time::sleep(YIELD_PAUSE).await;
+        }
+        services.cluster.confirm_lease(&topic, 0).await?;
+        Ok(SchemaLogResponse { batches, next_offset, high_watermark })
+    }
+
+    /// Waits until the batch at the request's offset is durable, be it this one or another.
+    async fn append(
+        &self,
+        partition: &Partition,
+        request: &SchemaLogRequest,
+        timestamp: i64,
+    ) -> Result<bool, LogError> {
+        let records: Vec<_> = request
+            .records
+            .iter()
+            .cloned()
+            .map(|(key, value)| NewRecord { key: Some(key), value, timestamp })
+            .collect();
+        if let Some(mut appended) = partition.append_records_at(request.offset, &records)? {
+            return appended.wait_until_durable().await.map(|()| true);
+        }
+        *self.last_conflict.lock() = Some(Instant::now());
+        let (mut durable, end) = (partition.watch(), partition.bounds().log_end);
+        let waited = durable.wait_for(|durable| durable.end >= end || durable.failed.is_some()).await;
+        waited.ok().filter(|durable| durable.end >= end).map(|_| false).ok_or(LogError::NotLeader)
+    }
+}
+
+/// The topic is created with the first change, so that until then MirrorMaker or another registry can create it.
+pub(super) async fn create_topic(services: &Services) -> Result<(), String> {
+    let configs = [(CLEANUP_POLICY, COMPACT.to_owned()), ("max.message.bytes", MAX_BATCH_BYTES.to_string())];
+    let configs = configs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+    let topic = NewTopic { name: SCHEMAS_TOPIC.to_owned(), partitions: 1, replication_factor: -1, configs };
+    create_topics(services, vec![topic], false)
+        .await
+        .into_iter()
+        .try_for_each(|created| created.map(drop).map_err(|error| error.to_string()))
+}
+
+/// Whether the request's topic still exists. Fails if it would lose or refuse the records.
+pub(super) fn check_topic(services: &Services, request: &SchemaLogRequest) -> Result<bool, ApiError> {
+    let image = services.cluster.catalog.image();
+    let Some(topic) = image.topic_by_id(request.topic) else { return Ok(false) };
+    let config = log_config(&topic.configs, &services.topic_defaults(&image), false);
+    if topic.partitions != 1 || config.cleanup.delete {
+        return Err(ApiError::not_permitted(format!(
+            "The topic {SCHEMAS_TOPIC} needs one partition and cleanup.policy=compact."
+        )));
+    }
+    let sizes = request
+        .records
+        .iter()
+        .map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len) + RECORD_OVERHEAD_BYTES);
+    let (bytes, limit) = (sizes.sum::<usize>(), config.max_message_bytes.min(MAX_BATCH_BYTES));
+    match bytes > limit {
+        true => Err(ApiError::too_large(format!(
+            "the change has {bytes} bytes, and the topic {SCHEMAS_TOPIC} allows at most {limit} (max.message.bytes)"
+        ))),
+        false => Ok(true),
+    }
+}

@@ -1,0 +1,22 @@
+//! While a mirror fills `_schemas`, only the source's registry gives out ids.
+
+use lockgate_catalog::CatalogImage;
+use lockgate_catalog::mirrors::TopicMirrorState;
+use lockgate_handlers::schemas::SCHEMAS_TOPIC;
+
+use crate::Position;
+use crate::model::ApiError;
+
+/// Refuses changes while the topic is mirrored. True if it ends where its mirror has ended: that counts as a take-over.
+pub(crate) fn check_writable(image: &CatalogImage, position: Position) -> Result<bool, ApiError> {
+    let topic = position.topic.and_then(|id| image.topic_by_id(id));
+    let Some(origin) = topic.and_then(|topic| topic.mirror.as_deref()) else { return Ok(false) };
+    match &origin.state {
+        // The replica may be behind. Its append then fails, and the request is decided again.
+        TopicMirrorState::Ended { ends, .. } => Ok(ends.first().is_some_and(|end| position.next_offset <= *end)),
+        _ => Err(ApiError::not_permitted(format!(
+            "The topic {SCHEMAS_TOPIC} is mirrored by '{}'. Change schemas at the source, or promote the mirror first.",
+            origin.mirror_name
+        ))),
+    }
+}

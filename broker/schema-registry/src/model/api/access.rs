@@ -1,0 +1,72 @@
+//! What a client may do.
+
+use std::collections::HashSet;
+
+use super::Handler;
+use crate::model::record::Mode;
+use crate::model::state::Entry;
+use crate::model::{ApiError, RegistryState};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Reads schemas, configs and modes, and tests compatibility.
+    Read,
+    Register,
+    Delete,
+    /// Changes configs and modes.
+    Configure,
+}
+
+/// The rights of one client. An empty subject is the whole registry.
+pub trait Permissions {
+    fn allows(&self, action: Action, subject: &str) -> bool;
+    /// Records that a request is refused. Returns a sentence that names the missing right.
+    fn deny(&self, action: Action, subject: &str) -> String;
+}
+
+impl RegistryState {
+    /// A schema is of no use without its references, so the right to read it includes them.
+    pub(super) fn is_readable(&self, entry: Entry<'_>, permissions: &dyn Permissions) -> bool {
+        let (mut pending, mut seen) = (vec![entry], HashSet::new());
+        while let Some(entry) = pending.pop() {
+            if permissions.allows(Action::Read, entry.subject) {
+                return true;
+            }
+            pending.extend(self.referrers(entry).filter(|other| seen.insert((other.subject, other.version))));
+        }
+        false
+    }
+}
+
+impl Handler<'_> {
+    pub(super) fn require(&self, action: Action, subject: &str) -> Result<(), ApiError> {
+        match self.permissions.allows(action, subject) {
+            true => Ok(()),
+            false => Err(ApiError::new(40301, self.permissions.deny(action, subject))),
+        }
+    }
+
+    pub(super) fn may_list(&self, subject: &str) -> bool {
+        self.permissions.allows(Action::Read, subject)
+    }
+
+    /// The result of a search in a subject, if the client may know it.
+    pub(super) fn readable<'a>(
+        &self,
+        subject: &str,
+        found: Result<Entry<'a>, ApiError>,
+    ) -> Result<Entry<'a>, ApiError> {
+        match found {
+            Ok(entry) if self.state.is_readable(entry, self.permissions) => Ok(entry),
+            found => self.require(Action::Read, subject).and(found),
+        }
+    }
+
+    pub(super) fn require_writable(&self, subject: &str) -> Result<(), ApiError> {
+        match self.state.effective_mode(subject) {
+            Mode::ReadWrite | Mode::Import => Ok(()),
+            _ if subject.is_empty() => Err(ApiError::not_permitted("The registry is in read-only mode")),
+            _ => Err(ApiError::not_permitted(format!("Subject {subject} is in read-only mode"))),
+        }
+    }
+}

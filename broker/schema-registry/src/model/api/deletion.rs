@@ -1,0 +1,110 @@
+//! Deleting versions and subjects. After a soft deletion, consumers still get a schema by its id; a permanent one may follow.
+
+use serde_json::json;
+
+use super::request::context_name;
+use super::subjects::parse_version;
+use super::{Action, Answer, Handler, Response};
+use crate::model::record::SubjectVersion;
+use crate::model::state::Entry;
+use crate::model::{ApiError, RegistryRecord, subject};
+
+impl Handler<'_> {
+    fn authorize_deletion(&self, subject: &str) -> Result<(), ApiError> {
+        self.require(Action::Delete, subject)?;
+        match self.alias_target(subject).filter(|_| self.state.versions(subject, true).next().is_none()) {
+            None => Ok(()),
+            Some(target) => {
+                let error = ApiError::no_subject(subject);
+                let advice = "delete that subject by its own name, or remove the alias with DELETE /config";
+                let message = format!("{} It is an alias of '{target}': {advice}/{subject}.", error.message);
+                Err(ApiError { message, ..error })
+            }
+        }
+    }
+
+    pub(super) fn delete_version(&self, subject: &str, version: &str) -> Answer {
+        self.authorize_deletion(subject)?;
+        let (version, permanent) = (parse_version(version)?, self.request.flag("permanent"));
+        let entry = self.find_version(subject, version, permanent || version.is_some())?;
+        let version = entry.version;
+        check_order(&format!("Subject '{subject}' Version {version}"), 40406, entry.value.deleted, permanent)?;
+        self.require_writable(subject)?;
+        self.check_unused(entry, |other| permanent || !other.value.deleted)?;
+        let value = (!permanent).then(|| SubjectVersion { deleted: true, ..entry.value.clone() });
+        let mut records = vec![RegistryRecord::Version { subject: subject.to_owned(), version, value }];
+        if !permanent && self.state.versions(subject, false).count() == 1 {
+            records.extend(self.settings_removal(subject));
+        }
+        Ok(Response::changing(json!(version), records))
+    }
+
+    pub(super) fn delete_subject(&self, subject: &str) -> Answer {
+        self.authorize_deletion(subject)?;
+        let (latest, permanent) = (self.find_version(subject, None, true)?.version, self.request.flag("permanent"));
+        check_order(
+            &format!("Subject '{subject}'"),
+            40404,
+            self.state.versions(subject, false).next().is_none(),
+            permanent,
+        )?;
+        self.require_writable(subject)?;
+        let stays = |other: &Entry<'_>| other.subject != subject && (permanent || !other.value.deleted);
+        self.state.versions(subject, permanent).try_for_each(|entry| self.check_unused(entry, stays))?;
+        let versions: Vec<_> = self.state.versions(subject, permanent).map(|entry| entry.version).collect();
+        let removal =
+            |version: &i32| RegistryRecord::Version { subject: subject.to_owned(), version: *version, value: None };
+        let mut records = match permanent {
+            true => versions.iter().map(removal).collect(),
+            false => vec![RegistryRecord::DeleteSubject { subject: subject.to_owned(), version: latest }],
+        };
+        records.extend(self.settings_removal(subject));
+        Ok(Response::changing(json!(versions), records))
+    }
+
+    /// A context exists while it has subjects, so only its settings are left to delete.
+    pub(super) fn delete_context(&self, context: &str) -> Answer {
+        let scope = subject::qualified("", &context_name(context));
+        self.require(Action::Configure, &scope)?;
+        match self.state.entries_in(&scope).next() {
+            Some(_) => Err(ApiError::new(
+                42211,
+                format!("Context '{context}' is not empty; delete its subjects permanently first."),
+            )),
+            None => Ok(Response { body: String::new(), records: self.settings_removal(&scope), checked: None }),
+        }
+    }
+
+    fn check_unused(&self, entry: Entry<'_>, counts: impl Fn(&Entry<'_>) -> bool) -> Result<(), ApiError> {
+        let Some(other) = self.state.referrers(entry).find(counts) else { return Ok(()) };
+        let (subject, version, id) = (entry.subject, entry.version, other.value.id);
+        let message = format!(
+            "One or more references exist to version {version} of subject '{subject}'; delete the schema with id {id} first."
+        );
+        Err(ApiError::new(42206, message))
+    }
+
+    fn settings_removal(&self, subject: &str) -> Vec<RegistryRecord> {
+        let config = self
+            .state
+            .configs
+            .get(subject)
+            .map(|_| RegistryRecord::Config { subject: subject.to_owned(), value: None });
+        let mode =
+            self.state.modes.get(subject).map(|_| RegistryRecord::Mode { subject: subject.to_owned(), value: None });
+        config.into_iter().chain(mode).collect()
+    }
+}
+
+/// `code` is that for a repeated soft deletion. The next one is for a permanent deletion that comes first.
+fn check_order(what: &str, code: u32, is_deleted: bool, permanent: bool) -> Result<(), ApiError> {
+    match (is_deleted, permanent) {
+        (true, false) => {
+            Err(ApiError::new(code, format!("{what} was soft deleted. Set permanent=true to delete permanently")))
+        }
+        (false, true) => {
+            Err(ApiError::new(code + 1, format!("{what} was not deleted first before being permanently deleted")))
+        }
+        _ => Ok(()),
+    }
+}

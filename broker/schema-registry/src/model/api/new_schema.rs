@@ -1,0 +1,193 @@
+//! The schema in the body of a request, and the search for a version that has it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use lockgate_schema_formats::{MAX_REFERENCES, Schema, SchemaReference, SchemaType, guid_of};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::Handler;
+use crate::limits::MAX_REFERENCED_BYTES;
+use crate::model::state::Entry;
+use crate::model::stored_schema::{StoredSchema, annotations};
+use crate::model::{ApiError, subject, work};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SchemaBody {
+    schema: Option<String>,
+    schema_type: Option<String>,
+    references: Option<Vec<SchemaReference>>,
+    metadata: Option<Value>,
+    rule_set: Option<Value>,
+    id: Option<i32>,
+    version: Option<i32>,
+}
+
+/// The schema of a request.
+#[derive(Clone, Debug)]
+pub(super) struct NewSchema {
+    /// With the text as it was sent, until it is parsed.
+    pub(super) stored: Arc<StoredSchema>,
+    /// Without metadata and rules of its own, a schema gets those of the latest version, and matches versions with any.
+    has_annotations: bool,
+    pub(super) id: Option<i32>,
+    pub(super) version: Option<i32>,
+}
+
+/// The result of a search for a request's schema in a subject.
+pub(super) enum Search<'a> {
+    Found(Entry<'a>),
+    Missing(NewSchema, Schema),
+}
+
+impl NewSchema {
+    /// Without the id and the version that the request names.
+    pub(super) fn at_any_place(self) -> Self {
+        Self { id: None, version: None, ..self }
+    }
+
+    /// Whether all but the text is the same.
+    fn matches(&self, known: &StoredSchema) -> bool {
+        known.kind == self.stored.kind
+            && BTreeSet::from_iter(&known.references) == BTreeSet::from_iter(&self.stored.references)
+            && (!self.has_annotations || known.annotations == self.stored.annotations)
+    }
+}
+
+fn hash(normalized: &str) -> [u8; 16] {
+    guid_of(normalized, &[], "")
+}
+
+/// A text without the differences that need no parser of schemas.
+fn plain_value(schema: &StoredSchema) -> Value {
+    let text = schema.text();
+    let text = text.trim_start_matches('\u{feff}').trim();
+    let json = (schema.kind != SchemaType::Protobuf).then(|| serde_json::from_str(text).ok());
+    json.flatten().unwrap_or_else(|| text.into())
+}
+
+impl Handler<'_> {
+    pub(super) fn new_schema(&self, subject: &str) -> Result<NewSchema, ApiError> {
+        let body: SchemaBody = self.request.json()?;
+        let kind = body.schema_type.filter(|kind| !kind.is_empty()).map(|kind| kind.parse()).transpose();
+        let kind = kind.map_err(ApiError::invalid_schema)?.unwrap_or_default();
+        let references = self.checked_references(subject, body.references.unwrap_or_default())?;
+        let (given, id) = (annotations(body.metadata, body.rule_set), body.id.filter(|id| *id > 0));
+        let has_annotations = !given.is_empty();
+        let latest = self.state.versions(subject, false).next_back().filter(|_| id.is_none());
+        let all = latest.into_iter().flat_map(|latest| latest.value.schema.annotations.clone()).chain(given).collect();
+        let stored = Arc::new(StoredSchema::new(kind, &body.schema.unwrap_or_default(), references, all));
+        Ok(NewSchema { stored, has_annotations, id, version: body.version.filter(|version| *version > 0) })
+    }
+
+    /// Checks that the client may read the references, and replaces version -1 by the latest one.
+    fn checked_references(
+        &self,
+        subject: &str,
+        references: Vec<SchemaReference>,
+    ) -> Result<Vec<SchemaReference>, ApiError> {
+        if references.len() > MAX_REFERENCES {
+            return Err(ApiError::too_large(format!("it has more than {MAX_REFERENCES} references")));
+        }
+        let check = |reference: SchemaReference| {
+            let target = subject::qualified(&reference.subject, subject::context_of(subject));
+            let version = Some(reference.version).filter(|version| *version != -1);
+            let found = self.find_version(&target, version, self.request.flag("deleted"));
+            let found = found.map_err(|error| {
+                ApiError::invalid_schema(format!("reference '{}': {}", reference.name, error.message))
+            });
+            Ok(SchemaReference { version: self.readable(&target, found)?.version, ..reference })
+        };
+        references.into_iter().map(check).collect()
+    }
+
+    fn normalizes(&self, subject: &str) -> bool {
+        self.request.flag("normalize") || self.state.effective_config(subject).normalize == Some(true)
+    }
+
+    /// Returns the schema with the text that would be stored.
+    pub(super) fn parse_new(&self, subject: &str, new: &NewSchema) -> Result<(NewSchema, Schema), ApiError> {
+        let sent = &new.stored;
+        let referenced = self.state.referenced(subject, &sent.references)?;
+        let bytes: usize = referenced.iter().map(|one| one.schema.text_len()).sum();
+        if referenced.len() > MAX_REFERENCES || bytes > MAX_REFERENCED_BYTES {
+            return Err(ApiError::too_large(format!(
+                "it may refer to {MAX_REFERENCES} schemas with {MAX_REFERENCED_BYTES} bytes"
+            )));
+        }
+        let (mut stored_text, mut references): (fn(&Schema) -> &str, _) = (Schema::text, sent.references.to_vec());
+        if self.normalizes(subject) {
+            stored_text = Schema::normalized;
+            references.sort();
+        }
+        let latest = self.state.versions(subject, false).next_back();
+        let parsed = self.work.parse_next_version(
+            || latest.map(|latest| self.state.cost(latest, self.work)).unwrap_or_default(),
+            |text, budget| work::parse(sent.kind, text.unwrap_or(&sent.text()), &referenced, budget),
+            stored_text,
+        )?;
+        let stored = StoredSchema::new(sent.kind, stored_text(&parsed), references, sent.annotations.clone());
+        stored.normalized_hash.get_or_init(|| Some(hash(parsed.normalized())));
+        Ok((NewSchema { stored: Arc::new(stored), ..*new }, parsed))
+    }
+
+    /// `new` has been parsed.
+    pub(super) fn is_equivalent(&self, entry: Entry<'_>, new: &NewSchema) -> bool {
+        let known = &entry.value.schema;
+        let has_text = || {
+            if known.normalized_hash.get().is_none() && !self.work.has_ended() {
+                let found = self.state.parse(entry, self.work).ok().map(|schema| hash(schema.normalized()));
+                if found.is_some() || !self.work.has_ended() {
+                    known.normalized_hash.get_or_init(|| found);
+                }
+            }
+            known.normalized_hash.get() == new.stored.normalized_hash.get()
+        };
+        *known == new.stored || new.matches(known) && has_text()
+    }
+
+    /// Release 0.1.0 has stored some Protobuf schemas without Confluent's options. Their producers still have to find them.
+    /// A [`search`](Self::search) comes first, and has hashed the versions.
+    pub(super) fn find_without_options(
+        &self,
+        subject: &str,
+        (new, parsed): (&NewSchema, &Schema),
+        with_deleted: bool,
+    ) -> Option<Entry<'_>> {
+        let wanted = Some(hash(parsed.normalized_without_meta()?));
+        let has_text = |known: &StoredSchema| new.matches(known) && known.normalized_hash.get() == Some(&wanted);
+        self.state.versions(subject, with_deleted).rfind(|entry| has_text(&entry.value.schema))
+    }
+
+    /// Finds a stored version also if its text would be refused today.
+    pub(super) fn search(&self, subject: &str, sent: &NewSchema, with_deleted: bool) -> Result<Search<'_>, ApiError> {
+        let fits = |entry: &Entry<'_>| {
+            sent.id.is_none_or(|id| id == entry.value.id) && sent.version.is_none_or(|version| version == entry.version)
+        };
+        let candidates = || self.state.versions(subject, with_deleted).filter(fits);
+        // Another registry may have given several ids to equivalent texts, so the same text comes first.
+        let with_same_text = |new: &NewSchema| candidates().rfind(|entry| entry.value.schema == new.stored);
+        if let Some(entry) = with_same_text(sent).filter(|_| !self.normalizes(subject)) {
+            return Ok(Search::Found(entry));
+        }
+        match self.parse_new(subject, sent) {
+            Ok((new, parsed)) => {
+                let found =
+                    with_same_text(&new).or_else(|| candidates().rfind(|entry| self.is_equivalent(*entry, &new)));
+                Ok(found.map_or(Search::Missing(new, parsed), Search::Found))
+            }
+            Err(error) => {
+                let mut wanted = None;
+                let mut has_text = |known: &StoredSchema| {
+                    let paid =
+                        self.work.run_on_stored(|budget| budget.spend(known.text_len() + sent.stored.text_len()));
+                    paid.is_ok() && plain_value(known) == *wanted.get_or_insert_with(|| plain_value(&sent.stored))
+                };
+                let mut versions = candidates().rev().filter(|entry| sent.matches(&entry.value.schema));
+                versions.find(|entry| has_text(&entry.value.schema)).map(Search::Found).ok_or(error)
+            }
+        }
+    }
+}

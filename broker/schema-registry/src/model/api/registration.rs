@@ -1,0 +1,225 @@
+//! Requests with a schema in their body: registration, lookup, and tests of compatibility.
+
+use std::sync::Arc;
+
+use lockgate_schema_formats::framing::SchemaId;
+use lockgate_schema_formats::{CompatibilityLevel, Schema, SchemaError};
+use serde_json::json;
+
+use super::new_schema::{NewSchema, Search};
+use super::subjects::parse_version;
+use super::{Action, Answer, Handler, Response};
+use crate::limits::{MAX_IMPORTED_ID, MAX_VERSIONS};
+use crate::model::record::{Mode, SubjectConfig, SubjectVersion};
+use crate::model::state::{Entry, Referenced};
+use crate::model::stored_schema::StoredSchema;
+use crate::model::{ApiError, RegistryRecord, subject};
+
+/// A schema that has passed the checks of a registration. They are not repeated after changes of other subjects, because a long
+/// check would then never be the first to be stored.
+#[derive(Debug)]
+pub struct CheckedSchema {
+    new: NewSchema,
+    inputs: CheckInputs,
+}
+
+/// All that the checks of a registration depend on.
+#[derive(Debug, PartialEq)]
+struct CheckInputs {
+    subject: String,
+    sent: Arc<StoredSchema>,
+    referenced: Vec<Referenced>,
+    versions: Vec<SubjectVersion>,
+    config: SubjectConfig,
+    mode: Mode,
+}
+
+impl Handler<'_> {
+    pub(super) fn look_up(&self, subject: &str) -> Answer {
+        let deleted = self.request.flag("deleted");
+        let found = self.find_version(subject, None, deleted).and_then(|_| {
+            match self.search(subject, &self.new_schema(subject)?.at_any_place(), deleted)? {
+                Search::Found(entry) => Ok(entry),
+                Search::Missing(new, parsed) => {
+                    self.find_without_options(subject, (&new, &parsed), deleted).ok_or_else(ApiError::no_schema)
+                }
+            }
+        });
+        self.formatted(self.readable(subject, found)?).map(Into::into)
+    }
+
+    pub(super) fn register(&self, subject: &str) -> Answer {
+        self.require(Action::Register, subject)?;
+        subject::check(subject)?;
+        let sent = self.new_schema(subject)?;
+        let is_current =
+            |checked: &&CheckedSchema| self.check_inputs(subject, &sent).is_ok_and(|inputs| inputs == checked.inputs);
+        let (new, unchecked) = match self.checked.filter(is_current) {
+            Some(checked) => (checked.new.clone(), None),
+            None => match self.search(subject, &sent, false)? {
+                Search::Found(known) => return self.formatted(known).map(Into::into),
+                Search::Missing(new, parsed) => (new, Some(parsed)),
+            },
+        };
+        self.require_writable(subject)?;
+        if self.state.counts().1 >= MAX_VERSIONS {
+            return Err(ApiError::not_permitted(format!(
+                "The registry has {MAX_VERSIONS} versions; delete some permanently."
+            )));
+        }
+        let latest = self.state.versions(subject, true).next_back().map_or(0, |entry| entry.version);
+        let next =
+            latest.checked_add(1).ok_or_else(|| ApiError::not_permitted("The subject has run out of version numbers."));
+        let version = new.version.map_or(next.clone(), Ok)?;
+        let value = match (self.state.effective_mode(subject), new.id) {
+            (Mode::Import, Some(id)) => self.imported(subject, version, id, &new)?,
+            (Mode::Import, None) => {
+                return Err(ApiError::not_permitted(format!("Subject {subject} is in import mode, which needs an id")));
+            }
+            (_, Some(_)) => return Err(ApiError::not_permitted(format!("Subject {subject} is not in import mode"))),
+            _ if Ok(version) != next => {
+                return Err(ApiError::invalid_schema(format!("version {version} does not follow version {latest}")));
+            }
+            _ => {
+                unchecked.map_or(Ok(()), |parsed| self.check(subject, &new, &parsed))?;
+                self.with_id(subject, &new)?
+            }
+        };
+        let body = self.formatted(Entry { subject, version, value: &value })?;
+        let record = RegistryRecord::Version { subject: subject.to_owned(), version, value: Some(value) };
+        let checked = CheckedSchema { new, inputs: self.check_inputs(subject, &sent)? };
+        Ok(Response { checked: Some(Arc::new(checked)), ..Response::changing(body, vec![record]) })
+    }
+
+    fn check_inputs(&self, subject: &str, sent: &NewSchema) -> Result<CheckInputs, ApiError> {
+        Ok(CheckInputs {
+            subject: subject.to_owned(),
+            sent: sent.stored.clone(),
+            referenced: self.state.referenced(subject, &sent.stored.references)?,
+            versions: self.state.versions(subject, false).map(|entry| entry.value.clone()).collect(),
+            config: self.state.effective_config(subject),
+            mode: self.state.effective_mode(subject),
+        })
+    }
+
+    fn check(&self, subject: &str, new: &NewSchema, parsed: &Schema) -> Result<(), ApiError> {
+        self.validate(subject, new, parsed)?;
+        let problems =
+            self.incompatibilities(subject, (&new.stored, parsed), None, self.state.versions(subject, false))?;
+        if !problems.is_empty() {
+            let message =
+                format!("Schema being registered is incompatible with an earlier schema for subject \"{subject}\"");
+            return Err(ApiError::new(409, format!("{message}, details: [{}]", problems.join("; "))));
+        }
+        Ok(())
+    }
+
+    /// The rules for new schemas. What an earlier release or another registry has accepted stays usable in other subjects, and
+    /// can get further versions.
+    fn validate(&self, subject: &str, new: &NewSchema, parsed: &Schema) -> Result<(), ApiError> {
+        let is_invalid = |entry: Entry<'_>| {
+            let Ok(latest) = self.state.parse(entry, self.work) else { return false };
+            matches!(self.work.run(|budget| latest.validate(budget)), Err(SchemaError::Invalid(_)))
+        };
+        if self.same_schema(subject, new).is_some() {
+            return Ok(());
+        }
+        match self.work.run(|budget| parsed.validate(budget)) {
+            Err(SchemaError::Invalid(_)) if self.state.versions(subject, false).next_back().is_some_and(is_invalid) => {
+                Ok(())
+            }
+            result => Ok(result?),
+        }
+    }
+
+    /// A version with this schema in the subject's context.
+    fn same_schema(&self, subject: &str, new: &NewSchema) -> Option<Entry<'_>> {
+        self.state.with_schema_id(SchemaId::Guid(new.stored.guid)).find(|other| {
+            other.value.schema == new.stored && subject::context_of(other.subject) == subject::context_of(subject)
+        })
+    }
+
+    /// A schema has the same id in all subjects of a context.
+    fn with_id(&self, subject: &str, new: &NewSchema) -> Result<SubjectVersion, ApiError> {
+        let id = self.same_schema(subject, new).map(|same| same.value.id).or(self.max_id.checked_add(1));
+        let id = id.ok_or_else(|| ApiError::not_permitted("The registry has run out of schema ids."))?;
+        Ok(SubjectVersion { id, deleted: false, schema: new.stored.clone() })
+    }
+
+    fn imported(&self, subject: &str, version: i32, id: i32, new: &NewSchema) -> Result<SubjectVersion, ApiError> {
+        if self.state.entry(subject, version).is_some_and(|known| known.value.id != id) {
+            return Err(ApiError::not_permitted(format!("Version {version} of subject {subject} has another schema")));
+        }
+        if id > self.max_id.max(MAX_IMPORTED_ID) {
+            return Err(ApiError::not_permitted(format!(
+                "Cannot import id {id}: new ids follow the highest one, so too few would be left. The limit is {MAX_IMPORTED_ID}."
+            )));
+        }
+        let schema = match self
+            .state
+            .with_id(id)
+            .find(|other| subject::context_of(other.subject) == subject::context_of(subject))
+        {
+            None => &new.stored,
+            Some(other) if self.is_equivalent(other, new) => &other.value.schema,
+            Some(_) => {
+                return Err(ApiError::not_permitted(format!("Overwrite new schema with id {id} is not permitted.")));
+            }
+        };
+        Ok(SubjectVersion { id, deleted: false, schema: schema.clone() })
+    }
+
+    /// The problems with the newest version that has some, among those that `level` or else the subject's selects from `versions`.
+    fn incompatibilities<'a>(
+        &self,
+        subject: &str,
+        (new, parsed): (&StoredSchema, &Schema),
+        level: Option<CompatibilityLevel>,
+        versions: impl DoubleEndedIterator<Item = Entry<'a>>,
+    ) -> Result<Vec<String>, ApiError> {
+        let config = self.state.effective_config(subject);
+        let level = level.or(config.compatibility_level).unwrap_or_default();
+        let is_in_group = |entry: &Entry<'_>| {
+            config.compatibility_group.iter().all(|key| entry.value.schema.property(key) == new.property(key))
+        };
+        for entry in versions.rev().filter(is_in_group).take(level.compared_versions()) {
+            let old = self.state.parse(entry, self.work).map_err(|error| {
+                let advice = "To register without comparing, delete that version or set the compatibility level NONE.";
+                ApiError { message: format!("{}. {advice}", error.message), ..error }
+            })?;
+            let mut problems = self.work.run(|budget| level.check(parsed, &old, entry.version, budget))?;
+            if !problems.is_empty() {
+                problems.push(format!("compatibility level: {}", level.name()));
+                return Ok(problems);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// With one version, or else as a registration would.
+    pub(super) fn test_compatibility(&self, subject: &str, version: Option<&str>) -> Answer {
+        self.require(Action::Read, subject)?;
+        let versions: Vec<_> = match version.map(parse_version).transpose()? {
+            None => self.state.versions(subject, false).collect(),
+            Some(None) => self.state.versions(subject, false).next_back().into_iter().collect(),
+            Some(Some(version)) => {
+                vec![self.find_version(subject, Some(version), false).map_err(|_| ApiError::no_version(version))?]
+            }
+        };
+        let (new, parsed) = self.parse_new(subject, &self.new_schema(subject)?)?;
+        self.validate(subject, &new, &parsed)?;
+        // Lockgate's own parameter, for plans that change a schema and its level together.
+        let level = self
+            .request
+            .parameter("compatibility")
+            .map(str::parse)
+            .transpose()
+            .map_err(|reason: String| ApiError::new(42203, reason))?;
+        let problems = self.incompatibilities(subject, (&new.stored, &parsed), level, versions.into_iter())?;
+        let mut body = json!({"is_compatible": problems.is_empty()});
+        if self.request.flag("verbose") {
+            body["messages"] = problems.into();
+        }
+        Ok(body.into())
+    }
+}

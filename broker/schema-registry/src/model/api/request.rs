@@ -1,0 +1,131 @@
+//! A request's method, path, parameters and body.
+
+use percent_encoding::percent_decode_str;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::{Answer, Response};
+use crate::model::{ApiError, subject};
+
+#[derive(Clone, Debug)]
+pub struct Request {
+    method: String,
+    target: String,
+    segments: Vec<String>,
+    /// From a path that begins with `/contexts/NAME`.
+    pub(super) context: Option<String>,
+    query: Vec<(String, String)>,
+    body: Vec<u8>,
+}
+
+impl Request {
+    /// `target`: path and query as in the request line.
+    pub fn new(method: &str, target: &str, body: Vec<u8>) -> Result<Self, ApiError> {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let segments = path.split('/').filter(|segment| !segment.is_empty());
+        let segments = segments.map(|segment| percent_decode_str(segment).decode_utf8().map(String::from));
+        let mut segments: Vec<_> =
+            segments.collect::<Result<_, _>>().map_err(|_| ApiError::new(400, "The path is not UTF-8."))?;
+        let has_context = segments.len() > 2 && segments[0] == "contexts";
+        let context = if has_context { segments.drain(..2).nth(1).map(|name| context_name(&name)) } else { None };
+        let query = url::form_urlencoded::parse(query.as_bytes()).into_owned().collect();
+        Ok(Self {
+            method: if method == "HEAD" { "GET" } else { method }.to_owned(),
+            target: target.to_owned(),
+            segments,
+            context,
+            query,
+            body,
+        })
+    }
+
+    pub fn method(&self) -> &str {
+        &self.method
+    }
+
+    pub fn target(&self) -> &str {
+        &self.target
+    }
+
+    /// The decoded parts of the path, without a context.
+    pub(super) fn segments(&self) -> Vec<&str> {
+        self.segments.iter().map(String::as_str).collect()
+    }
+
+    /// Whether Lockgate is told to write to a topic that another registry has written.
+    pub fn is_take_over(&self) -> bool {
+        self.method == "POST" && self.segments == ["lockgate", "take-over"]
+    }
+
+    /// Whether a successful answer stays true until the schema is deleted, so that an old state may give it.
+    pub fn has_lasting_answer(&self) -> bool {
+        match (self.method(), self.segments().as_slice()) {
+            ("GET", ["schemas", "ids" | "guids", _] | ["associations", ..])
+            | ("POST", ["subjects", _] | ["subjects", _, "versions"]) => true,
+            ("GET", ["subjects", _, "versions", version]) => version.parse::<u32>().is_ok(),
+            _ => false,
+        }
+    }
+
+    pub(super) fn subject(&self, name: &str) -> String {
+        subject::qualified(name, self.context.as_deref().unwrap_or(subject::DEFAULT_CONTEXT))
+    }
+
+    /// The parameter `subjectPrefix`. Without it and without a context in the path, all subjects match.
+    pub(super) fn subject_prefix(&self) -> String {
+        match (self.parameter("subjectPrefix"), &self.context) {
+            (None, None) => subject::ALL_CONTEXTS.to_owned(),
+            (prefix, _) => self.subject(prefix.unwrap_or_default()),
+        }
+    }
+
+    pub(super) fn parameters<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.query.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+
+    pub(super) fn parameter<'a>(&'a self, name: &'a str) -> Option<&'a str> {
+        self.parameters(name).next()
+    }
+
+    pub(super) fn flag(&self, name: &str) -> bool {
+        self.parameter(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// The items that the parameters `offset` and `limit` select. A negative limit means all.
+    pub(super) fn select<I: Iterator>(&self, items: I) -> Result<impl Iterator<Item = I::Item> + use<I>, ApiError> {
+        let number = |name: &str| match self.parameter(name).map(str::parse::<i64>) {
+            Some(Err(_)) => Err(ApiError::new(400, format!("The parameter {name} must be a number."))),
+            number => Ok(number.and_then(|number| usize::try_from(number.ok()?).ok())),
+        };
+        Ok(items.skip(number("offset")?.unwrap_or(0)).take(number("limit")?.unwrap_or(usize::MAX)))
+    }
+
+    pub(super) fn page(&self, items: impl IntoIterator<Item = impl Serialize>) -> Answer {
+        Ok(json_list(self.select(items.into_iter())?))
+    }
+
+    /// Unknown fields are ignored.
+    pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+        let body = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.body);
+        serde_json::from_slice(body).map_err(|error| {
+            let reason: String = error.to_string().chars().take(300).collect();
+            ApiError::new(if error.is_data() { 422 } else { 400 }, format!("The body cannot be read: {reason}"))
+        })
+    }
+}
+
+/// Encodes item by item, so that a long list is in memory only as text.
+pub(super) fn json_list(items: impl Iterator<Item = impl Serialize>) -> Response {
+    let mut body = "[".to_owned();
+    for item in items {
+        body.extend([if body.len() > 1 { "," } else { "" }, &json!(item).to_string()]);
+    }
+    Response { body: body + "]", ..Response::default() }
+}
+
+/// `.team` for `team`, `.team` and `:.team:`.
+pub(super) fn context_name(text: &str) -> String {
+    let name = text.trim_matches(':');
+    format!(".{}", name.strip_prefix('.').unwrap_or(name))
+}

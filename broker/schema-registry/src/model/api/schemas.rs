@@ -1,0 +1,133 @@
+//! `/schemas`: schemas by id and GUID.
+
+use std::collections::BTreeSet;
+
+use lockgate_schema_formats::Schema;
+use lockgate_schema_formats::framing::SchemaId;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::request::json_list;
+use super::{Action, Answer, Handler, Permissions, Response};
+use crate::model::state::Entry;
+use crate::model::{ApiError, RegistryState, Work, subject};
+
+impl Entry<'_> {
+    pub(super) fn to_json(self) -> Value {
+        let mut json = self.value.schema.to_json();
+        json["subject"] = self.subject.into();
+        json["version"] = self.version.into();
+        json["id"] = self.value.id.into();
+        json["guid"] = Uuid::from_bytes(self.value.schema.guid).to_string().into();
+        if self.value.deleted {
+            json["deleted"] = true.into();
+        }
+        json
+    }
+}
+
+impl RegistryState {
+    /// The versions with an id. `hint` is a subject, which selects the context if several have the id.
+    fn find(&self, id: SchemaId, hint: &str) -> Vec<Entry<'_>> {
+        let mut entries: Vec<_> = self.with_schema_id(id).collect();
+        if let SchemaId::Id(_) = id {
+            let (hinted, name) = subject::split(hint);
+            let places = entries.iter().map(|entry| subject::split(entry.subject));
+            let best = places.min_by_key(|(context, other)| (*other != name, *context != subject::DEFAULT_CONTEXT));
+            let context = best.filter(|_| hinted == subject::DEFAULT_CONTEXT).map_or(hinted, |(context, _)| context);
+            entries.retain(|entry| subject::context_of(entry.subject) == context);
+        }
+        entries
+    }
+
+    /// The schema of a record that may belong to the subject `hint`, if the client may read it.
+    pub fn schema_of_record(
+        &self,
+        id: SchemaId,
+        hint: &str,
+        permissions: &dyn Permissions,
+        work: &Work,
+    ) -> Option<Schema> {
+        self.parse(self.find(id, hint).into_iter().find(|entry| self.is_readable(*entry, permissions))?, work).ok()
+    }
+}
+
+impl Handler<'_> {
+    pub(super) fn list_schemas(&self) -> Answer {
+        let (prefix, deleted, latest) =
+            (self.request.subject_prefix(), self.request.flag("deleted"), self.request.flag("latestOnly"));
+        let subjects = self.state.subjects().filter(|name| subject::has_prefix(name, &prefix) && self.may_list(name));
+        let entries = subjects.flat_map(|name| {
+            let earlier = if latest { self.state.versions(name, deleted).count().saturating_sub(1) } else { 0 };
+            self.state.versions(name, deleted).skip(earlier)
+        });
+        Ok(json_list(self.request.select(entries)?.map(Entry::to_json)))
+    }
+
+    /// The versions with an id that the client may read; at least one.
+    fn readable_uses(&self, id: SchemaId) -> Result<Vec<Entry<'_>>, ApiError> {
+        let hint = self.request.subject(self.request.parameter("subject").unwrap_or_default());
+        let mut entries = self.state.find(id, &hint);
+        let first = entries.first().ok_or_else(ApiError::no_schema)?.subject;
+        entries.retain(|entry| self.state.is_readable(*entry, self.permissions));
+        entries.sort_by_key(|entry| entry.subject != hint);
+        if entries.is_empty() {
+            // Only the audit log names the subject.
+            self.permissions.deny(Action::Read, first);
+            return Err(ApiError::new(40301, "The user may read none of the subjects that have this schema."));
+        }
+        Ok(entries)
+    }
+
+    pub(super) fn by_id(&self, id: &str, rest: &[&str]) -> Answer {
+        let entries = self.readable_uses(SchemaId::Id(id.parse().map_err(|_| ApiError::no_route())?))?;
+        let listed = entries.iter().filter(|entry| self.request.flag("deleted") || !entry.value.deleted);
+        match rest {
+            [] => {
+                let mut json = self.formatted(entries[0])?;
+                if self.request.flag("fetchMaxId") {
+                    json["maxId"] = self.max_id.into();
+                }
+                Ok(json.into())
+            }
+            ["schema"] => self.only_text(entries[0]),
+            ["subjects"] => self.request.page(listed.map(|entry| entry.subject).collect::<BTreeSet<_>>()),
+            ["versions"] => {
+                self.request.page(listed.map(|entry| json!({"subject": entry.subject, "version": entry.version})))
+            }
+            _ => Err(ApiError::no_route()),
+        }
+    }
+
+    pub(super) fn by_guid(&self, guid: &str, rest: &[&str]) -> Answer {
+        let guid = Uuid::try_parse(guid).map_err(|_| ApiError::no_schema())?;
+        let entries = self.readable_uses(SchemaId::Guid(guid.into_bytes()))?;
+        match rest {
+            [] => self.formatted(entries[0]).map(Into::into),
+            ["ids"] => {
+                let ids: BTreeSet<_> =
+                    entries.iter().map(|entry| (subject::context_of(entry.subject), entry.value.id)).collect();
+                self.request.page(ids.into_iter().map(|(context, id)| json!({"context": context, "id": id})))
+            }
+            _ => Err(ApiError::no_route()),
+        }
+    }
+
+    /// A version, with its text as the parameter `format` asks.
+    pub(super) fn formatted(&self, entry: Entry<'_>) -> Result<Value, ApiError> {
+        let mut json = entry.to_json();
+        if let Some(format) = self.request.parameter("format").filter(|format| !format.is_empty())
+            && let Some(text) = self.state.parse(entry, self.work)?.formatted(&format.to_ascii_lowercase())
+        {
+            json["schema"] = text.into();
+        }
+        Ok(json)
+    }
+
+    pub(super) fn only_text(&self, entry: Entry<'_>) -> Answer {
+        Ok(Response {
+            body: self.formatted(entry)?["schema"].as_str().unwrap_or_default().to_owned(),
+            ..Response::default()
+        })
+    }
+}

@@ -1,0 +1,68 @@
+//! Errors of the REST API, with Confluent's codes. Clients match some messages, so those are Confluent's too.
+
+use std::fmt::Display;
+
+use lockgate_schema_formats::SchemaError;
+use serde::Serialize;
+
+/// The body of an error response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct ApiError {
+    /// The HTTP status, which two more digits may follow.
+    pub error_code: u32,
+    pub message: String,
+}
+
+impl From<SchemaError> for ApiError {
+    fn from(error: SchemaError) -> Self {
+        Self::invalid_schema(error)
+    }
+}
+
+impl ApiError {
+    pub fn new(error_code: u32, message: impl Into<String>) -> Self {
+        Self { error_code, message: message.into() }
+    }
+
+    pub fn status(&self) -> u16 {
+        (if self.error_code > 999 { self.error_code / 100 } else { self.error_code }) as u16
+    }
+
+    pub fn not_permitted(message: impl Into<String>) -> Self {
+        Self::new(42205, message)
+    }
+
+    pub fn too_large(reason: impl Display) -> Self {
+        Self::new(42209, format!("The schema is too large: {reason}"))
+    }
+
+    /// Clients repeat the request.
+    pub fn store(reason: impl Display) -> Self {
+        Self::new(50001, format!("The schemas topic is not available: {reason}"))
+    }
+
+    pub(crate) fn no_route() -> Self {
+        Self::new(404, "HTTP 404 Not Found")
+    }
+
+    pub(crate) fn no_subject(subject: &str) -> Self {
+        Self::new(40401, format!("Subject '{subject}' not found."))
+    }
+
+    pub(crate) fn no_version(version: impl Display) -> Self {
+        Self::new(40402, format!("Version {version} not found."))
+    }
+
+    pub(crate) fn no_schema() -> Self {
+        Self::new(40403, "Schema not found")
+    }
+
+    pub(crate) fn invalid_schema(reason: impl Display) -> Self {
+        Self::new(42201, format!("Invalid schema: {reason}"))
+    }
+
+    pub(crate) fn invalid_subject(subject: &str) -> Self {
+        let message = "A name has 1 to 1024 bytes, no control characters, and is not reserved";
+        Self::new(42208, format!("The specified subject '{}' is not valid. {message}.", subject.escape_debug()))
+    }
+}

@@ -1,0 +1,21 @@
+//! A schema registry with the REST API and the stored records of Confluent's, without I/O.
+//!
+//! [`RegistryState`] is the result of the [`RegistryRecord`]s in the topic `_schemas`. A [`Request`] is answered from one state. If it
+//! changes something, its [`Response`] has the records, and counts only if they directly follow that state in the topic.
+
+mod api;
+mod error;
+mod record;
+mod shared_map;
+mod state;
+mod stored_schema;
+mod subject;
+#[cfg(test)]
+mod tests;
+mod work;
+
+pub use api::{Action, CheckedSchema, Context, Permissions, Request, Response};
+pub use error::ApiError;
+pub use record::{OwnerMark, RegistryRecord};
+pub use state::RegistryState;
+pub use work::Work;

@@ -1,0 +1,197 @@
+//! The records of `_schemas`, in the format of Confluent's registry. Keys and values are JSON. Compaction compares the bytes of
+//! keys, so their fields have Confluent's order.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use lockgate_schema_formats::{CompatibilityLevel, SchemaReference, SchemaType};
+use serde::de::Error;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::model::stored_schema::{StoredSchema, annotations};
+
+/// A change. Configs and modes of the whole registry have an empty subject. `None` removes.
+#[derive(Clone, Debug, PartialEq)]
+pub enum RegistryRecord {
+    Version {
+        subject: String,
+        version: i32,
+        value: Option<SubjectVersion>,
+    },
+    /// Soft deletion of all versions up to this one.
+    DeleteSubject {
+        subject: String,
+        version: i32,
+    },
+    /// Removes the soft-deleted versions. Only other registries write it.
+    ClearSubject {
+        subject: String,
+    },
+    Config {
+        subject: String,
+        value: Option<SubjectConfig>,
+    },
+    Mode {
+        subject: String,
+        value: Option<Mode>,
+    },
+    Owner(OwnerMark),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct SubjectVersion {
+    pub(crate) id: i32,
+    pub(crate) deleted: bool,
+    pub(crate) schema: Arc<StoredSchema>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SubjectConfig {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) compatibility_level: Option<CompatibilityLevel>,
+    /// Only versions with the same value of this metadata property are compared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) compatibility_group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) normalize: Option<bool>,
+    /// The subject that this name stands for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) alias: Option<String>,
+}
+
+impl SubjectConfig {
+    /// Takes what is not set from `other`.
+    pub(crate) fn or(self, other: &Self) -> Self {
+        Self {
+            compatibility_level: self.compatibility_level.or(other.compatibility_level),
+            compatibility_group: self.compatibility_group.or_else(|| other.compatibility_group.clone()),
+            normalize: self.normalize.or(other.normalize),
+            alias: self.alias.or_else(|| other.alias.clone()),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum Mode {
+    #[default]
+    ReadWrite,
+    ReadOnly,
+    /// Also for subjects with a mode of their own.
+    #[serde(rename = "READONLY_OVERRIDE")]
+    ReadOnlyOverride,
+    /// Registrations name their id, and are not checked for compatibility.
+    Import,
+}
+
+/// Ends each write of Lockgate. If the topic ends with anything else, another registry has written to it.
+///
+/// It is the value of a NOOP record, which other registries skip.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct OwnerMark {
+    /// A mirrored mark has the id of another topic.
+    pub lockgate_topic_id: Uuid,
+    /// Keeps the ids of permanently deleted schemas from being used again after compaction.
+    pub max_id: i32,
+}
+
+#[derive(Deserialize)]
+struct StoredKey {
+    keytype: String,
+    subject: Option<String>,
+    version: Option<i32>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct StoredVersion {
+    id: i32,
+    schema: String,
+    schema_type: Option<SchemaType>,
+    references: Option<Vec<SchemaReference>>,
+    metadata: Option<Value>,
+    rule_set: Option<Value>,
+    deleted: Option<bool>,
+    md5: Option<String>,
+}
+
+impl From<StoredVersion> for SubjectVersion {
+    fn from(stored: StoredVersion) -> Self {
+        let (kind, references) = (stored.schema_type.unwrap_or_default(), stored.references.unwrap_or_default());
+        let mut schema =
+            StoredSchema::new(kind, &stored.schema, references, annotations(stored.metadata, stored.rule_set));
+        schema.guid =
+            stored.md5.and_then(|md5| BASE64_STANDARD.decode(md5).ok()?.try_into().ok()).unwrap_or(schema.guid);
+        Self { id: stored.id, deleted: stored.deleted == Some(true), schema: Arc::new(schema) }
+    }
+}
+
+impl RegistryRecord {
+    /// `None` for records without an effect here, such as those of unknown types.
+    pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, serde_json::Error> {
+        let StoredKey { keytype, subject, version } = serde_json::from_slice(key)?;
+        let (subject, value) = (subject.unwrap_or_default(), value.filter(|value| !value.is_empty()));
+        let field = |name: &str| {
+            value.map(serde_json::from_slice::<Value>).transpose().map(|json| json.unwrap_or_default()[name].clone())
+        };
+        Ok(match keytype.as_str() {
+            "SCHEMA" => Some(Self::Version {
+                subject,
+                version: version.ok_or_else(|| serde_json::Error::missing_field("version"))?,
+                value: value.map(serde_json::from_slice::<StoredVersion>).transpose()?.map(Into::into),
+            }),
+            "DELETE_SUBJECT" => {
+                Option::deserialize(field("version")?)?.map(|version| Self::DeleteSubject { subject, version })
+            }
+            "CLEAR_SUBJECT" => value.map(|_| Self::ClearSubject { subject }),
+            "CONFIG" => Some(Self::Config { subject, value: value.map(serde_json::from_slice).transpose()? }),
+            "MODE" => Some(Self::Mode { subject, value: Option::deserialize(field("mode")?)? }),
+            "NOOP" => value.and_then(|value| serde_json::from_slice(value).ok()).map(Self::Owner),
+            _ => None,
+        })
+    }
+
+    /// Key and value.
+    pub fn encode(&self) -> (String, Option<String>) {
+        let (keytype, subject, mut value) = match self {
+            Self::Owner(mark) => return (r#"{"keytype":"NOOP","magic":0}"#.to_owned(), Some(json!(mark).to_string())),
+            Self::Version { subject, version, value } => {
+                ("SCHEMA", subject, value.as_ref().map(|value| value.to_stored(*version)))
+            }
+            Self::DeleteSubject { subject, version } => ("DELETE_SUBJECT", subject, Some(json!({"version": version}))),
+            Self::ClearSubject { subject } => ("CLEAR_SUBJECT", subject, Some(json!({}))),
+            Self::Config { subject, value } => ("CONFIG", subject, value.as_ref().map(|config| json!(config))),
+            Self::Mode { subject, value } => ("MODE", subject, value.map(|mode| json!({"mode": mode}))),
+        };
+        let subject = json!(Some(subject).filter(|subject| !subject.is_empty()));
+        let key = match self {
+            Self::Version { version, .. } => {
+                format!(r#"{{"keytype":"SCHEMA","subject":{subject},"version":{version},"magic":1}}"#)
+            }
+            _ => format!(r#"{{"keytype":"{keytype}","subject":{subject},"magic":0}}"#),
+        };
+        if let Some(value) = value.as_mut().filter(|_| !subject.is_null()) {
+            value["subject"] = subject;
+        }
+        (key, value.map(|value| value.to_string()))
+    }
+}
+
+impl SubjectVersion {
+    fn to_stored(&self, version: i32) -> Value {
+        let mut json = self.schema.to_json();
+        json["version"] = version.into();
+        json["id"] = self.id.into();
+        json["deleted"] = self.deleted.into();
+        if !self.schema.annotations.is_empty() {
+            // Other registries would compute another GUID for it.
+            json["md5"] = BASE64_STANDARD.encode(self.schema.guid).into();
+        }
+        json
+    }
+}

@@ -1,0 +1,246 @@
+//! All subjects, schemas, configs and modes in memory, with indexes by id, GUID and reference.
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::sync::Arc;
+
+use lockgate_schema_formats::framing::SchemaId;
+use lockgate_schema_formats::{Cost, ReferencedText, Schema, SchemaReference};
+
+use crate::model::record::{Mode, RegistryRecord, SubjectConfig, SubjectVersion};
+use crate::model::shared_map::SharedMap;
+use crate::model::stored_schema::StoredSchema;
+use crate::model::{ApiError, Work, subject, work};
+
+/// A subject and one of its versions.
+type VersionKey = (Arc<str>, i32);
+
+/// A copy is cheap, and shares nearly all its memory with the original.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RegistryState {
+    /// No subject is without versions.
+    subjects: SharedMap<Arc<str>, Arc<BTreeMap<i32, SubjectVersion>>>,
+    /// Other registries count ids in each context, so one id may have several schemas.
+    ids: SharedMap<(i32, VersionKey), ()>,
+    guids: SharedMap<([u8; 16], i32), ()>,
+    /// A version, and one that refers to it.
+    references: SharedMap<(VersionKey, VersionKey), ()>,
+    pub(crate) configs: SharedMap<String, SubjectConfig>,
+    pub(crate) modes: SharedMap<String, Mode>,
+    max_id: i32,
+}
+
+/// A version with its place.
+#[derive(Clone, Copy)]
+pub(crate) struct Entry<'a> {
+    pub(crate) subject: &'a str,
+    pub(crate) version: i32,
+    pub(crate) value: &'a SubjectVersion,
+}
+
+/// A schema that another one refers to, directly or not.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Referenced {
+    name: String,
+    pub(crate) schema: Arc<StoredSchema>,
+}
+
+impl Referenced {
+    pub(crate) fn text(&self) -> ReferencedText {
+        ReferencedText { name: self.name.clone(), text: self.schema.text() }
+    }
+}
+
+fn first_key() -> VersionKey {
+    (Arc::default(), i32::MIN)
+}
+
+fn referenced_keys<'a>(subject: &'a str, references: &'a [SchemaReference]) -> impl Iterator<Item = VersionKey> {
+    references.iter().map(|reference| {
+        (subject::qualified(&reference.subject, subject::context_of(subject)).into(), reference.version)
+    })
+}
+
+impl RegistryState {
+    pub fn apply(&mut self, record: RegistryRecord) {
+        match record {
+            RegistryRecord::Version { subject, version, value } => {
+                self.remove(&subject, version);
+                value.into_iter().for_each(|value| self.insert(&subject, version, value));
+            }
+            RegistryRecord::DeleteSubject { subject, version } => {
+                let versions = self
+                    .subjects
+                    .get_mut(subject.as_str())
+                    .into_iter()
+                    .flat_map(|versions| Arc::make_mut(versions).range_mut(..=version));
+                versions.for_each(|(_, value)| value.deleted = true);
+            }
+            RegistryRecord::ClearSubject { subject } => {
+                let deleted = self.entries_in(&subject).filter(|entry| entry.value.deleted);
+                let deleted: Vec<_> = deleted.map(|entry| (entry.subject.to_owned(), entry.version)).collect();
+                deleted.iter().for_each(|(subject, version)| self.remove(subject, *version));
+            }
+            RegistryRecord::Config { subject, value: Some(config) } => self.configs.insert(subject, config),
+            RegistryRecord::Config { subject, value: None } => self.configs.remove(&subject),
+            RegistryRecord::Mode { subject, value: Some(mode) } => self.modes.insert(subject, mode),
+            RegistryRecord::Mode { subject, value: None } => self.modes.remove(&subject),
+            RegistryRecord::Owner(mark) => self.max_id = self.max_id.max(mark.max_id),
+        }
+    }
+
+    fn insert(&mut self, subject: &str, version: i32, mut value: SubjectVersion) {
+        if let Some(same) = self.with_id(value.id).find(|other| other.value.schema == value.schema) {
+            value.schema = same.value.schema.clone();
+        }
+        let name = self.subjects.get_key_value(subject).map_or_else(|| subject.into(), |(name, _)| name.clone());
+        self.max_id = self.max_id.max(value.id);
+        self.ids.insert((value.id, (name.clone(), version)), ());
+        self.guids.insert((value.schema.guid, value.id), ());
+        referenced_keys(subject, &value.schema.references)
+            .for_each(|key| self.references.insert((key, (name.clone(), version)), ()));
+        match self.subjects.get_mut(subject) {
+            Some(versions) => _ = Arc::make_mut(versions).insert(version, value),
+            None => self.subjects.insert(name, Arc::new(BTreeMap::from([(version, value)]))),
+        }
+    }
+
+    fn remove(&mut self, subject: &str, version: i32) {
+        let Some(versions) = self.subjects.get_mut(subject).map(Arc::make_mut) else { return };
+        let Some(value) = versions.remove(&version) else { return };
+        if versions.is_empty() {
+            self.subjects.remove(subject);
+        }
+        let own: VersionKey = (subject.into(), version);
+        referenced_keys(subject, &value.schema.references).for_each(|key| self.references.remove(&(key, own.clone())));
+        self.ids.remove(&(value.id, own));
+        if !self.with_id(value.id).any(|other| other.value.schema.guid == value.schema.guid) {
+            self.guids.remove(&(value.schema.guid, value.id));
+        }
+    }
+
+    /// The highest id that was ever used.
+    pub fn max_id(&self) -> i32 {
+        self.max_id
+    }
+
+    /// Numbers of subjects and of versions, including soft-deleted ones.
+    pub fn counts(&self) -> (usize, usize) {
+        (self.subjects.len(), self.ids.len())
+    }
+
+    /// Names of the subjects that have this schema in a version that is not deleted, without their contexts.
+    pub fn subjects_of(&self, id: SchemaId) -> impl Iterator<Item = &str> {
+        self.with_schema_id(id).filter(|entry| !entry.value.deleted).map(|entry| subject::split(entry.subject).1)
+    }
+
+    pub(crate) fn entry(&self, subject: &str, version: i32) -> Option<Entry<'_>> {
+        let (subject, versions) = self.subjects.get_key_value(subject)?;
+        Some(Entry { subject, version, value: versions.get(&version)? })
+    }
+
+    pub(crate) fn subjects(&self) -> impl Iterator<Item = &str> {
+        self.subjects.keys().map(AsRef::as_ref)
+    }
+
+    /// A subject's versions, oldest first.
+    pub(crate) fn versions<'a>(
+        &'a self,
+        subject: &str,
+        with_deleted: bool,
+    ) -> impl DoubleEndedIterator<Item = Entry<'a>> + use<'a> {
+        let found = self.subjects.get_key_value(subject).into_iter();
+        let entries = found.flat_map(|(subject, versions)| {
+            versions.iter().map(|(version, value)| Entry { subject, version: *version, value })
+        });
+        entries.filter(move |entry| with_deleted || !entry.value.deleted)
+    }
+
+    /// All versions of a subject, or of a context if `scope` has no name in it.
+    pub(crate) fn entries_in<'a>(&'a self, scope: &'a str) -> impl Iterator<Item = Entry<'a>> {
+        let is_context = subject::split(scope).1.is_empty();
+        let of_context = is_context.then(|| self.subjects().filter(|name| subject::has_prefix(name, scope)));
+        of_context
+            .into_iter()
+            .flatten()
+            .chain((!is_context).then_some(scope))
+            .flat_map(|name| self.versions(name, true))
+    }
+
+    pub(crate) fn with_id(&self, id: i32) -> impl Iterator<Item = Entry<'_>> {
+        let keys = self.ids.keys_from(&(id, first_key())).take_while(move |(other, _)| *other == id);
+        keys.filter_map(|(_, (subject, version))| self.entry(subject, *version))
+    }
+
+    pub(crate) fn with_schema_id(&self, id: SchemaId) -> Box<dyn Iterator<Item = Entry<'_>> + '_> {
+        match id {
+            SchemaId::Id(id) => Box::new(self.with_id(id)),
+            SchemaId::Guid(guid) => {
+                let ids = self.guids.keys_from(&(guid, i32::MIN)).take_while(move |(other, _)| *other == guid);
+                Box::new(ids.flat_map(|(_, id)| self.with_id(*id)).filter(move |entry| entry.value.schema.guid == guid))
+            }
+        }
+    }
+
+    /// The versions that refer to this one.
+    pub(crate) fn referrers<'a>(&'a self, entry: Entry<'_>) -> impl Iterator<Item = Entry<'a>> + use<'a> {
+        let key: VersionKey = (entry.subject.into(), entry.version);
+        let pairs = self.references.keys_from(&(key.clone(), first_key())).take_while(move |(other, _)| *other == key);
+        pairs.filter_map(|(_, (subject, version))| self.entry(subject, *version))
+    }
+
+    /// The subject, its context and the whole registry, in the order in which their settings count.
+    fn scopes(subject: &str) -> [String; 3] {
+        [subject.to_owned(), subject::qualified("", subject::context_of(subject)), String::new()]
+    }
+
+    pub(crate) fn effective_config(&self, subject: &str) -> SubjectConfig {
+        let configs = Self::scopes(subject).into_iter().filter_map(|scope| self.configs.get(&scope));
+        let config = configs.fold(SubjectConfig::default(), SubjectConfig::or);
+        SubjectConfig { compatibility_level: Some(config.compatibility_level.unwrap_or_default()), ..config }
+    }
+
+    pub(crate) fn effective_mode(&self, subject: &str) -> Mode {
+        let modes = Self::scopes(subject).into_iter().filter_map(|scope| self.modes.get(&scope).copied());
+        modes.min_by_key(|mode| *mode != Mode::ReadOnlyOverride).unwrap_or_default()
+    }
+
+    /// The schemas of references and of their references. Of two with the same name, the nearer one counts.
+    pub(crate) fn referenced(
+        &self,
+        subject: &str,
+        references: &[SchemaReference],
+    ) -> Result<Vec<Referenced>, ApiError> {
+        let mut pending: VecDeque<_> = references.iter().zip(referenced_keys(subject, references)).collect();
+        let (mut found, mut names) = (Vec::new(), HashSet::new());
+        while let Some((reference, (subject, version))) = pending.pop_front() {
+            if !names.insert(&reference.name) {
+                continue;
+            }
+            let missing =
+                || ApiError::invalid_schema(format!("the referenced subject '{subject}' has no version {version}"));
+            let entry = self.entry(&subject, version).ok_or_else(missing)?;
+            let schema = &entry.value.schema;
+            found.push(Referenced { name: reference.name.clone(), schema: schema.clone() });
+            pending.extend(schema.references.iter().zip(referenced_keys(entry.subject, &schema.references)));
+        }
+        Ok(found)
+    }
+
+    /// What it takes to load a version. Nothing if it cannot be loaded.
+    pub(crate) fn cost(&self, entry: Entry<'_>, work: &Work) -> Cost {
+        let (schema, budget) = (&entry.value.schema, work.budget.without_limits());
+        let Ok(referenced) = self.referenced(entry.subject, &schema.references) else { return Cost::default() };
+        work::parse(schema.kind, &schema.text(), &referenced, &budget).map(|_| budget.cost()).unwrap_or_default()
+    }
+
+    pub(crate) fn parse(&self, entry: Entry<'_>, work: &Work) -> Result<Schema, ApiError> {
+        let schema = &entry.value.schema;
+        let referenced = self.referenced(entry.subject, &schema.references)?;
+        work.run_on_stored(|budget| work::parse(schema.kind, &schema.text(), &referenced, budget)).map_err(|error| {
+            ApiError::invalid_schema(format!(
+                "version {} of subject '{}' cannot be read: {error}",
+                entry.version, entry.subject
+            ))
+        })
+    }
+}

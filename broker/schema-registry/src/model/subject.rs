@@ -1,0 +1,47 @@
+//! Names of subjects. `:.team:orders` is the subject `orders` in the context `.team`; the default context `.` has no prefix.
+
+use crate::model::ApiError;
+
+pub(crate) const DEFAULT_CONTEXT: &str = ".";
+/// As a prefix in searches.
+pub(crate) const ALL_CONTEXTS: &str = ":*:";
+/// The same as for the resource names of ACLs (bytes).
+const MAX_NAME_BYTES: usize = 1_024;
+
+/// The context, and the name in it.
+pub(crate) fn split(subject: &str) -> (&str, &str) {
+    match subject.strip_prefix(':').filter(|rest| rest.starts_with('.')) {
+        Some(rest) => rest.split_once(':').unwrap_or((rest, "")),
+        None => (DEFAULT_CONTEXT, subject),
+    }
+}
+
+pub(crate) fn context_of(subject: &str) -> &str {
+    split(subject).0
+}
+
+/// The full name of a subject that is in `context` unless it names its own.
+pub(crate) fn qualified(subject: &str, context: &str) -> String {
+    match if subject.starts_with(":.") { split(subject) } else { (context, subject) } {
+        (DEFAULT_CONTEXT, name) => name.to_owned(),
+        (context, name) => format!(":{context}:{name}"),
+    }
+}
+
+pub(crate) fn has_prefix(subject: &str, prefix: &str) -> bool {
+    let (context, name) = split(subject);
+    let (wanted, start) = prefix.strip_prefix(ALL_CONTEXTS).map_or_else(|| split(prefix), |start| (context, start));
+    context == wanted && name.starts_with(start)
+}
+
+/// Checks a name before anything is stored under it.
+pub(crate) fn check(subject: &str) -> Result<(), ApiError> {
+    let name = split(subject).1;
+    let is_reserved = matches!(name, "__GLOBAL" | "__EMPTY" | "*" | "." | "..")
+        || name.starts_with(":.")
+        || name.starts_with(ALL_CONTEXTS);
+    match is_reserved || subject.len() > MAX_NAME_BYTES || subject.chars().any(char::is_control) {
+        true => Err(ApiError::invalid_subject(subject)),
+        false => Ok(()),
+    }
+}

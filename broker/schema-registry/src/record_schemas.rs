@@ -1,0 +1,115 @@
+//! The parsed schemas of the records that one reader decodes, within a bound of memory.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use lockgate_auth::Access;
+use lockgate_schema_formats::Schema;
+use lockgate_schema_formats::framing::SchemaId;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+
+use crate::limits::RECORD_SCHEMA_TIMEOUT;
+use crate::model::Work;
+use crate::{Replica, SubjectAccess};
+
+pub struct RecordSchemas {
+    replica: Arc<Replica>,
+    access: Access,
+    /// `None` for large schemas that could not be loaded.
+    parsed: HashMap<SchemaId, Option<Schema>>,
+    /// All of `parsed` was paid from it.
+    work: Work,
+    /// The last schema that is too large for that.
+    large: Option<(SchemaId, Schema, OwnedSemaphorePermit)>,
+}
+
+impl RecordSchemas {
+    pub fn new(replica: Arc<Replica>, access: Access) -> Self {
+        Self { replica, access, parsed: HashMap::new(), work: Work::small(), large: None }
+    }
+
+    /// The schema of a record that may belong to `subject`. It parses small schemas on the calling thread.
+    pub async fn get(&mut self, id: SchemaId, subject: &str) -> Option<&Schema> {
+        let is_large = |this: &Self| this.large.as_ref().is_some_and(|(large, ..)| *large == id);
+        if !is_large(self) && !self.parsed.contains_key(&id) && !self.load_small(id, subject) {
+            self.load_large(id, subject).await;
+        }
+        match is_large(self) {
+            true => self.large.as_ref().map(|(_, schema, _)| schema),
+            false => self.parsed.get(&id)?.as_ref(),
+        }
+    }
+
+    /// False if the schema is too large even without the others.
+    fn load_small(&mut self, id: SchemaId, subject: &str) -> bool {
+        loop {
+            let access = SubjectAccess(&self.access);
+            let schema = self.replica.read(|state, _| state.schema_of_record(id, subject, &access, &self.work));
+            if !self.work.is_exceeded() {
+                // Unknown ids are not kept, because records may have any number of them.
+                self.parsed.extend(schema.map(|schema| (id, Some(schema))));
+                return true;
+            }
+            self.work = Work::small();
+            let had_others = self.parsed.values().any(Option::is_some);
+            self.parsed.retain(|_, schema| schema.is_none());
+            if !had_others {
+                return false;
+            }
+        }
+    }
+
+    async fn load_large(&mut self, id: SchemaId, subject: &str) {
+        self.large = None;
+        let (replica, access, subject) = (self.replica.clone(), self.access.clone(), subject.to_owned());
+        let job = move |work: &Work| {
+            replica.read(|state, _| state.schema_of_record(id, &subject, &SubjectAccess(&access), work))
+        };
+        let loading = self.replica.workers.run_large(&self.access.session().principal, job);
+        match timeout(RECORD_SCHEMA_TIMEOUT, loading).await {
+            Ok(Ok((Some(schema), permit))) => self.large = Some((id, schema, permit)),
+            _ => _ = self.parsed.insert(id, None),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use lockgate_auth::audit::AuditLog;
+    use lockgate_auth::{Authorizer, Principal, Session};
+    use lockgate_common::clock::SystemClock;
+    use lockgate_schema_formats::MAX_SCHEMA_BYTES;
+    use serde_json::json;
+
+    use super::*;
+    use crate::model::{RegistryRecord, RegistryState};
+
+    /// With JSON schemas of these sizes, whose ids count from 1.
+    fn with_schemas(sizes: impl Iterator<Item = usize>) -> RecordSchemas {
+        let mut state = RegistryState::default();
+        for (id, bytes) in (1..).zip(sizes) {
+            let key = json!({"keytype": "SCHEMA", "subject": "a", "version": id}).to_string();
+            let schema = format!("{{{}}}", " ".repeat(bytes));
+            let value = format!(r#"{{"id":{id},"schemaType":"JSON","schema":"{schema}"}}"#);
+            state.apply(RegistryRecord::decode(key.as_bytes(), Some(value.as_bytes())).expect("valid").expect("known"));
+        }
+        let authorizer = Authorizer::new(&["User:root".to_owned()], Arc::new(AuditLog::new(Arc::new(SystemClock))));
+        let session =
+            Session { principal: Principal::user("root"), host: Ipv4Addr::LOCALHOST.into(), listener: "test".into() };
+        RecordSchemas::new(Arc::new(state.into()), authorizer.access(Arc::new(session), Arc::default()))
+    }
+
+    #[tokio::test]
+    async fn all_stored_schemas_load_and_only_some_are_kept() {
+        let mut schemas = with_schemas(std::iter::repeat_n(1 << 20, 16).chain([MAX_SCHEMA_BYTES; 2]));
+        for id in 1..=18 {
+            assert!(schemas.get(SchemaId::Id(id), "a").await.is_some(), "schema {id}");
+            assert!(schemas.parsed.len() < 16);
+            assert_eq!(schemas.large.as_ref().map(|(id, ..)| *id), (id > 16).then_some(SchemaId::Id(id)));
+        }
+        assert!(schemas.get(SchemaId::Id(19), "a").await.is_none());
+    }
+}

@@ -1,0 +1,199 @@
+//! This broker's copy of the registry's state. It has only records that cannot be lost any more.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use lockgate_handlers::Services;
+use lockgate_handlers::schemas::{SCHEMAS_TOPIC, SchemaLogRequest, SchemaLogResponse};
+use lockgate_log::records::{Record, read_records};
+use lockgate_log::store::Offset;
+use parking_lot::RwLock;
+use tokio::sync::{Mutex, Notify};
+use uuid::Uuid;
+
+use super::ids;
+use super::log::SchemaLog;
+use super::workers::Workers;
+use crate::model::{RegistryRecord, RegistryState};
+
+/// How often the replica catches up without requests, for metrics and the validation of records.
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
+/// An older replica is read again from the start: compaction may have removed tombstones that it has not seen.
+const MAX_AGE: Duration = Duration::from_secs(3_600);
+
+/// How far the topic is read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Position {
+    /// `None` if there is no topic.
+    pub(super) topic: Option<Uuid>,
+    pub(super) next_offset: Offset,
+    /// The offset after Lockgate's last write.
+    own_end: Offset,
+    pub(super) max_id: i32,
+}
+
+impl Position {
+    /// Whether Lockgate may write: the topic is empty, or no other registry has written since Lockgate did.
+    pub(crate) fn is_own(&self) -> bool {
+        self.own_end == self.next_offset
+    }
+
+    /// Whether Lockgate has ever written to the topic.
+    pub(crate) fn has_written(&self) -> bool {
+        self.own_end > 0
+    }
+}
+
+#[derive(Default)]
+pub struct Replica {
+    pub(crate) log: SchemaLog,
+    pub(crate) workers: Workers,
+    /// Readers keep a version without the lock. A change copies the parts that they share with it.
+    content: RwLock<Arc<(RegistryState, Position)>>,
+    /// When the last complete catch-up began. Locked during one.
+    current_at: Mutex<Option<Instant>>,
+    is_loaded: AtomicBool,
+    first_use: Notify,
+}
+
+/// The result of a request to the topic's leader.
+pub(super) struct ExchangeOutcome {
+    /// The topic has the request's records at its offset.
+    pub(super) is_stored: bool,
+    is_at_end: bool,
+}
+
+impl Replica {
+    pub fn read<T>(&self, read: impl FnOnce(&RegistryState, Position) -> T) -> T {
+        let content = self.content.read().clone();
+        read(&content.0, content.1)
+    }
+
+    pub(super) fn position(&self) -> Position {
+        self.content.read().1
+    }
+
+    /// Whether the replica has been at the topic's end.
+    pub(super) fn is_loaded(&self) -> bool {
+        self.is_loaded.load(Ordering::Acquire)
+    }
+
+    /// Follows the topic. If the registry is off, only from the first use on.
+    pub async fn follow(self: Arc<Self>, services: Arc<Services>) {
+        if !services.config.schema_registry.enabled {
+            self.first_use.notified().await;
+        }
+        loop {
+            if let Err(reason) = self.update_catalog(&services).await {
+                tracing::debug!(reason, "schemas not read");
+            }
+            tokio::time::sleep(FOLLOW_INTERVAL).await;
+        }
+    }
+
+    /// Catches up, and stores in the catalog what an earlier release or another registry has not.
+    pub(super) async fn update_catalog(self: &Arc<Self>, services: &Services) -> Result<(), String> {
+        self.catch_up(services).await?;
+        match services.config.schema_registry.enabled {
+            true => ids::store(services, self.position()).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Reads all changes that were acknowledged before the call.
+    pub async fn catch_up(self: &Arc<Self>, services: &Services) -> Result<(), String> {
+        self.first_use.notify_one();
+        let called = Instant::now();
+        let mut current_at = self.current_at.lock().await;
+        if current_at.is_some_and(|at| at > called) {
+            return Ok(());
+        }
+        let began = Instant::now();
+        if !services.cluster.membership.confirm_catalog().await {
+            return Err("the cluster's controller is unreachable".to_owned());
+        }
+        let topic = services.cluster.catalog.image().topic(SCHEMAS_TOPIC).map(|topic| topic.id);
+        if self.position().topic != topic || current_at.take_if(|at| at.elapsed() > MAX_AGE).is_some() {
+            let replica = self.clone();
+            tokio::task::spawn_blocking(move || replica.reset(topic)).await.map_err(|error| error.to_string())?;
+        }
+        if let Some(topic) = topic {
+            let next = || SchemaLogRequest { topic, offset: self.position().next_offset, records: Vec::new() };
+            while !self.exchange(services, next()).await?.is_at_end {}
+        }
+        *current_at = Some(began);
+        self.is_loaded.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    fn reset(&self, topic: Option<Uuid>) {
+        self.is_loaded.store(false, Ordering::Release);
+        *self.content.write() = Arc::new((RegistryState::default(), Position { topic, ..Position::default() }));
+    }
+
+    /// Sends a request to the topic's leader, and applies what it returns.
+    pub(super) async fn exchange(
+        self: &Arc<Self>,
+        services: &Services,
+        request: SchemaLogRequest,
+    ) -> Result<ExchangeOutcome, String> {
+        let response = self.log.send(services, request.clone()).await?;
+        if response.next_offset == request.offset {
+            return Ok(ExchangeOutcome { is_stored: false, is_at_end: true });
+        }
+        let replica = self.clone();
+        tokio::task::spawn_blocking(move || replica.apply(&request, response))
+            .await
+            .map_err(|error| error.to_string())?
+    }
+
+    fn apply(&self, request: &SchemaLogRequest, response: SchemaLogResponse) -> Result<ExchangeOutcome, String> {
+        if response.high_watermark < request.offset {
+            tracing::error!(
+                read = request.offset,
+                end = response.high_watermark,
+                "schema topic has lost records: reading it again"
+            );
+            self.reset(Some(request.topic));
+            return Ok(ExchangeOutcome { is_stored: false, is_at_end: false });
+        }
+        let records = read_records(response.batches).map_err(|error| error.to_string())?;
+        let found = records
+            .iter()
+            .take(request.records.len())
+            .map(|record| (record.offset, (record.key.as_ref(), &record.value)));
+        let is_stored = found.eq((request.offset..).zip(request.records.iter().map(|(key, value)| (Some(key), value))));
+        let decoded: Vec<_> = records.iter().filter_map(|record| Some((record.offset, decode(record)?))).collect();
+
+        let mut content = self.content.write();
+        let (state, position) = Arc::make_mut(&mut content);
+        // Another request may have applied some of the records, or reset the replica.
+        if position.topic != Some(request.topic) || position.next_offset < request.offset {
+            return Err("it is being read again".to_owned());
+        }
+        for (offset, record) in decoded.into_iter().filter(|(offset, _)| *offset >= position.next_offset) {
+            if matches!(record, RegistryRecord::Owner(mark) if mark.lockgate_topic_id == request.topic) {
+                position.own_end = offset + 1;
+            }
+            state.apply(record);
+        }
+        position.next_offset = position.next_offset.max(response.next_offset);
+        position.max_id = state.max_id();
+        Ok(ExchangeOutcome { is_stored, is_at_end: position.next_offset >= response.high_watermark })
+    }
+}
+
+#[cfg(test)]
+impl From<RegistryState> for Replica {
+    fn from(state: RegistryState) -> Self {
+        Self { content: RwLock::new(Arc::new((state, Position::default()))), ..Self::default() }
+    }
+}
+
+fn decode(record: &Record) -> Option<RegistryRecord> {
+    let decoded = RegistryRecord::decode(record.key.as_deref().unwrap_or_default(), record.value.as_deref());
+    decoded
+        .inspect_err(|error| tracing::error!(offset = record.offset, %error, "damaged schema record skipped"))
+        .ok()?
+}

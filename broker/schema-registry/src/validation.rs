@@ -1,0 +1,104 @@
+//! Refuses records without a registered schema, in topics that ask for it. Only the id is checked, not the bytes after it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use lockgate_catalog::topic_config::SubjectNameStrategy;
+use lockgate_handlers::Services;
+use lockgate_handlers::schemas::{SchemaBatch, SchemaRefusals};
+use lockgate_log::LogError;
+use lockgate_log::header::BatchHeader;
+use lockgate_log::records::{self, RecordError};
+use lockgate_schema_formats::framing::{self, KEY_HEADER, SchemaId, VALUE_HEADER};
+
+use crate::Replica;
+use crate::model::RegistryState;
+
+/// The producer repeats its request if the registry takes longer.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
+enum Fault {
+    Invalid(String),
+    /// The schema may have been registered a moment ago at another broker.
+    UnknownSchema(String),
+}
+
+impl From<RecordError> for Fault {
+    fn from(error: RecordError) -> Self {
+        Self::Invalid(error.to_string())
+    }
+}
+
+pub(crate) async fn refusals(replica: &Arc<Replica>, services: &Services, batches: Vec<SchemaBatch>) -> SchemaRefusals {
+    let mut refusals = SchemaRefusals::new();
+    for batch in batches.into_iter().map(|batch| Arc::new(Batch(batch))) {
+        if let Err(error) = batch.validate(replica, services).await {
+            refusals.insert((batch.0.topic.id, batch.0.index), error);
+        }
+    }
+    refusals
+}
+
+struct Batch(SchemaBatch);
+
+impl Batch {
+    async fn validate(self: &Arc<Self>, replica: &Arc<Replica>, services: &Services) -> Result<(), LogError> {
+        let check = || async {
+            let (batch, replica) = (self.clone(), replica.clone());
+            let checked = tokio::task::spawn_blocking(move || batch.check(&replica)).await;
+            checked.unwrap_or_else(|error| Err(Fault::Invalid(error.to_string())))
+        };
+        let mut checked = check().await;
+        if let Err(Fault::UnknownSchema(_)) = checked {
+            if tokio::time::timeout(CATCH_UP_TIMEOUT, replica.catch_up(services)).await != Ok(Ok(())) {
+                let message = "the schema registry is not available".to_owned();
+                return Err(LogError::Refused { code: ResponseError::NotEnoughReplicas, message });
+            }
+            checked = check().await;
+        }
+        checked.map_err(|(Fault::Invalid(message) | Fault::UnknownSchema(message))| LogError::Refused {
+            code: ResponseError::InvalidRecord,
+            message,
+        })
+    }
+
+    fn check(&self, replica: &Replica) -> Result<(), Fault> {
+        let header = BatchHeader::parse(&self.0.bytes).map_err(RecordError::from)?;
+        let (mut buffer, mut last_valid) = (Vec::new(), [None; 2]);
+        for (number, record) in
+            records::views(records::plain(&header, &self.0.bytes, &mut buffer)?, header.count).enumerate()
+        {
+            let record = record?;
+            let parts = [("key", KEY_HEADER, record.key), ("value", VALUE_HEADER, record.value)];
+            for (side, (part, header, data)) in parts.into_iter().enumerate() {
+                // Tombstones and missing keys have no schema.
+                let Some((strategy, data)) = self.0.strategies[side].zip(data) else { continue };
+                let Some((id, _)) = framing::split(record.header(header).unwrap_or(data)) else {
+                    return Err(Fault::Invalid(format!(
+                        "the {part} of record {number} has no schema id, which the topic requires"
+                    )));
+                };
+                if last_valid[side] != Some(id)
+                    && !replica.read(|state, _| self.is_registered(state, id, strategy, part))
+                {
+                    return Err(Fault::UnknownSchema(format!(
+                        "the schema of the {part} of record {number} is not registered for this topic"
+                    )));
+                }
+                last_valid[side] = Some(id);
+            }
+        }
+        Ok(())
+    }
+
+    fn is_registered(&self, state: &RegistryState, id: SchemaId, strategy: SubjectNameStrategy, part: &str) -> bool {
+        let mut endings =
+            state.subjects_of(id).map(|subject| subject.strip_prefix(self.0.topic.name.as_str())?.strip_prefix('-'));
+        endings.any(|ending| match strategy {
+            SubjectNameStrategy::TopicName => ending == Some(part),
+            SubjectNameStrategy::TopicRecordName => ending.is_some(),
+            SubjectNameStrategy::RecordName => true,
+        })
+    }
+}

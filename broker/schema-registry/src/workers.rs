@@ -1,0 +1,131 @@
+//! Runs the parsing and comparing of schemas beside the broker's tasks, within bounds of processors and memory.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use lockgate_auth::Principal;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot};
+
+use crate::limits::{CONCURRENT_DECISIONS, CONCURRENT_LARGE_DECISIONS};
+use crate::model::{ApiError, Work};
+
+pub(crate) struct Workers {
+    small: Arc<Semaphore>,
+    large: Arc<Semaphore>,
+    /// Each user has one place in the queue for large work, so that its requests cannot keep those of others waiting.
+    places: parking_lot::Mutex<HashMap<Principal, Weak<Mutex<()>>>>,
+}
+
+impl Default for Workers {
+    fn default() -> Self {
+        Self {
+            small: Arc::new(Semaphore::new(CONCURRENT_DECISIONS)),
+            large: Arc::new(Semaphore::new(CONCURRENT_LARGE_DECISIONS)),
+            places: parking_lot::Mutex::default(),
+        }
+    }
+}
+
+/// Cancels work when its request is dropped: the client has left, the time is over, or the broker stops.
+struct CancelOnDrop(Arc<Work>);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
+fn failure() -> ApiError {
+    ApiError::new(500, "The request cannot be processed.")
+}
+
+impl Workers {
+    /// `None` if the job needs large work.
+    pub(crate) async fn run_small<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Work) -> T + Send + 'static,
+    ) -> Result<Option<T>, ApiError> {
+        let permit = self.small.clone().acquire_owned().await;
+        let work = Arc::new(Work::small());
+        let _cancel = CancelOnDrop(work.clone());
+        let done = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            Some(job(&work)).filter(|_| !work.is_exceeded())
+        });
+        done.await.map_err(|_| failure())
+    }
+
+    /// The caller keeps the permit for as long as the result takes much memory.
+    pub(crate) async fn run_large<T: Send + 'static>(
+        &self,
+        user: &Principal,
+        job: impl FnOnce(&Work) -> T + Send + 'static,
+    ) -> Result<(T, OwnedSemaphorePermit), ApiError> {
+        let _place = self.place_of(user).lock_owned().await;
+        let permit = self.large.clone().acquire_owned().await.map_err(|_| failure())?;
+        let work = Arc::new(Work::large());
+        let _cancel = CancelOnDrop(work.clone());
+        let (sender, receiver) = oneshot::channel();
+        // Not a thread of the runtime, whose shutdown would wait for a library that cannot be interrupted.
+        let thread = std::thread::Builder::new().name("schema-work".to_owned());
+        thread.spawn(move || _ = sender.send((job(&work), permit))).map_err(|_| failure())?;
+        receiver.await.map_err(|_| failure())
+    }
+
+    fn place_of(&self, user: &Principal) -> Arc<Mutex<()>> {
+        let mut places = self.places.lock();
+        places.retain(|_, place| place.strong_count() > 0);
+        places.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let place = Arc::default();
+            places.insert(user.clone(), Arc::downgrade(&place));
+            place
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use futures_util::FutureExt;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    #[tokio::test]
+    async fn large_work_blocks_no_small_work_and_ends_with_its_request() {
+        let (workers, [user, other]) = (Workers::default(), ["app", "other"].map(Principal::user));
+        let endless = |work: &Work| {
+            while !work.has_ended() {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        };
+        let mut first = workers.run_large(&user, endless).boxed();
+        let mut second = workers.run_large(&other, |_| 2).boxed();
+        assert!((&mut first).now_or_never().is_none());
+        assert!((&mut second).now_or_never().is_none());
+        assert_eq!(workers.run_small(|_| 1).await, Ok(Some(1)));
+        assert!((&mut second).now_or_never().is_none(), "large work runs one at a time");
+        drop(first);
+        assert_eq!(timeout(TIMEOUT, second).await.expect("the first was cancelled").expect("a result").0, 2);
+    }
+
+    #[tokio::test]
+    async fn users_take_turns_at_large_work() {
+        let (workers, users) = (Workers::default(), ["a", "a", "a", "b"].map(Principal::user));
+        let running = workers.large.clone().acquire_owned().await;
+        let (sender, order) = mpsc::channel();
+        let run = |(number, user)| {
+            let sender = sender.clone();
+            workers.run_large(user, move |_| sender.send(number)).map(drop)
+        };
+        let mut all = futures_util::future::join_all(users.iter().enumerate().map(run));
+        assert!((&mut all).now_or_never().is_none());
+        drop(running);
+        all.await;
+        assert_eq!(order.try_iter().collect::<Vec<_>>(), [0, 3, 1, 2]);
+    }
+}

@@ -1,0 +1,125 @@
+//! Acknowledgements of ShareAcknowledge and ShareFetch. They are confirmed when the new state is durable.
+
+use std::sync::Arc;
+
+use indexmap::IndexMap;
+use kafka_protocol::ResponseError;
+use lockgate_auth::Access;
+use lockgate_log::store::PartitionId;
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout_at};
+
+use super::Broker;
+use super::Outcomes;
+use super::live::{Confirmation, LivePartition};
+use super::sessions::ShareSession;
+use super::{ShareError, readable_topic};
+use crate::limits::SHARE_STATE_TIMEOUT;
+use crate::state::{AcknowledgeType, Acknowledgement};
+
+/// Of a partition that a request names twice, the last ones count, as in Kafka.
+pub type Acknowledgements<'a> = IndexMap<PartitionId, Vec<Acknowledgement<'a>>>;
+
+/// A partition whose state has changed. `None` for one that was named without acknowledgements.
+type Changed = Option<(Arc<LivePartition>, Confirmation)>;
+
+/// Acknowledgements that the live states have, but the coordinator may not.
+#[derive(Default)]
+pub struct Applied(Vec<(PartitionId, Result<Changed, ShareError>)>);
+
+pub fn acknowledge(
+    broker: &dyn Broker,
+    access: &Access,
+    session: &ShareSession,
+    acknowledgements: Acknowledgements<'_>,
+    may_renew: bool,
+) -> Applied {
+    let has_any = acknowledgements.values().any(|batches| !batches.is_empty());
+    let results = acknowledgements.into_iter().filter_map(|(id, batches)| {
+        let result = apply_to_partition(broker, access, session, id, &batches, may_renew);
+        (has_any || result.is_err()).then_some((id, result))
+    });
+    Applied(results.collect())
+}
+
+fn apply_to_partition(
+    broker: &dyn Broker,
+    access: &Access,
+    session: &ShareSession,
+    id: PartitionId,
+    batches: &[Acknowledgement<'_>],
+    may_renew: bool,
+) -> Result<Changed, ShareError> {
+    let topic = readable_topic(access, id)?;
+    if batches.is_empty() {
+        return Ok(None);
+    }
+    if !may_renew && batches.iter().any(|batch| batch.types.contains(&(AcknowledgeType::Renew as i8))) {
+        return Err(ShareError::new(ResponseError::InvalidRequest, "renewing locks needs version 2 and IsRenewAck"));
+    }
+    // Without a state no member holds records here. Kafka answers the same for partitions that were never fetched.
+    let no_state = || match broker.partition(topic, id.index) {
+        Ok(_) => ShareError::new(ResponseError::UnknownTopicOrPartition, "no records of the partition are acquired"),
+        Err(error) => error.into(),
+    };
+    let live = session.group.partition(id).ok_or_else(no_state)?;
+    live.log.check(broker)?;
+    let now = Instant::now().into_std();
+    let result = live.change(|state, config| state.acknowledge(session.holder(), batches, config, now));
+    result.ok_or_else(no_state)?.map_err(|error| match error.is_invalid_request() {
+        true => ShareError::new(ResponseError::InvalidRequest, error),
+        false => ShareError::new(ResponseError::InvalidRecordState, error),
+    })?;
+    // Also without a change: the request may repeat one that was not confirmed.
+    let confirmation = live.confirmation().ok_or(ResponseError::NotLeaderOrFollower)?;
+    Ok(Some((live, confirmation)))
+}
+
+impl Applied {
+    pub async fn wait_for_coordinator(self) -> Written {
+        let (mut outcomes, deadline) = (Outcomes::default(), Instant::now() + SHARE_STATE_TIMEOUT);
+        let mut written = Vec::new();
+        for (id, applied) in self.0 {
+            let outcome = outcomes.of(id);
+            match applied {
+                Ok(Some((live, confirmation))) => {
+                    written.push((id, live, timeout_at(deadline, confirmation.wait()).await))
+                }
+                other => outcome.acknowledge_error = other.err(),
+            }
+        }
+        Written(outcomes, written)
+    }
+}
+
+/// Acknowledgements whose writes have ended, with whether each was stored.
+pub struct Written(Outcomes, Vec<(PartitionId, Arc<LivePartition>, Result<bool, Elapsed>)>);
+
+impl Written {
+    pub fn has_writes(&self) -> bool {
+        !self.1.is_empty()
+    }
+
+    pub fn confirm(mut self, broker: &dyn Broker) -> Outcomes {
+        for (id, live, is_stored) in self.1 {
+            self.0.of(id).acknowledge_error = confirm(broker, &live, is_stored).err();
+        }
+        self.0
+    }
+}
+
+fn confirm(broker: &dyn Broker, live: &LivePartition, is_stored: Result<bool, Elapsed>) -> Result<(), ShareError> {
+    // Checked after the write: another broker may have loaded the state before it.
+    live.log.check(broker)?;
+    match is_stored {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(ShareError::new(
+            ResponseError::NotLeaderOrFollower,
+            "the group's offsets were changed, or the partition has a new leader; records may be delivered again",
+        )),
+        Err(_) => Err(ShareError::new(
+            ResponseError::CoordinatorNotAvailable,
+            "timed out storing the acknowledgement with the group's coordinator; records may be delivered again",
+        )),
+    }
+}

@@ -1,0 +1,134 @@
+//! Connects the new partitions of a session with their delivery states.
+//!
+//! A state that is not live is loaded. One that is live is checked against the coordinator, because the group's offsets may
+//! have been reset while an earlier member's session kept it.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use kafka_protocol::ResponseError;
+use lockgate_auth::Access;
+use lockgate_catalog::share_config::OffsetReset;
+use lockgate_log::store::{Offset, PartitionId};
+use lockgate_log::{LogError, Partition};
+
+use super::Broker;
+use super::coordinator::{is_refusal, load_states};
+use super::live::LivePartition;
+use super::sessions::ShareSession;
+use super::{LoadedShareState, ShareStateLoad};
+use super::{ShareError, readable_topic};
+use crate::limits::SHARE_LOAD_PARTITIONS;
+use crate::state::Snapshot;
+
+/// Partitions that are attached or have an error. The others wait for the coordinator: clients do not expect its errors.
+pub(super) type Attached = Vec<(PartitionId, Result<(), ShareError>)>;
+
+/// Adds to `results` as it goes, so that it can be cancelled.
+pub(super) async fn attach(broker: &Arc<dyn Broker>, access: &Access, session: &ShareSession, results: &mut Attached) {
+    let ids = session.state.lock().unattached.iter().copied().collect();
+    let outdated = attach_once(broker, access, session, ids, results).await;
+    attach_once(broker, access, session, outdated, results).await;
+}
+
+/// Returns the partitions whose live state was outdated.
+async fn attach_once(
+    broker: &Arc<dyn Broker>,
+    access: &Access,
+    session: &ShareSession,
+    ids: Vec<PartitionId>,
+    results: &mut Attached,
+) -> Vec<PartitionId> {
+    let mut partitions = Vec::new();
+    for id in ids {
+        let subscribed = readable_topic(access, id)
+            .and_then(|topic| Ok(session.group.subscribe(broker, topic, id.index, &session.queue)?));
+        let subscription = subscribed.map_err(|error| results.push((id, Err(error)))).ok();
+        if let Some(slot) = session.state.lock().slots.get_mut(&id) {
+            partitions.extend(subscription.as_ref().map(|subscription| subscription.live.clone()));
+            slot.subscription = subscription;
+        }
+    }
+    partitions.iter().for_each(LivePartition::request_check);
+    if partitions.iter().any(|live| live.needs_load()) {
+        let _loading = session.group.loading.lock().await;
+        let missing: Vec<_> = partitions.iter().filter(|live| live.needs_load()).collect();
+        let loads = missing.chunks(SHARE_LOAD_PARTITIONS).map(|chunk| load(broker.as_ref(), session, chunk));
+        results.extend(join_all(loads).await.into_iter().flatten());
+    }
+    let mut outdated = Vec::new();
+    for live in partitions {
+        // A first start offset has to be durable before a delivery: after a failover, `latest` would be a later one.
+        let is_confirmed = match live.confirmation() {
+            Some(confirmation) => confirmation.wait().await,
+            None => false,
+        };
+        if is_confirmed {
+            session.state.lock().unattached.swap_remove(&live.id());
+            session.queue.push(live.id());
+            results.push((live.id(), Ok(())));
+        } else if live.is_closed() {
+            outdated.push(live.id());
+        }
+    }
+    let mut state = session.state.lock();
+    if state.unattached.is_empty() {
+        state.unattached.shrink_to_fit();
+    }
+    outdated
+}
+
+/// Returns the errors.
+async fn load(broker: &dyn Broker, session: &ShareSession, partitions: &[&Arc<LivePartition>]) -> Attached {
+    let loads = partitions.iter().map(|live| ShareStateLoad {
+        topic: live.id().topic,
+        partition: live.id().index,
+        leader_epoch: live.log.leader_epoch,
+    });
+    let loaded = load_states(broker, session.group.name.clone(), loads.collect()).await;
+    let loaded = loaded.unwrap_or_else(|error| vec![Err(error); partitions.len()]);
+    let mut errors = Vec::new();
+    for (live, loaded) in partitions.iter().zip(loaded) {
+        let result = match loaded {
+            Ok(loaded) => install(broker, live, loaded).await.map_err(ShareError::from),
+            Err(ResponseError::FencedLeaderEpoch) => Err(ResponseError::NotLeaderOrFollower.into()),
+            // Kafka's code for a partition that was never assigned.
+            Err(error) if is_refusal(error) => Err(ShareError::new(
+                ResponseError::UnknownServerError,
+                "the share group has no state for this partition; subscribe to its topic first",
+            )),
+            Err(error) => {
+                tracing::debug!(group = &*session.group.name, %error, "delivery state not loaded, retrying");
+                Ok(())
+            }
+        };
+        errors.extend(result.err().map(|error| (live.id(), Err(error))));
+    }
+    errors
+}
+
+async fn install(broker: &dyn Broker, live: &Arc<LivePartition>, loaded: LoadedShareState) -> Result<(), LogError> {
+    let is_stored = loaded.snapshot.is_some();
+    let snapshot = match loaded.snapshot {
+        Some(snapshot) => snapshot,
+        None => Snapshot::at(first_offset(broker, &live.log.partition, live.group.rules().offset_reset).await?),
+    };
+    // The bounds of a closed partition are 0.
+    let readable = live.log.partition.bounds().readable();
+    live.log.check(broker)?;
+    live.load(&snapshot, readable, loaded.state_epoch, is_stored);
+    Ok(())
+}
+
+/// Where a group begins to read a partition.
+async fn first_offset(broker: &dyn Broker, partition: &Partition, reset: OffsetReset) -> Result<Offset, LogError> {
+    let bounds = partition.bounds();
+    Ok(match reset {
+        OffsetReset::Earliest => bounds.log_start,
+        OffsetReset::Latest => bounds.high_watermark,
+        OffsetReset::ByDuration(age) => {
+            let since_ms = broker.parts().clock.now_ms().saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX));
+            partition.offset_for_time(since_ms.max(0)).await?.map_or(bounds.high_watermark, |found| found.offset)
+        }
+    })
+}

@@ -1,0 +1,86 @@
+//! What the leader of a partition asks of a share group's coordinator and of the leader of a dead letter topic.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use lockgate_log::store::PartitionId;
+use uuid::Uuid;
+
+use super::Broker;
+use crate::state::Snapshot;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareStateLoad {
+    pub topic: Uuid,
+    pub partition: i32,
+    pub leader_epoch: i32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoadedShareState {
+    /// For the writes of this load. Epochs have no order.
+    pub state_epoch: u64,
+    /// `None` if the leader has to choose the start offset by `share.auto.offset.reset`.
+    pub snapshot: Option<Snapshot>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareStateWrite {
+    pub topic: Uuid,
+    pub partition: i32,
+    pub state_epoch: u64,
+    /// From 1 after each load.
+    pub sequence: u64,
+    /// `None` only checks the state epoch.
+    pub snapshot: Option<Snapshot>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum SharePeerRequest {
+    Load { group: Arc<str>, loads: Vec<ShareStateLoad> },
+    Write { group: Arc<str>, writes: Vec<ShareStateWrite> },
+    DeadLetters { partition: PartitionId, batch: Bytes },
+}
+
+/// One result for each partition of the request, in its order.
+#[derive(Clone, Debug, PartialEq)]
+pub enum SharePeerResponse {
+    Loaded(Vec<Result<LoadedShareState, ResponseError>>),
+    Written(Vec<Result<(), ResponseError>>),
+    DeadLettersStored,
+}
+
+/// Whether the coordinator would answer the same again. After other errors the request may have had its effect.
+pub(super) fn is_refusal(error: ResponseError) -> bool {
+    use ResponseError::{FencedLeaderEpoch, FencedStateEpoch, GroupIdNotFound, InvalidRequest};
+    matches!(error, FencedLeaderEpoch | FencedStateEpoch | GroupIdNotFound | InvalidRequest)
+}
+
+pub(super) async fn load_states(
+    broker: &dyn Broker,
+    group: Arc<str>,
+    loads: Vec<ShareStateLoad>,
+) -> Result<Vec<Result<LoadedShareState, ResponseError>>, ResponseError> {
+    // Brokers of earlier releases do not know the request.
+    if !broker.parts().catalog.image().has_format_8 {
+        return Err(ResponseError::GroupIdNotFound);
+    }
+    let count = loads.len();
+    match broker.ask_coordinator(&group, SharePeerRequest::Load { group: group.clone(), loads }).await? {
+        SharePeerResponse::Loaded(results) if results.len() == count => Ok(results),
+        _ => Err(ResponseError::CoordinatorNotAvailable),
+    }
+}
+
+pub(super) async fn write_states(
+    broker: &dyn Broker,
+    group: Arc<str>,
+    writes: Vec<ShareStateWrite>,
+) -> Result<Vec<Result<(), ResponseError>>, ResponseError> {
+    let count = writes.len();
+    match broker.ask_coordinator(&group, SharePeerRequest::Write { group: group.clone(), writes }).await? {
+        SharePeerResponse::Written(results) if results.len() == count => Ok(results),
+        _ => Err(ResponseError::CoordinatorNotAvailable),
+    }
+}

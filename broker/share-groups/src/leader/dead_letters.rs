@@ -1,0 +1,164 @@
+//! Writes dead letters to the leader of their topic. Unlike Kafka it never gives up, because their records are archived next.
+
+mod batch;
+
+use std::collections::VecDeque;
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use lockgate_catalog::Topic;
+use lockgate_catalog::share_config::DeadLetterConfig;
+use lockgate_log::{IsolationLevel, LogError, Partition, read_slice};
+use lockgate_monitoring::metrics::{LogLimiter, ShareCounts};
+use thiserror::Error;
+use tokio::sync::Semaphore;
+
+use self::batch::{BatchSettings, Letters};
+use super::Broker;
+use crate::limits::{
+    DEAD_LETTER_BATCH_BYTES, DEAD_LETTER_FIRST_PAUSE, DEAD_LETTER_LONGEST_PAUSE, DEAD_LETTER_QUIET_FAILURES,
+    DEAD_LETTER_READ_BYTES, DEAD_LETTER_TIMEOUT, DEAD_LETTER_WARNING_INTERVAL, DEAD_LETTER_WARNINGS,
+    DEAD_LETTER_WRITES,
+};
+use crate::state::DeadLetterRange;
+
+/// Bounds the memory of the process for batches of dead letters.
+static WRITES: Semaphore = Semaphore::const_new(DEAD_LETTER_WRITES);
+/// By group and reason, because all partitions of a group fail together.
+static WARNINGS: LazyLock<LogLimiter<(String, String)>> =
+    LazyLock::new(|| LogLimiter::new(DEAD_LETTER_WARNING_INTERVAL, DEAD_LETTER_WARNINGS));
+
+#[derive(Debug, Error)]
+enum WriteError {
+    #[error("{0}")]
+    Topic(#[from] super::TopicRefusal),
+    #[error("cannot read the records: {0}")]
+    Read(#[from] LogError),
+    #[error("the topic refuses them; a compacted topic needs keys, so set its config cleanup.policy=delete")]
+    Invalid,
+    #[error("the topic's leader did not store them: {0}")]
+    Append(#[from] ResponseError),
+}
+
+/// Returns when all dead letters are stored, or when the group has no dead letter topic any more. Closing the live state
+/// drops this future.
+pub(super) async fn write(
+    broker: &Arc<dyn Broker>,
+    group: &str,
+    topic: &Topic,
+    partition: &Arc<Partition>,
+    due: &[DeadLetterRange],
+) {
+    let mut writer = Writer { broker, group, topic, partition, due: due.iter().cloned().collect(), halvings: 0 };
+    let mut failures = 0u32;
+    while !writer.due.is_empty() {
+        if !writer.is_state_stored(failures > 0).await {
+            // A return would archive the records.
+            return std::future::pending().await;
+        }
+        let mut catalog_changes = broker.parts().catalog.watch();
+        let config = broker.parts().settings.of(group, &broker.parts().catalog.image());
+        let Some(config) = config.dead_letters else { return };
+        let Err(error) = writer.write_batch(&config).await else {
+            (failures, writer.halvings) = (0, 0);
+            continue;
+        };
+        // The topic's codec can make a batch larger.
+        writer.halvings += u32::from(matches!(error, WriteError::Append(ResponseError::MessageTooLarge)));
+        failures = failures.saturating_add(1);
+        if failures > DEAD_LETTER_QUIET_FAILURES && may_warn(group, error.to_string()) {
+            let (topic, partition, dead_letter_topic) = (topic.name.as_str(), partition.id().index, &config.topic);
+            tracing::warn!(group, topic, partition, dead_letter_topic, %error, "dead letters not stored");
+        }
+        let pause = DEAD_LETTER_FIRST_PAUSE.saturating_mul(2u32.saturating_pow(failures - 1));
+        // A corrected config ends the pause, but a busy catalog must not cause a stream of attempts.
+        let changed = async { tokio::join!(tokio::time::sleep(DEAD_LETTER_FIRST_PAUSE), catalog_changes.changed()) };
+        _ = tokio::time::timeout(pause.min(DEAD_LETTER_LONGEST_PAUSE), changed).await;
+    }
+}
+
+fn may_warn(group: &str, reason: String) -> bool {
+    WARNINGS.admit((group.to_owned(), reason), Instant::now()).is_some()
+}
+
+struct Writer<'a> {
+    broker: &'a Arc<dyn Broker>,
+    group: &'a str,
+    topic: &'a Topic,
+    partition: &'a Partition,
+    due: VecDeque<DeadLetterRange>,
+    /// How often the size of the next batch is halved.
+    halvings: u32,
+}
+
+impl Writer<'_> {
+    /// Waits until the coordinator has the state, so that no letter comes from one that was reset, deleted or taken over by
+    /// another leader. `check` asks it even if nothing has changed. False if the live state is closed.
+    async fn is_state_stored(&self, check: bool) -> bool {
+        let group = self.broker.leader().groups.lock().get(self.group).cloned();
+        let Some(live) = group.and_then(|group| group.partition(self.partition.id())) else { return false };
+        if check {
+            live.request_check();
+        }
+        let Some(confirmation) = live.confirmation() else { return false };
+        confirmation.wait().await
+    }
+
+    fn may_copy(&self) -> bool {
+        let (group, topic) = (self.group, self.topic.name.as_str());
+        let may_copy = self.broker.may_copy(group, topic);
+        if !may_copy && may_warn(group, topic.to_owned()) {
+            let reason = "the user who has switched on copies lacks Read on the topic";
+            tracing::warn!(group, topic, reason, "dead letters written without copies");
+        }
+        may_copy
+    }
+
+    /// Stores the first of the dead letters that are due.
+    async fn write_batch(&mut self, config: &DeadLetterConfig) -> Result<(), WriteError> {
+        let broker = self.broker;
+        let (target, allowed) = broker.clone().dead_letter_target(&config.topic).await?;
+        let _permit = WRITES.acquire().await;
+        let (source, index) = (self.topic.name.as_str(), self.partition.id().index);
+        let settings = BatchSettings {
+            group: self.group.to_owned(),
+            topic: source.to_owned(),
+            partition: index,
+            timestamp: broker.parts().clock.now_ms(),
+            max_bytes: allowed.min(DEAD_LETTER_BATCH_BYTES).checked_shr(self.halvings).unwrap_or(0),
+        };
+        let (records, end) = match config.copies_records && self.may_copy() {
+            true => self.read(self.due[0].offsets.start).await?,
+            false => (Bytes::new(), i64::MAX),
+        };
+        let due = self.due.clone();
+        let built = tokio::task::spawn_blocking(move || batch::build(&settings, due, &records, end)).await;
+        let Letters { batch, count, rest } = built.map_err(|_| ResponseError::UnknownServerError)?;
+        let sent = tokio::time::timeout(DEAD_LETTER_TIMEOUT, broker.append(&target, index % target.partitions, batch));
+        sent.await.unwrap_or(Err(ResponseError::RequestTimedOut)).map_err(|code| match code {
+            ResponseError::InvalidRecord => WriteError::Invalid,
+            code => WriteError::Append(code),
+        })?;
+        self.due = rest;
+        broker.parts().metrics.count_share(
+            self.group,
+            source,
+            ShareCounts { dead_letters: count, ..Default::default() },
+        );
+        Ok(())
+    }
+
+    /// The batches from this offset on, and the offset up to which they have all records that still exist.
+    async fn read(&self, from: i64) -> Result<(Bytes, i64), LogError> {
+        match self.partition.fetch(from, DEAD_LETTER_READ_BYTES, true, IsolationLevel::ReadUncommitted).await {
+            Ok(found) => {
+                let end = found.slice.next_offset.max(from + 1);
+                Ok((read_slice(found.slice).await?, end))
+            }
+            Err(LogError::OffsetOutOfRange { start, .. }) if start > from => Ok((Bytes::new(), start)),
+            Err(error) => Err(error),
+        }
+    }
+}

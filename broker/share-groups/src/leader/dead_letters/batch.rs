@@ -1,0 +1,122 @@
+//! Builds a batch of dead letters with Kafka's headers. As there, a copy has the record's key and value, but not its headers.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use lockgate_log::header::{HEADER_LEN, RecordBatches};
+use lockgate_log::owned_record::{OwnedRecord, read_small_records};
+use lockgate_log::records::{self, NewRecord, RecordView};
+
+use crate::limits::DEAD_LETTER_BATCH_BYTES;
+use crate::state::{DeadLetterCause, DeadLetterRange};
+
+pub(super) struct BatchSettings {
+    pub group: String,
+    /// Where the records are from.
+    pub topic: String,
+    pub partition: i32,
+    pub timestamp: i64,
+    pub max_bytes: usize,
+}
+
+pub(super) struct Letters {
+    pub batch: Bytes,
+    pub count: u64,
+    /// What is still due.
+    pub rest: VecDeque<DeadLetterRange>,
+}
+
+/// At least one letter, and only for offsets below `end`. A record that is not in `source`, cannot be read or does not fit
+/// into a batch gets a letter without a copy.
+pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>, source: &[u8], end: i64) -> Letters {
+    let mut originals = originals(source).peekable();
+    let (mut body, mut count) = (Vec::new(), 0);
+    while let Some(range) = due.front_mut().filter(|range| range.offsets.start < end) {
+        let offset = range.offsets.start;
+        while originals.next_if(|(at, _)| *at < offset).is_some() {}
+        let original = originals.next_if(|(at, _)| *at == offset);
+        let mut record = letter(settings, range, original.as_ref().map(|(_, record)| record.view()));
+        if HEADER_LEN + record.as_bytes().len() > settings.max_bytes {
+            record = letter(settings, range, None);
+        }
+        let before = body.len();
+        records::encode(&mut body, &RecordView { offset_delta: count, ..record.view() });
+        if count > 0 && HEADER_LEN + body.len() > settings.max_bytes {
+            body.truncate(before);
+            break;
+        }
+        count += 1;
+        range.offsets.start += 1;
+        if range.offsets.is_empty() {
+            due.pop_front();
+        }
+    }
+    let (mut header, _) = records::build_batch(&[NewRecord { key: None, value: None, timestamp: settings.timestamp }]);
+    (header.count, header.last_offset_delta) = (count, count - 1);
+    header.seal(&body);
+    Letters { batch: [&header.encode()[..], &body].concat().into(), count: count as u64, rest: due }
+}
+
+/// The readable records that may fit into a letter, with their offsets, decompressed one by one.
+fn originals(source: &[u8]) -> impl Iterator<Item = (i64, OwnedRecord)> {
+    let batches = RecordBatches::new(source).map_while(Result::ok).filter(|(header, _)| !header.attributes.control());
+    batches.flat_map(|(header, batch)| {
+        let records = read_small_records(&header, batch, DEAD_LETTER_BATCH_BYTES);
+        let records = records.into_iter().flatten().map_while(Result::ok);
+        records.map(move |record| {
+            let offset = header.offset(record.view().offset_delta);
+            (offset, record)
+        })
+    })
+}
+
+/// The letter for the first offset of `range`.
+fn letter(settings: &BatchSettings, range: &DeadLetterRange, original: Option<RecordView<'_>>) -> OwnedRecord {
+    let message = match range.cause {
+        DeadLetterCause::Rejected => "Offset rejected by client.",
+        DeadLetterCause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
+    };
+    let (partition, offset, deliveries) =
+        (settings.partition.to_string(), range.offsets.start.to_string(), range.delivery_count.to_string());
+    let headers = [
+        ("__dlq.errors.topic", settings.topic.as_str()),
+        ("__dlq.errors.partition", partition.as_str()),
+        ("__dlq.errors.offset", offset.as_str()),
+        ("__dlq.errors.group", settings.group.as_str()),
+        ("__dlq.errors.delivery.count", deliveries.as_str()),
+        ("__dlq.errors.message", message),
+    ];
+    let headers = headers.map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())));
+    OwnedRecord::new(original.and_then(|view| view.key), original.and_then(|view| view.value), &headers)
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_log::LogConfig;
+    use lockgate_log::validate::validate;
+
+    use super::*;
+
+    #[test]
+    fn each_offset_gets_one_letter_with_a_copy_if_that_exists_and_fits() {
+        let record = |len| NewRecord { key: None, value: Some(vec![7; len].into()), timestamp: 1 };
+        let (header, body) = records::build_batch(&[record(400), record(1), record(400), record(2_000)]);
+        let source = [&header.encode()[..], &body].concat();
+        let range = |offsets| DeadLetterRange { offsets, delivery_count: 2, cause: DeadLetterCause::Rejected };
+        let settings =
+            BatchSettings { group: "g".into(), topic: "t".into(), partition: 3, timestamp: 1, max_bytes: 1_000 };
+        let config = LogConfig { max_message_bytes: settings.max_bytes, ..LogConfig::default() };
+        let (mut due, mut found) = (VecDeque::from([range(0..1), range(2..5)]), Vec::new());
+        while !due.is_empty() {
+            let letters = build(&settings, due, &source, i64::MAX);
+            validate(&letters.batch, &config, 1).expect("a valid batch");
+            for (_, letter) in originals(&letters.batch) {
+                let view = letter.view();
+                assert_eq!(view.header("__dlq.errors.delivery.count"), Some(&b"2"[..]));
+                found.push((view.header("__dlq.errors.offset").expect("an offset")[0], view.value.map(<[u8]>::len)));
+            }
+            due = letters.rest;
+        }
+        assert_eq!(found, [(b'0', Some(400)), (b'2', Some(400)), (b'3', None), (b'4', None)]);
+    }
+}

@@ -1,0 +1,208 @@
+//! A share group on this broker: its live partitions, its configs, and what its [task](super::group_task) has to do.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use lockgate_catalog::Topic;
+use lockgate_catalog::share_config::OffsetReset;
+use lockgate_log::store::PartitionId;
+use lockgate_log::{IsolationLevel, LogError};
+use lockgate_monitoring::metrics::Metrics;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::Broker;
+use super::group_task::GroupTask;
+use super::live::{LivePartition, Subscription};
+use super::ready::ReadyQueue;
+use super::watched_log::WatchedLog;
+use crate::state::DeliveryConfig;
+
+/// The group's configs that concern the leader of a partition.
+#[derive(Clone, Copy)]
+pub struct GroupRules {
+    pub(super) delivery: DeliveryConfig,
+    pub(super) isolation: IsolationLevel,
+    pub(super) offset_reset: OffsetReset,
+    pub(super) catalog_version: u64,
+}
+
+impl GroupRules {
+    fn of(broker: &dyn Broker, group: &str) -> Self {
+        let image = broker.parts().catalog.image();
+        let config = broker.parts().settings.of(group, &image);
+        Self {
+            delivery: DeliveryConfig {
+                lock_duration: config.record_lock_duration,
+                delivery_limit: config.delivery_count_limit,
+                max_record_locks: config.max_record_locks.try_into().unwrap_or(i32::MAX),
+                renewal: config.allows_renewal,
+                dead_letters: config.dead_letters.is_some(),
+            },
+            isolation: match config.is_read_committed {
+                true => IsolationLevel::ReadCommitted,
+                false => IsolationLevel::ReadUncommitted,
+            },
+            offset_reset: config.offset_reset,
+            catalog_version: image.version,
+        }
+    }
+
+    pub fn lock_duration_ms(&self) -> i32 {
+        self.delivery.lock_duration.as_millis().try_into().unwrap_or(i32::MAX)
+    }
+}
+
+pub struct LiveGroup {
+    pub(super) name: Arc<str>,
+    pub(super) metrics: Arc<Metrics>,
+    /// Held while states are loaded, because each load of a partition fences the one before it.
+    pub(super) loading: tokio::sync::Mutex<()>,
+    /// Wakes the group's task.
+    pub(super) notify: Notify,
+    /// Rises only while the table of groups is locked.
+    sessions: AtomicUsize,
+    partitions: Mutex<HashMap<PartitionId, Arc<LivePartition>>>,
+    rules: Mutex<GroupRules>,
+    agenda: Mutex<Agenda>,
+}
+
+#[derive(Default)]
+struct Agenda {
+    /// Partitions with something to store, with dead letters to write, or without users.
+    due: VecDeque<Arc<LivePartition>>,
+    /// No lock times out earlier.
+    lock_timeout: Option<Instant>,
+}
+
+impl LiveGroup {
+    /// Adds a session, until [`Self::leave`]. The first one starts the group's task.
+    pub(super) fn join(broker: &Arc<dyn Broker>, name: &str) -> Arc<Self> {
+        let mut groups = broker.leader().groups.lock();
+        let group = groups.get(name).cloned().unwrap_or_else(|| {
+            let group = Arc::new(Self {
+                name: name.into(),
+                metrics: broker.parts().metrics.clone(),
+                loading: Default::default(),
+                notify: Notify::new(),
+                sessions: AtomicUsize::new(0),
+                partitions: Mutex::default(),
+                rules: Mutex::new(GroupRules::of(broker.as_ref(), name)),
+                agenda: Mutex::default(),
+            });
+            groups.insert(group.name.clone(), group.clone());
+            tokio::spawn(GroupTask::new(broker.clone(), group.clone()).run());
+            group
+        });
+        group.sessions.fetch_add(1, Ordering::AcqRel);
+        group
+    }
+
+    pub(super) fn leave(&self) {
+        self.sessions.fetch_sub(1, Ordering::AcqRel);
+        self.notify.notify_one();
+    }
+
+    /// Removes a group without sessions from the broker, unless partitions still have work. Returns whether it did.
+    pub(super) fn remove_if_unused(&self, broker: &dyn Broker) -> bool {
+        let has_sessions = || self.sessions.load(Ordering::Acquire) > 0;
+        if has_sessions() {
+            return false;
+        }
+        let mut groups = broker.leader().groups.lock();
+        let is_unused =
+            !has_sessions() && (broker.parts().stopping.is_cancelled() || self.partitions.lock().is_empty());
+        if is_unused {
+            groups.remove(&self.name);
+        }
+        is_unused
+    }
+
+    /// As of the last [`Self::refresh_rules`].
+    pub fn rules(&self) -> GroupRules {
+        *self.rules.lock()
+    }
+
+    pub fn refresh_rules(&self, broker: &dyn Broker) -> GroupRules {
+        let mut rules = self.rules.lock();
+        if rules.catalog_version != broker.parts().catalog.image().version {
+            *rules = GroupRules::of(broker, &self.name);
+        }
+        *rules
+    }
+
+    pub(super) fn partition(&self, id: PartitionId) -> Option<Arc<LivePartition>> {
+        self.partitions.lock().get(&id).cloned()
+    }
+
+    pub(super) fn partitions(&self) -> Vec<Arc<LivePartition>> {
+        self.partitions.lock().values().cloned().collect()
+    }
+
+    /// Subscribes to the live state of a partition. If there is none, to an empty one that has to be loaded.
+    pub(super) fn subscribe(
+        self: &Arc<Self>,
+        broker: &Arc<dyn Broker>,
+        topic: &Arc<Topic>,
+        index: i32,
+        queue: &Arc<ReadyQueue>,
+    ) -> Result<Subscription, LogError> {
+        let (id, mut partitions) = (PartitionId { topic: topic.id, index }, self.partitions.lock());
+        if let Some(live) = partitions.get(&id) {
+            if live.log.check_open().is_ok() && !live.is_closed() {
+                return live.log.check(broker.as_ref()).map(|()| live.subscribe(queue));
+            }
+            live.close();
+        }
+        let live = WatchedLog::add_reader(broker, topic, index, |log| LivePartition::new(self.clone(), log))?;
+        partitions.insert(id, live.clone());
+        Ok(live.subscribe(queue))
+    }
+
+    /// Removes a partition that is closed, or has neither subscribers nor work.
+    pub(super) fn remove_partition_if_unused(&self, live: &Arc<LivePartition>) {
+        let mut partitions = self.partitions.lock();
+        if live.close_if_unused() && partitions.get(&live.id()).is_some_and(|known| Arc::ptr_eq(known, live)) {
+            partitions.remove(&live.id());
+        }
+    }
+
+    /// Closes all partitions, which also ends their references to the group.
+    pub(super) fn close(&self) {
+        let partitions = std::mem::take(&mut *self.partitions.lock());
+        partitions.values().for_each(|live| live.close());
+        let due = std::mem::take(&mut self.agenda.lock().due);
+        drop(due);
+    }
+
+    pub(super) fn schedule(&self, live: Arc<LivePartition>) {
+        self.agenda.lock().due.push_back(live);
+        self.notify.notify_one();
+    }
+
+    pub(super) fn next_due(&self) -> Option<Arc<LivePartition>> {
+        self.agenda.lock().due.pop_front()
+    }
+
+    pub(super) fn note_lock_timeout(&self, at: Instant) {
+        let mut agenda = self.agenda.lock();
+        if agenda.lock_timeout.is_none_or(|earliest| at < earliest) {
+            agenda.lock_timeout = Some(at);
+            self.notify.notify_one();
+        }
+    }
+
+    pub(super) fn lock_timeout(&self) -> Option<Instant> {
+        self.agenda.lock().lock_timeout
+    }
+
+    /// Releases the records whose locks have timed out.
+    pub(super) fn expire_locks(&self, now: Instant) {
+        self.agenda.lock().lock_timeout = None;
+        for live in self.partitions() {
+            live.change(|state, config| state.expire_locks(config, now.into_std()));
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! The task of a share group on this broker: stores changed states with the coordinator, and ends locks that time out.
+//!
+//! A write that fails is repeated with the newest state, so that members keep their records while the coordinator moves.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use crate::state::Snapshot;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use kafka_protocol::ResponseError;
+use tokio::time::{Instant, sleep_until};
+
+use super::Broker;
+use super::coordinator::{is_refusal, write_states};
+use super::group::LiveGroup;
+use super::live::LivePartition;
+use crate::limits::{
+    SHARE_STATE_CHECK_INTERVAL, SHARE_STATE_RETRY_PAUSE, SHARE_STATE_TIMEOUT, SHARE_WRITE_BYTES, SHARE_WRITES_IN_FLIGHT,
+};
+
+/// About what a partition adds to a write besides its snapshot.
+const WRITE_OVERHEAD_BYTES: usize = 100;
+
+/// The partitions of a write with their sequence numbers, and the coordinator's answer.
+type FinishedWrite = (Vec<(Arc<LivePartition>, u64)>, Result<Vec<Result<(), ResponseError>>, ResponseError>);
+
+pub(super) struct GroupTask {
+    broker: Arc<dyn Broker>,
+    group: Arc<LiveGroup>,
+    writes: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
+    paused_until: Option<Instant>,
+    /// Since when writes fail, or when that was last logged.
+    failing_since: Option<Instant>,
+    next_check: Instant,
+}
+
+impl Drop for GroupTask {
+    fn drop(&mut self) {
+        self.group.close();
+    }
+}
+
+impl GroupTask {
+    pub(super) fn new(broker: Arc<dyn Broker>, group: Arc<LiveGroup>) -> Self {
+        let next_check = Instant::now() + SHARE_STATE_CHECK_INTERVAL;
+        Self { broker, group, writes: FuturesUnordered::new(), paused_until: None, failing_since: None, next_check }
+    }
+
+    pub(super) async fn run(mut self) {
+        let (group, stopping) = (self.group.clone(), self.broker.parts().stopping.child_token());
+        let (mut stopped, mut is_stopping) = (pin!(stopping.cancelled()), false);
+        let mut timer = pin!(sleep_until(self.next_check));
+        loop {
+            while self.paused_until.is_none() && self.writes.len() < SHARE_WRITES_IN_FLIGHT && self.start_write() {}
+            if self.writes.is_empty() && group.remove_if_unused(self.broker.as_ref()) {
+                return;
+            }
+            let next = group.lock_timeout().into_iter().chain(self.paused_until).fold(self.next_check, Instant::min);
+            if next != timer.deadline() {
+                timer.as_mut().reset(next);
+            }
+            tokio::select! {
+                Some(finished) = self.writes.next() => self.finish_write(finished),
+                () = group.notify.notified() => {}
+                () = &mut timer => self.run_timers(),
+                () = &mut stopped, if !is_stopping => is_stopping = true,
+            }
+        }
+    }
+
+    fn run_timers(&mut self) {
+        let now = Instant::now();
+        self.paused_until.take_if(|until| *until <= now);
+        if self.group.lock_timeout().is_some_and(|timeout| timeout <= now) {
+            self.group.refresh_rules(self.broker.as_ref());
+            self.group.expire_locks(now);
+        }
+        if self.next_check <= now {
+            self.next_check = now + SHARE_STATE_CHECK_INTERVAL;
+            self.group.partitions().iter().for_each(LivePartition::request_check);
+        }
+    }
+
+    /// Works through the group's agenda. Returns whether there was something to write.
+    fn start_write(&mut self) -> bool {
+        let (mut partitions, mut writes, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while bytes < SHARE_WRITE_BYTES
+            && let Some(live) = self.group.next_due()
+        {
+            match live.take_work(&self.broker) {
+                Some(write) => {
+                    bytes += WRITE_OVERHEAD_BYTES + write.snapshot.as_ref().map_or(0, Snapshot::encoded_len);
+                    partitions.push((live, write.sequence));
+                    writes.push(write);
+                }
+                None => self.group.remove_partition_if_unused(&live),
+            }
+        }
+        if writes.is_empty() {
+            return false;
+        }
+        let (broker, group) = (self.broker.clone(), self.group.name.clone());
+        self.writes.push(async move { (partitions, write_states(broker.as_ref(), group, writes).await) }.boxed());
+        true
+    }
+
+    fn finish_write(&mut self, (partitions, results): FinishedWrite) {
+        let mut failure = None;
+        for (at, (live, sequence)) in partitions.into_iter().enumerate() {
+            match results.as_ref().map_or_else(|error| Err(*error), |results| results[at]) {
+                Ok(()) => live.finish_write(sequence, true),
+                Err(error) if is_refusal(error) => {
+                    let (group, topic, partition) = (&*self.group.name, live.log.topic.name.as_str(), live.id().index);
+                    tracing::debug!(group, topic, partition, %error, "delivery state dropped");
+                    live.close();
+                }
+                Err(error) => {
+                    failure = Some(error);
+                    live.finish_write(sequence, false);
+                }
+            }
+        }
+        let Some(error) = failure else {
+            self.failing_since = None;
+            return;
+        };
+        let now = Instant::now();
+        self.paused_until = Some(now + SHARE_STATE_RETRY_PAUSE);
+        if now - *self.failing_since.get_or_insert(now) >= SHARE_STATE_TIMEOUT {
+            self.failing_since = Some(now);
+            tracing::warn!(group = &*self.group.name, %error, "delivery state not stored, retrying");
+        }
+    }
+}

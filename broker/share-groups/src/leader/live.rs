@@ -1,0 +1,362 @@
+//! The delivery state of one partition in one share group while it is in use, and who waits for it.
+//!
+//! Each change and each check against the coordinator gets a sequence number. A write confirms all numbers up to its own,
+//! because it has the whole state.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use lockgate_log::store::{Offset, PartitionId};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::Broker;
+use super::ShareStateWrite;
+use super::group::{GroupRules, LiveGroup};
+use super::ready::ReadyQueue;
+use super::watched_log::WatchedLog;
+use crate::state::{DeliveryConfig, SharePartition, Snapshot};
+
+pub(super) struct LivePartition {
+    pub(super) group: Arc<LiveGroup>,
+    pub(super) log: Arc<WatchedLog>,
+    inner: Mutex<Inner>,
+}
+
+struct Inner {
+    phase: Phase,
+    /// The one that has waited longest comes first.
+    subscribers: Vec<Subscriber>,
+    /// It is on the group's agenda.
+    is_due: bool,
+}
+
+enum Phase {
+    NotLoaded,
+    Loaded(Loaded),
+    /// The log was closed, the stored state was changed by others, or nothing uses it. Subscribers need a new one.
+    Closed,
+}
+
+struct Loaded {
+    state: SharePartition,
+    state_epoch: u64,
+    /// Sequence numbers: of the last change, the last change or check, the last write that began, and the last that succeeded.
+    changed: u64,
+    wanted: u64,
+    sent: u64,
+    confirmed: u64,
+    waiters: Vec<(u64, oneshot::Sender<()>)>,
+    dead_letters: Option<AbortOnDropHandle<()>>,
+}
+
+struct Subscriber {
+    queue: Arc<ReadyQueue>,
+    /// Its last visit found no records.
+    is_waiting: bool,
+}
+
+/// Keeps a partition live for a session.
+pub(super) struct Subscription {
+    pub(super) live: Arc<LivePartition>,
+    queue: Arc<ReadyQueue>,
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let mut inner = self.live.inner.lock();
+        if let Some(at) = inner.position(&self.queue) {
+            inner.subscribers.remove(at);
+        }
+        self.live.schedule_if_due(&mut inner);
+    }
+}
+
+/// Tells when the coordinator has stored or checked a state.
+pub(super) struct Confirmation(Option<oneshot::Receiver<()>>);
+
+impl Confirmation {
+    /// False if the partition was closed before.
+    pub(super) async fn wait(self) -> bool {
+        match self.0 {
+            Some(receiver) => receiver.await.is_ok(),
+            None => true,
+        }
+    }
+}
+
+/// What a visit of a fetch finds.
+pub(super) enum Supply {
+    /// The offsets to read.
+    Records(Range<Offset>),
+    /// The session is woken when there are some.
+    Nothing,
+    Closed,
+}
+
+impl Inner {
+    fn position(&self, queue: &Arc<ReadyQueue>) -> Option<usize> {
+        self.subscribers.iter().position(|subscriber| Arc::ptr_eq(&subscriber.queue, queue))
+    }
+
+    fn add_waiter(&mut self, queue: &Arc<ReadyQueue>) {
+        if let Some(subscriber) = self.position(queue).map(|at| self.subscribers.remove(at)) {
+            self.subscribers.push(Subscriber { is_waiting: true, ..subscriber });
+        }
+    }
+
+    fn is_unused(&self) -> bool {
+        match &self.phase {
+            Phase::NotLoaded => self.subscribers.is_empty(),
+            Phase::Loaded(loaded) => {
+                self.subscribers.is_empty() && loaded.confirmed >= loaded.changed && loaded.state.is_idle()
+            }
+            Phase::Closed => true,
+        }
+    }
+}
+
+impl Loaded {
+    fn note_change(&mut self) {
+        if self.state.take_change() {
+            self.wanted += 1;
+            self.changed = self.wanted;
+        }
+    }
+
+    fn confirmation(&mut self) -> Confirmation {
+        Confirmation((self.wanted > self.confirmed).then(|| {
+            let (sender, receiver) = oneshot::channel();
+            self.waiters.retain(|(_, waiter)| !waiter.is_closed());
+            self.waiters.push((self.wanted, sender));
+            receiver
+        }))
+    }
+
+    fn has_new_dead_letters(&self) -> bool {
+        self.dead_letters.is_none() && self.state.dead_letters().next().is_some()
+    }
+}
+
+impl LivePartition {
+    pub(super) fn new(group: Arc<LiveGroup>, log: Arc<WatchedLog>) -> Arc<Self> {
+        let inner = Inner { phase: Phase::NotLoaded, subscribers: Vec::with_capacity(1), is_due: false };
+        Arc::new(Self { group, log, inner: Mutex::new(inner) })
+    }
+
+    pub(super) fn id(&self) -> PartitionId {
+        self.log.partition.id()
+    }
+
+    pub(super) fn subscribe(self: &Arc<Self>, queue: &Arc<ReadyQueue>) -> Subscription {
+        self.inner.lock().subscribers.push(Subscriber { queue: queue.clone(), is_waiting: false });
+        Subscription { live: self.clone(), queue: queue.clone() }
+    }
+
+    pub(super) fn needs_load(&self) -> bool {
+        matches!(self.inner.lock().phase, Phase::NotLoaded)
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        matches!(self.inner.lock().phase, Phase::Closed)
+    }
+
+    /// `is_stored` is false for the first state of a partition.
+    pub(super) fn load(self: &Arc<Self>, snapshot: &Snapshot, log: Range<Offset>, state_epoch: u64, is_stored: bool) {
+        let state = SharePartition::new(snapshot, log, Instant::now().into_std());
+        let changed = u64::from(!is_stored);
+        let mut loaded = Loaded {
+            state,
+            state_epoch,
+            changed,
+            wanted: changed,
+            sent: 0,
+            confirmed: 0,
+            waiters: Vec::new(),
+            dead_letters: None,
+        };
+        let mut inner = self.inner.lock();
+        if matches!(inner.phase, Phase::NotLoaded) {
+            loaded.note_change();
+            inner.phase = Phase::Loaded(loaded);
+            self.schedule_if_due(&mut inner);
+        }
+    }
+
+    /// Has the coordinator confirm that the stored state was not reset or deleted. Otherwise the partition is closed.
+    pub(super) fn request_check(self: &Arc<Self>) {
+        let mut inner = self.inner.lock();
+        if let Phase::Loaded(loaded) = &mut inner.phase {
+            loaded.wanted += 1;
+            self.schedule_if_due(&mut inner);
+        }
+    }
+
+    /// For all changes and checks so far. `None` without a state.
+    pub(super) fn confirmation(&self) -> Option<Confirmation> {
+        let Phase::Loaded(loaded) = &mut self.inner.lock().phase else { return None };
+        Some(loaded.confirmation())
+    }
+
+    pub(super) fn inspect(&self, inspect: impl FnOnce(&SharePartition)) {
+        if let Phase::Loaded(loaded) = &self.inner.lock().phase {
+            inspect(&loaded.state);
+        }
+    }
+
+    /// Changes the state, and starts what follows from that. `None` without a state.
+    pub(super) fn change<T>(
+        self: &Arc<Self>,
+        change: impl FnOnce(&mut SharePartition, &DeliveryConfig) -> T,
+    ) -> Option<T> {
+        let (rules, mut inner) = (self.group.rules(), self.inner.lock());
+        let Phase::Loaded(loaded) = &mut inner.phase else { return None };
+        let result = change(&mut loaded.state, &rules.delivery);
+        super::metrics::count(&self.group.metrics, &self.group.name, self.log.topic.name.as_str(), &mut loaded.state);
+        loaded.note_change();
+        if let Some(timeout) = loaded.state.next_lock_timeout() {
+            self.group.note_lock_timeout(timeout.into());
+        }
+        self.schedule_if_due(&mut inner);
+        self.wake_first(&mut inner, &rules);
+        Some(result)
+    }
+
+    /// Where to read the log for up to `max_records` records.
+    pub(super) fn supply(self: &Arc<Self>, queue: &Arc<ReadyQueue>, max_records: u64, rules: &GroupRules) -> Supply {
+        let mut inner = self.inner.lock();
+        let Phase::Loaded(loaded) = &mut inner.phase else { return Supply::Closed };
+        // Read under the lock, so that records which arrive later find the waiter.
+        let bounds = self.log.partition.bounds();
+        loaded.state.advance_log_start(bounds.log_start);
+        loaded.note_change();
+        let (state, config) = (&loaded.state, &rules.delivery);
+        let wanted = state.acquirable(bounds.visible_end(rules.isolation), config).min(max_records);
+        let offsets = state.next_offset(config).filter(|_| wanted > 0).map(|from| {
+            // Released records may be far apart.
+            let mut len = wanted as Offset;
+            while state.acquirable(from.saturating_add(len), config) < wanted {
+                len = len.saturating_mul(2);
+            }
+            from..from.saturating_add(len)
+        });
+        if offsets.is_none() {
+            inner.add_waiter(queue);
+        }
+        self.schedule_if_due(&mut inner);
+        offsets.map_or(Supply::Nothing, Supply::Records)
+    }
+
+    /// Has a session woken by the next change, although there are records.
+    pub(super) fn wait_for_more(&self, queue: &Arc<ReadyQueue>) {
+        self.inner.lock().add_waiter(queue);
+    }
+
+    /// Wakes one parked fetch, if there are records for it.
+    pub(super) fn wake_next(&self) {
+        let rules = self.group.rules();
+        self.wake_first(&mut self.inner.lock(), &rules);
+    }
+
+    fn wake_first(&self, inner: &mut Inner, rules: &GroupRules) {
+        let Phase::Loaded(loaded) = &inner.phase else { return };
+        let end = || self.log.partition.bounds().visible_end(rules.isolation);
+        if !inner.subscribers.iter().any(|subscriber| subscriber.is_waiting)
+            || loaded.state.acquirable(end(), &rules.delivery) == 0
+        {
+            return;
+        }
+        for subscriber in inner.subscribers.iter_mut().filter(|subscriber| subscriber.is_waiting) {
+            subscriber.is_waiting = false;
+            if subscriber.queue.push(self.id()) {
+                return;
+            }
+        }
+    }
+
+    /// Has all sessions visit the partition.
+    pub(super) fn wake_all(&self) {
+        for subscriber in &self.inner.lock().subscribers {
+            subscriber.queue.push(self.id());
+        }
+    }
+
+    /// Drops the state. Acknowledgements that wait are not confirmed.
+    pub(super) fn close(self: &Arc<Self>) {
+        let mut inner = self.inner.lock();
+        if matches!(std::mem::replace(&mut inner.phase, Phase::Closed), Phase::Closed) {
+            return;
+        }
+        self.schedule_if_due(&mut inner);
+        drop(inner);
+        self.wake_all();
+    }
+
+    pub(super) fn close_if_unused(&self) -> bool {
+        let mut inner = self.inner.lock();
+        let is_unused = inner.is_unused();
+        if is_unused {
+            inner.phase = Phase::Closed;
+        }
+        is_unused
+    }
+
+    fn schedule_if_due(self: &Arc<Self>, inner: &mut Inner) {
+        let has_work = |loaded: &Loaded| loaded.wanted > loaded.sent || loaded.has_new_dead_letters();
+        if !inner.is_due && (matches!(&inner.phase, Phase::Loaded(loaded) if has_work(loaded)) || inner.is_unused()) {
+            inner.is_due = true;
+            self.group.schedule(self.clone());
+        }
+    }
+
+    /// For the group's task: starts to write dead letters, and returns what to send to the coordinator.
+    pub(super) fn take_work(self: &Arc<Self>, broker: &Arc<dyn Broker>) -> Option<ShareStateWrite> {
+        let mut inner = self.inner.lock();
+        inner.is_due = false;
+        let Phase::Loaded(loaded) = &mut inner.phase else { return None };
+        if loaded.has_new_dead_letters() {
+            loaded.dead_letters = Some(AbortOnDropHandle::new(tokio::spawn(self.clone().archive(broker.clone()))));
+        }
+        (loaded.wanted > loaded.sent).then(|| {
+            loaded.sent = loaded.wanted;
+            ShareStateWrite {
+                topic: self.id().topic,
+                partition: self.id().index,
+                state_epoch: loaded.state_epoch,
+                sequence: loaded.sent,
+                snapshot: (loaded.changed > loaded.confirmed).then(|| loaded.state.snapshot()),
+            }
+        })
+    }
+
+    pub(super) fn finish_write(self: &Arc<Self>, sequence: u64, is_stored: bool) {
+        let mut inner = self.inner.lock();
+        let Phase::Loaded(loaded) = &mut inner.phase else { return };
+        if is_stored {
+            loaded.confirmed = loaded.confirmed.max(sequence);
+            loaded.sent = loaded.sent.max(sequence);
+            for (_, waiter) in loaded.waiters.extract_if(.., |(wanted, _)| *wanted <= sequence) {
+                _ = waiter.send(());
+            }
+            loaded.waiters.shrink_to_fit();
+        } else if sequence == loaded.sent {
+            loaded.sent = loaded.confirmed;
+        }
+        self.schedule_if_due(&mut inner);
+    }
+
+    /// Writes the dead letters that are due, and then finishes their records.
+    async fn archive(self: Arc<Self>, broker: Arc<dyn Broker>) {
+        let mut due = Vec::new();
+        self.inspect(|state| due.extend(state.dead_letters()));
+        super::dead_letters::write(&broker, &self.group.name, &self.log.topic, &self.log.partition, &due).await;
+        self.change(|state, _| due.into_iter().for_each(|range| state.archive(range.offsets)));
+        let mut inner = self.inner.lock();
+        if let Phase::Loaded(loaded) = &mut inner.phase {
+            loaded.dead_letters = None;
+            self.schedule_if_due(&mut inner);
+        }
+    }
+}

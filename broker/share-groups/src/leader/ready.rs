@@ -1,0 +1,68 @@
+//! The partitions of a session that may have records. A fetch visits only these, so idle partitions cost it nothing.
+//!
+//! A partition with records wakes one parked fetch. That one wakes the next if it leaves any, or ends without a visit.
+
+use std::sync::Arc;
+
+use indexmap::IndexSet;
+use lockgate_log::store::PartitionId;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+#[derive(Default)]
+pub(super) struct ReadyQueue {
+    state: Mutex<State>,
+    /// Also notified when records were loaded from the bucket.
+    pub(super) notify: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct State {
+    ready: IndexSet<PartitionId>,
+    is_parked: bool,
+    woken_for: Option<PartitionId>,
+}
+
+impl ReadyQueue {
+    /// Returns whether this has woken a parked fetch.
+    pub(super) fn push(&self, id: PartitionId) -> bool {
+        let mut state = self.state.lock();
+        state.ready.insert(id);
+        let was_parked = std::mem::take(&mut state.is_parked);
+        if was_parked {
+            state.woken_for = Some(id);
+            self.notify.notify_one();
+        }
+        was_parked
+    }
+
+    pub(super) fn take(&self) -> IndexSet<PartitionId> {
+        std::mem::take(&mut self.state.lock().ready)
+    }
+
+    /// Returns false if partitions are ready.
+    pub(super) fn park(&self) -> bool {
+        let mut state = self.state.lock();
+        state.is_parked = state.ready.is_empty();
+        state.is_parked
+    }
+
+    /// Returns the partition that has woken the fetch.
+    pub(super) fn unpark(&self) -> Option<PartitionId> {
+        let mut state = self.state.lock();
+        state.is_parked = false;
+        state.woken_for.take()
+    }
+
+    /// Returns partitions at the end of a fetch. Those that were served come last, so that all get their turn.
+    pub(super) fn restore(&self, mut unserved: IndexSet<PartitionId>, served: &IndexSet<PartitionId>) {
+        let mut state = self.state.lock();
+        unserved.extend(state.ready.iter().copied());
+        unserved.retain(|id| !served.contains(id));
+        unserved.extend(served);
+        if unserved.is_empty() {
+            unserved.shrink_to_fit();
+        }
+        state.ready = unserved;
+    }
+}

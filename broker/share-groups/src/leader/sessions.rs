@@ -1,0 +1,212 @@
+//! Share sessions: the partitions that a member reads from this broker, and the epoch of its next request.
+//!
+//! A session belongs to the principal that opened it, and ends with the connection on which that happened.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use indexmap::IndexSet;
+use kafka_protocol::ResponseError;
+use lockgate_auth::{ConnectionId, Principal};
+use lockgate_catalog::limits::MAX_NAME_BYTES;
+use lockgate_log::store::PartitionId;
+use parking_lot::Mutex;
+
+use super::Broker;
+use super::group::LiveGroup;
+use super::live::{LivePartition, Subscription};
+use super::ready::ReadyQueue;
+use super::{ShareError, ShareLeader};
+use crate::limits::{MAX_SHARE_MEMBER_ID_CHARS, SHARE_SESSION_PARTITIONS};
+
+/// The epochs of requests that open and close a session.
+pub const INITIAL_EPOCH: i32 = 0;
+pub const FINAL_EPOCH: i32 = -1;
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct SessionKey {
+    group: Box<str>,
+    /// Member id and principal. Member ids are no secret, so another principal with the same one is another holder.
+    holder: Arc<str>,
+}
+
+impl SessionKey {
+    pub fn new(principal: &Principal, group: Option<&str>, member: Option<&str>) -> Result<Self, ShareError> {
+        let invalid = |field, limit, unit| {
+            ShareError::new(ResponseError::InvalidRequest, format!("the {field} must have 1 to {limit} {unit}"))
+        };
+        let group = group.filter(|group| (1..=MAX_NAME_BYTES).contains(&group.len()));
+        let group = group.ok_or_else(|| invalid("group id", MAX_NAME_BYTES, "bytes"))?;
+        let member = member.filter(|member| (1..=MAX_SHARE_MEMBER_ID_CHARS).contains(&member.chars().count()));
+        let member = member.ok_or_else(|| invalid("member id", MAX_SHARE_MEMBER_ID_CHARS, "characters"))?;
+        let holder = format!("{} {member} {}", member.len(), principal.as_str());
+        Ok(Self { group: group.into(), holder: holder.into() })
+    }
+}
+
+#[derive(Default)]
+pub(super) struct SessionTable {
+    sessions: HashMap<SessionKey, Arc<ShareSession>>,
+    /// Of all sessions.
+    partitions: usize,
+}
+
+impl SessionTable {
+    /// The member keeps its records.
+    fn remove(&mut self, key: &SessionKey) -> Option<Arc<ShareSession>> {
+        let session = self.sessions.remove(key)?;
+        let mut state = session.state.lock();
+        self.partitions -= state.slots.len();
+        *state = SessionState::default();
+        drop(state);
+        session.queue.notify.notify_one();
+        Some(session)
+    }
+
+    fn update(&mut self, session: &ShareSession, change: &SessionChange) -> Result<Vec<PartitionId>, ShareError> {
+        let mut state = session.state.lock();
+        let added: IndexSet<_> = change.added.iter().copied().filter(|id| !state.slots.contains_key(id)).collect();
+        if self.partitions + added.len() > SHARE_SESSION_PARTITIONS {
+            let message =
+                format!("the broker's share sessions would have more than {SHARE_SESSION_PARTITIONS} partitions");
+            return Err(ShareError::new(ResponseError::ShareSessionLimitReached, message));
+        }
+        self.partitions += added.len();
+        state.slots.extend(added.iter().map(|id| (*id, Slot::default())));
+        state.unattached.extend(&added);
+        for id in &change.forgotten {
+            self.partitions -= usize::from(state.slots.remove(id).is_some());
+            state.unattached.swap_remove(id);
+        }
+        Ok(added.into_iter().filter(|id| state.slots.contains_key(id)).collect())
+    }
+}
+
+/// What a ShareFetch says about the partitions of its session.
+#[derive(Default)]
+pub struct SessionChange {
+    pub added: Vec<PartitionId>,
+    pub forgotten: Vec<PartitionId>,
+}
+
+pub struct ShareSession {
+    key: SessionKey,
+    connection: ConnectionId,
+    pub group: Arc<LiveGroup>,
+    pub(super) queue: Arc<ReadyQueue>,
+    pub(super) state: Mutex<SessionState>,
+}
+
+#[derive(Default)]
+pub(super) struct SessionState {
+    next_epoch: i32,
+    pub(super) has_delivered: bool,
+    /// Of the catalog by which all partitions were last visited.
+    pub(super) catalog_version: u64,
+    pub(super) slots: HashMap<PartitionId, Slot>,
+    /// Partitions that are new or have had an error. They deliver once their state is loaded or checked.
+    pub(super) unattached: IndexSet<PartitionId>,
+}
+
+#[derive(Default)]
+pub(super) struct Slot {
+    pub(super) subscription: Option<Subscription>,
+    /// Its topic has existed.
+    pub(super) was_attached: bool,
+    /// The last response about it had an error.
+    pub(super) has_error: bool,
+}
+
+impl ShareSession {
+    /// Ends the session, unless another one has replaced it, and releases its records.
+    pub fn close(self: &Arc<Self>, broker: &dyn Broker) {
+        let mut table = broker.leader().sessions.lock();
+        if table.sessions.get(&self.key).is_some_and(|current| Arc::ptr_eq(current, self)) {
+            // Under the lock, so that no record of the member's next session is released.
+            self.release_records(broker);
+            table.remove(&self.key);
+        }
+    }
+
+    pub(super) fn holder(&self) -> &Arc<str> {
+        &self.key.holder
+    }
+
+    pub(super) fn attached(&self, id: PartitionId) -> Option<Arc<LivePartition>> {
+        let state = self.state.lock();
+        let subscription = state.slots.get(&id)?.subscription.as_ref().filter(|_| !state.unattached.contains(&id))?;
+        Some(subscription.live.clone())
+    }
+
+    fn release_records(&self, broker: &dyn Broker) {
+        // A broker that stops is not the records' fault, so their delivery does not count.
+        if broker.parts().stopping.is_cancelled() {
+            return;
+        }
+        self.group.refresh_rules(broker);
+        for live in self.group.partitions() {
+            live.change(|state, config| state.release_member(self.holder(), config));
+        }
+    }
+}
+
+impl Drop for ShareSession {
+    fn drop(&mut self) {
+        self.group.leave();
+    }
+}
+
+impl ShareLeader {
+    /// Opens a session, in place of an earlier one of the member. Returns it with its partitions.
+    pub fn open_session(
+        &self,
+        broker: &Arc<dyn Broker>,
+        key: SessionKey,
+        connection: ConnectionId,
+        change: &SessionChange,
+    ) -> Result<(Arc<ShareSession>, Vec<PartitionId>), ShareError> {
+        let (mut table, limit) = (self.sessions.lock(), broker.parts().settings.max_sessions);
+        let _earlier = table.remove(&key);
+        if table.sessions.len() >= limit {
+            let message = format!("the broker has {limit} share sessions; raise share_groups.max_sessions");
+            return Err(ShareError::new(ResponseError::ShareSessionLimitReached, message));
+        }
+        let session = Arc::new(ShareSession {
+            group: LiveGroup::join(broker, &key.group),
+            key: key.clone(),
+            connection,
+            queue: Arc::default(),
+            state: Mutex::new(SessionState { next_epoch: 1, ..SessionState::default() }),
+        });
+        let added = table.update(&session, change)?;
+        table.sessions.insert(key, session.clone());
+        Ok((session, added))
+    }
+
+    /// Ends the sessions of a connection that has ended.
+    pub fn close_sessions(&self, broker: &dyn Broker, connection: ConnectionId) {
+        let is_ended = |session: &&Arc<ShareSession>| session.connection == connection;
+        let ended: Vec<_> = self.sessions.lock().sessions.values().filter(is_ended).cloned().collect();
+        ended.iter().for_each(|session| session.close(broker));
+    }
+
+    /// Accepts the next request of a session. Returns it with its new partitions.
+    pub fn continue_session(
+        &self,
+        key: &SessionKey,
+        epoch: i32,
+        change: &SessionChange,
+    ) -> Result<(Arc<ShareSession>, Vec<PartitionId>), ShareError> {
+        let mut table = self.sessions.lock();
+        let session = table.sessions.get(key).cloned().ok_or(ResponseError::ShareSessionNotFound)?;
+        if epoch == FINAL_EPOCH {
+            return Ok((session, Vec::new()));
+        }
+        if session.state.lock().next_epoch != epoch {
+            return Err(ResponseError::InvalidShareSessionEpoch.into());
+        }
+        let added = table.update(&session, change)?;
+        session.state.lock().next_epoch = epoch.checked_add(1).unwrap_or(1);
+        Ok((session, added))
+    }
+}

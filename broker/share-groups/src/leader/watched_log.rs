@@ -1,0 +1,108 @@
+//! Watches the log of a partition for all share groups that read it.
+
+use std::sync::{Arc, Weak};
+
+use lockgate_catalog::Topic;
+use lockgate_log::store::DurableEnd;
+use lockgate_log::{LogError, Partition};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
+
+use super::Broker;
+use super::live::LivePartition;
+use crate::limits::SHARE_LOG_CHECK_INTERVAL;
+
+/// A partition in one leader epoch.
+pub(super) struct WatchedLog {
+    /// As it was when the partition was looked up: it names the shard whose lease counts.
+    pub(super) topic: Arc<Topic>,
+    pub(super) partition: Arc<Partition>,
+    pub(super) leader_epoch: i32,
+    readers: Mutex<Vec<Weak<LivePartition>>>,
+}
+
+impl WatchedLog {
+    /// Creates a live partition that is told about changes of the log.
+    pub(super) fn add_reader(
+        broker: &Arc<dyn Broker>,
+        topic: &Arc<Topic>,
+        index: i32,
+        create: impl FnOnce(Arc<Self>) -> Arc<LivePartition>,
+    ) -> Result<Arc<LivePartition>, LogError> {
+        let partition = broker.partition(topic, index)?;
+        let (changes, leader_epoch) = (partition.watch(), partition.leader_epoch());
+        let new = Self { topic: topic.clone(), partition, leader_epoch, readers: Mutex::default() };
+        new.check(broker.as_ref())?;
+        let mut logs = broker.leader().logs.lock();
+        let is_same =
+            |log: &&Arc<Self>| Arc::ptr_eq(&log.partition, &new.partition) && log.leader_epoch == leader_epoch;
+        let log = logs.get(&new.partition.id()).filter(is_same).cloned().unwrap_or_else(|| {
+            let log = Arc::new(new);
+            logs.insert(log.partition.id(), log.clone());
+            tokio::spawn(log.clone().run(broker.clone(), changes));
+            log
+        });
+        let live = create(log.clone());
+        log.readers.lock().push(Arc::downgrade(&live));
+        Ok(live)
+    }
+
+    /// Whether this broker still leads the partition, and has done so since the log is watched.
+    pub(super) fn check(&self, broker: &dyn Broker) -> Result<(), LogError> {
+        self.check_open()?;
+        broker.check_lease(&self.topic, self.partition.id().index)
+    }
+
+    pub(super) fn check_open(&self) -> Result<(), LogError> {
+        self.partition.check_epoch(-1)?;
+        if self.partition.leader_epoch() == self.leader_epoch { Ok(()) } else { Err(LogError::NotLeader) }
+    }
+
+    async fn run(self: Arc<Self>, broker: Arc<dyn Broker>, mut changes: watch::Receiver<DurableEnd>) {
+        let mut checks = interval_at(Instant::now() + SHARE_LOG_CHECK_INTERVAL, SHARE_LOG_CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut log_start = self.partition.bounds().log_start;
+        while self.check_open().is_ok() {
+            tokio::select! {
+                changed = changes.changed() => {
+                    if changed.is_err() || changes.borrow().failed.is_some() {
+                        break;
+                    }
+                    self.for_each_reader(|live| live.wake_next());
+                }
+                _ = checks.tick() => {
+                    if self.unregister_if(broker.as_ref(), |readers| readers.is_empty()) {
+                        return;
+                    }
+                    // The states are kept: if the lease is renewed, members still hold their records.
+                    if self.check(broker.as_ref()).is_err() {
+                        self.for_each_reader(|live| live.wake_all());
+                    }
+                    let now = self.partition.bounds().log_start;
+                    if std::mem::replace(&mut log_start, now) != now {
+                        self.for_each_reader(|live| _ = live.change(|state, _| state.advance_log_start(now)));
+                    }
+                }
+            }
+        }
+        self.unregister_if(broker.as_ref(), |_| true);
+        self.for_each_reader(|live| live.close());
+    }
+
+    /// Afterwards no reader is added.
+    fn unregister_if(self: &Arc<Self>, broker: &dyn Broker, applies: impl Fn(&[Weak<LivePartition>]) -> bool) -> bool {
+        let (id, mut logs) = (self.partition.id(), broker.leader().logs.lock());
+        let mut readers = self.readers.lock();
+        readers.retain(|live| live.strong_count() > 0);
+        let applies = applies(&readers);
+        if applies && logs.get(&id).is_some_and(|log| Arc::ptr_eq(log, self)) {
+            logs.remove(&id);
+        }
+        applies
+    }
+
+    fn for_each_reader(&self, visit: impl Fn(&Arc<LivePartition>)) {
+        self.readers.lock().iter().filter_map(Weak::upgrade).for_each(|live| visit(&live));
+    }
+}

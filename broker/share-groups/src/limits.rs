@@ -1,0 +1,46 @@
+//! Limits of the delivery state, each with its reason.
+
+use std::time::Duration;
+
+/// Offsets by which an acquisition may exceed its limit to reach the end of a batch. A compressed batch can have millions of
+/// records, and each may need a range of its own in the stored state.
+pub const MAX_BATCH_OVERSHOOT: i64 = 20_000;
+
+/// Characters of the id of a share group's member, as in Kafka: a UUID.
+pub const MAX_SHARE_MEMBER_ID_CHARS: usize = 36;
+
+/// Largest batch of dead letters, so that it fits into a request between brokers.
+pub(crate) const DEAD_LETTER_BATCH_BYTES: usize = lockgate_common::limits::PEER_REQUEST_BYTES / 2;
+/// Bytes of the log that are read for the copies in one batch of dead letters.
+pub(crate) const DEAD_LETTER_READ_BYTES: usize = 1 << 20;
+/// Batches of dead letters that are built and written at a time.
+pub(crate) const DEAD_LETTER_WRITES: usize = 32;
+/// Time for storing one of them, as a producer's default.
+pub(crate) const DEAD_LETTER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Pause after a failure. It doubles up to the longest.
+pub(crate) const DEAD_LETTER_FIRST_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const DEAD_LETTER_LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// Failures in a row without a warning. The first attempts also fail in an ordinary failover.
+pub(crate) const DEAD_LETTER_QUIET_FAILURES: u32 = 3;
+/// A warning about dead letters is repeated after this time, for this many pairs of group and reason.
+pub(crate) const DEAD_LETTER_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+pub(crate) const DEAD_LETTER_WARNINGS: usize = 100;
+
+/// Partitions in all share sessions of a broker. Clients can invent topic ids.
+pub(crate) const SHARE_SESSION_PARTITIONS: usize = 1_000_000;
+/// How long a request waits for the group's coordinator: longer than a failover, and shorter than clients wait.
+pub(crate) const SHARE_STATE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Pause after a delivery state could not be loaded or stored.
+pub(crate) const SHARE_STATE_RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Interval at which live states are checked against the coordinator. A session may outlast its member, and so a reset.
+pub(crate) const SHARE_STATE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval at which lease and start offset of a partition are checked for its share groups.
+pub(crate) const SHARE_LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Writes of a group's delivery states at a time. More would shorten the wait, but fewer acknowledgements would share one.
+pub(crate) const SHARE_WRITES_IN_FLIGHT: usize = 2;
+/// A write takes no more states above this size, so that it fits one record batch.
+pub(crate) const SHARE_WRITE_BYTES: usize = 256 << 10;
+/// States that are loaded with one request.
+pub(crate) const SHARE_LOAD_PARTITIONS: usize = 100;
+/// Reads of a partition without a record to deliver, before a fetch turns to its other partitions.
+pub(crate) const SHARE_READS_PER_VISIT: u32 = 12;

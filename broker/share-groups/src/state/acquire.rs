@@ -1,0 +1,247 @@
+//! Acquisition: which of the records that were read from the log a member gets.
+
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::limits::MAX_BATCH_OVERSHOOT;
+use crate::state::partition::{DeliveryConfig, SharePartition};
+use crate::state::window::{Delivery, FirstDelivery, Span, State, Window, len};
+
+/// The consumer's `share.acquire.mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AcquireMode {
+    /// Limits are exceeded to reach the end of a batch.
+    BatchOptimized,
+    RecordLimit,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct AcquireRequest<'a> {
+    pub member: &'a Arc<str>,
+    pub mode: AcquireMode,
+    pub max_records: i32,
+    /// With `BatchOptimized`, a range of first deliveries ends with the batch in which it reaches this size.
+    pub batch_size: i32,
+}
+
+/// A record batch of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Batch {
+    pub base_offset: i64,
+    pub last_offset: i64,
+    /// False for batches that no consumer sees: control batches, empty ones, and aborted ones with `read_committed`.
+    pub deliverable: bool,
+}
+
+/// What a read of the log has found. Offsets in `offsets` that are in no batch have no record.
+#[derive(Clone, Debug)]
+pub struct LogRead<'a> {
+    /// From the offset that was asked for to the one at which the next read would begin.
+    pub offsets: Range<i64>,
+    /// In ascending order. The first may begin before `offsets`.
+    pub batches: &'a [Batch],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AcquiredRange {
+    pub first_offset: i64,
+    pub last_offset: i64,
+    /// 1 for the first delivery.
+    pub delivery_count: i16,
+}
+
+impl SharePartition {
+    /// The offset from which to read the log, or `None` while the limit of locks is reached. It may be beyond the log's end.
+    pub fn next_offset(&self, config: &DeliveryConfig) -> Option<i64> {
+        let available = self.window.spans().iter().find(|span| span.delivery.state == State::Available);
+        let end = self.window.end();
+        available.map(|span| span.offsets.start).or((end < lock_limit(self.window.start(), config)).then_some(end))
+    }
+
+    /// How many offsets below `readable_end` could be acquired, without those that only complete a batch.
+    pub fn acquirable(&self, readable_end: i64, config: &DeliveryConfig) -> u64 {
+        let available = self.window.spans().iter().filter(|span| span.delivery.state == State::Available);
+        let new = self.window.end()..lock_limit(self.window.start(), config);
+        let ranges = available.map(|span| span.offsets.clone()).chain([new]);
+        ranges.map(|offsets| offsets.end.min(readable_end).saturating_sub(offsets.start).max(0) as u64).sum()
+    }
+
+    /// Locks available records of `read` for the member, and finishes the offsets on the way that have nothing to deliver.
+    ///
+    /// The state may have changed since the read began. If the result is empty and [`next_offset`](Self::next_offset) has
+    /// moved, read again.
+    pub fn acquire(
+        &mut self,
+        request: &AcquireRequest<'_>,
+        read: &LogRead<'_>,
+        config: &DeliveryConfig,
+        now: Instant,
+    ) -> Vec<AcquiredRange> {
+        let mut selection =
+            Selection { request, config, start: self.window.start(), steps: Vec::new(), taken: 0, piece: None };
+        let _ = selection.select(&self.window, read);
+        let steps = selection.steps;
+        let Some((last, _)) = steps.last() else { return Vec::new() };
+        self.window.extend_to(last.end);
+
+        let mut acquired = Vec::new();
+        let mut changes = Vec::with_capacity(steps.len());
+        for (offsets, step) in steps {
+            let delivery = match step {
+                Step::Skip => {
+                    self.is_changed = true;
+                    Delivery::FINISHED
+                }
+                Step::Deliver { earlier, first } => {
+                    let count = earlier.saturating_add(1);
+                    self.counters.get_or_insert_default().redelivered +=
+                        if earlier > 0 { len(&offsets) as u64 } else { 0 };
+                    let (first_offset, last_offset) = (offsets.start, offsets.end - 1);
+                    acquired.push(AcquiredRange { first_offset, last_offset, delivery_count: count });
+                    Delivery {
+                        state: State::Acquired {
+                            member: Arc::clone(request.member),
+                            until: now + config.lock_duration,
+                        },
+                        count,
+                        first: first.or_else(|| Some(FirstDelivery { offsets: offsets.clone(), at: now })),
+                    }
+                }
+            };
+            changes.push((offsets, delivery));
+        }
+        self.window.change(&changes, |span, delivery| span.delivery = delivery.clone());
+        acquired
+    }
+}
+
+/// The offset from which no record is delivered for the first time.
+fn lock_limit(start_offset: i64, config: &DeliveryConfig) -> i64 {
+    start_offset.saturating_add(config.max_record_locks.into())
+}
+
+/// How many records a delivery may have that follows repeated failures; `None` before. As in Kafka, from half the delivery
+/// limit on each delivery has half the size of the one before, and the last has one record.
+fn piece_size(delivery: &Delivery, config: &DeliveryConfig) -> Option<i64> {
+    let (count, limit) = (i32::from(delivery.count), i32::from(config.delivery_limit));
+    let threshold = ((limit + 1) / 2).max(2);
+    let first = delivery.first.as_ref().filter(|_| count >= threshold)?;
+    let halved = len(&first.offsets).checked_shr((count - threshold + 1) as u32).unwrap_or(0);
+    Some(if count + 1 >= limit { 1 } else { halved.max(1) })
+}
+
+#[derive(PartialEq, Eq)]
+enum Step {
+    Skip,
+    Deliver { earlier: i16, first: Option<FirstDelivery> },
+}
+
+/// The steps of one acquisition, chosen before any of them is applied.
+struct Selection<'a> {
+    request: &'a AcquireRequest<'a>,
+    config: &'a DeliveryConfig,
+    /// The start offset after the steps so far.
+    start: i64,
+    steps: Vec<(Range<i64>, Step)>,
+    taken: i64,
+    /// The size limit, if this is a delivery after repeated failures.
+    piece: Option<i64>,
+}
+
+impl Selection<'_> {
+    fn select(&mut self, window: &Window, read: &LogRead<'_>) -> ControlFlow<()> {
+        if read.offsets.start > window.end() {
+            return ControlFlow::Break(());
+        }
+        let mut next = read.offsets.start;
+        for batch in read.batches {
+            let offsets = batch.base_offset.max(next)..batch.last_offset.saturating_add(1).min(read.offsets.end);
+            if offsets.is_empty() {
+                continue;
+            }
+            self.visit(window, next..offsets.start, false)?;
+            next = offsets.end;
+            self.visit(window, offsets, batch.deliverable)?;
+        }
+        self.visit(window, next..read.offsets.end, false)
+    }
+
+    /// Handles one batch, or the gap between two.
+    fn visit(&mut self, window: &Window, offsets: Range<i64>, deliverable: bool) -> ControlFlow<()> {
+        if offsets.is_empty() {
+            return ControlFlow::Continue(());
+        }
+        let taken_before = self.taken;
+        let new = Span { offsets: window.end()..i64::MAX, delivery: Delivery::NEW };
+        let spans = window.spans_from(offsets.start).iter().chain([&new]);
+        for span in spans.take_while(|span| span.offsets.start < offsets.end) {
+            let part = span.offsets.start.max(offsets.start)..span.offsets.end.min(offsets.end);
+            match span.delivery.state {
+                State::Available if deliverable => {
+                    let is_new = part.start >= window.end();
+                    self.deliver(part, &span.delivery, is_new, self.taken > taken_before)?;
+                }
+                State::Available => {
+                    self.pass(&part);
+                    self.push(part, Step::Skip);
+                }
+                State::Finished => self.pass(&part),
+                State::Acquired { .. } | State::AwaitingDeadLetter(_) => {}
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Notes offsets that are finished after this acquisition.
+    fn pass(&mut self, offsets: &Range<i64>) {
+        if offsets.start == self.start {
+            self.start = offsets.end;
+        }
+    }
+
+    /// Takes as much of `part` as the limits allow. `in_batch`: records of the same batch have been taken.
+    fn deliver(&mut self, part: Range<i64>, delivery: &Delivery, is_new: bool, in_batch: bool) -> ControlFlow<()> {
+        let step = Step::Deliver { earlier: delivery.count, first: delivery.first.clone() };
+        let piece = piece_size(delivery, self.config);
+        if self.taken == 0 {
+            self.piece = piece;
+        } else if piece.is_some() || self.piece.is_some() {
+            // Records that keep failing go only with those of the same history.
+            let previous = self.steps.iter().rev().find(|(_, step)| *step != Step::Skip);
+            if previous.is_some_and(|(_, previous)| *previous != step) {
+                return ControlFlow::Break(());
+            }
+        }
+
+        let overshoot = |room: i64, is_begun: bool| match self.request.mode {
+            AcquireMode::BatchOptimized if room > 0 || is_begun => room + MAX_BATCH_OVERSHOOT,
+            _ => room,
+        };
+        let mut room = overshoot(i64::from(self.request.max_records) - self.taken, in_batch);
+        if is_new {
+            room = room.min(overshoot(lock_limit(self.start, self.config) - part.start, false));
+        }
+        if let Some(piece) = self.piece {
+            room = room.min(piece - self.taken);
+        }
+        let count = room.min(len(&part));
+        if count > 0 {
+            self.taken += count;
+            self.push(part.start..part.start + count, step);
+        }
+        if count == len(&part) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
+
+    fn push(&mut self, offsets: Range<i64>, step: Step) {
+        let is_sized =
+            self.request.mode == AcquireMode::BatchOptimized && matches!(step, Step::Deliver { earlier: 0, .. });
+        let size = if is_sized { i64::from(self.request.batch_size) } else { i64::MAX };
+        match self.steps.last_mut() {
+            Some((last, same)) if last.end == offsets.start && *same == step && len(last) < size => {
+                last.end = offsets.end
+            }
+            _ => self.steps.push((offsets, step)),
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! [`SharePartition`]: loading and storing, locks that end without an acknowledgement, dead letters, and counters.
+
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use crate::state::snapshot::{DeadLetterCause, Snapshot, StoredRange, StoredState};
+use crate::state::window::{Delivery, FirstDelivery, Span, State, Window, len};
+
+/// The group's configs. They are passed to each call, so a change applies at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeliveryConfig {
+    /// `share.record.lock.duration.ms`
+    pub lock_duration: Duration,
+    /// `share.delivery.count.limit`
+    pub delivery_limit: i16,
+    /// `share.partition.max.record.locks`: how far beyond the start offset records are delivered.
+    pub max_record_locks: i32,
+    /// `share.renew.acknowledge.enable`
+    pub renewal: bool,
+    /// Whether the group has a dead letter topic.
+    pub dead_letters: bool,
+}
+
+/// Numbers of records since the last [`SharePartition::take_counters`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counters {
+    /// Deliveries after a record's first.
+    pub redelivered: u64,
+    pub accepted: u64,
+    pub rejected: u64,
+    /// Records whose last delivery ended without acceptance or rejection.
+    pub exhausted: u64,
+    pub lock_timeouts: u64,
+}
+
+/// The open records at one moment: those that were delivered and are not finished.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Gauges {
+    /// Records that members hold.
+    pub in_flight: u64,
+    pub awaiting_dead_letter: u64,
+    /// The earliest first delivery of an open record. For records of a snapshot, when it was loaded.
+    pub oldest_open: Option<Instant>,
+}
+
+/// Records that wait for their dead letters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadLetterRange {
+    pub offsets: Range<i64>,
+    pub delivery_count: i16,
+    pub cause: DeadLetterCause,
+}
+
+/// The delivery state of one partition in one share group.
+#[derive(Debug)]
+pub struct SharePartition {
+    pub(crate) window: Window,
+    pub(crate) is_changed: bool,
+    /// Boxed, because idle partitions have none.
+    pub(crate) counters: Option<Box<Counters>>,
+}
+
+impl SharePartition {
+    /// Restores the state for a log with the offsets `log`.
+    ///
+    /// States of offsets beyond the log's end are dropped, because other records will get these offsets. A start offset beyond
+    /// it is kept, as in Kafka: delivery begins when the log reaches it.
+    pub fn new(snapshot: &Snapshot, log: Range<i64>, now: Instant) -> Self {
+        let spans = snapshot.ranges().iter().take_while(|range| range.offsets.start < log.end).map(|range| {
+            let offsets = range.offsets.start..range.offsets.end.min(log.end);
+            let (count, first) = (range.delivery_count, Some(FirstDelivery { offsets: offsets.clone(), at: now }));
+            let delivery = match range.state {
+                StoredState::Finished => Delivery::FINISHED,
+                StoredState::Available if count == 0 => Delivery::NEW,
+                StoredState::Available => Delivery { state: State::Available, count, first },
+                StoredState::AwaitingDeadLetter(cause) => {
+                    Delivery { state: State::AwaitingDeadLetter(cause), count, first }
+                }
+            };
+            Span { offsets, delivery }
+        });
+        let is_cut = snapshot.ranges().last().is_some_and(|range| range.offsets.end > log.end);
+        let window = Window::new(snapshot.start_offset(), spans);
+        let mut partition = Self { window, is_changed: is_cut, counters: None };
+        partition.advance_log_start(log.start);
+        partition
+    }
+
+    /// The state to store. As in Kafka, a delivery that has not ended is not counted in it.
+    pub fn snapshot(&self) -> Snapshot {
+        let ranges = self.window.spans().iter().map(|Span { offsets, delivery }| {
+            let (state, delivery_count) = match delivery.state {
+                State::Available => (StoredState::Available, delivery.count),
+                State::Acquired { .. } => (StoredState::Available, delivery.count - 1),
+                State::AwaitingDeadLetter(cause) => (StoredState::AwaitingDeadLetter(cause), delivery.count),
+                State::Finished => (StoredState::Finished, 0),
+            };
+            StoredRange { offsets: offsets.clone(), state, delivery_count }
+        });
+        Snapshot::new(self.window.start(), ranges)
+    }
+
+    /// Whether the snapshot may have changed since the last call.
+    pub fn take_change(&mut self) -> bool {
+        std::mem::take(&mut self.is_changed)
+    }
+
+    pub fn start_offset(&self) -> i64 {
+        self.window.start()
+    }
+
+    /// Finishes all records below the log's start offset, in any state. Their acknowledgements still succeed.
+    pub fn advance_log_start(&mut self, log_start: i64) {
+        if log_start <= self.window.start() {
+            return;
+        }
+        self.window.extend_to(log_start);
+        self.window.change(&[(i64::MIN..log_start, ())], |span, ()| span.delivery = Delivery::FINISHED);
+        self.is_changed = true;
+    }
+
+    /// When the next lock times out.
+    pub fn next_lock_timeout(&self) -> Option<Instant> {
+        let timeouts = self.window.spans().iter().filter_map(|span| match span.delivery.state {
+            State::Acquired { until, .. } => Some(until),
+            _ => None,
+        });
+        timeouts.min()
+    }
+
+    /// Releases the records whose locks have timed out, and returns their number.
+    pub fn expire_locks(&mut self, config: &DeliveryConfig, now: Instant) -> u64 {
+        let expired =
+            self.release_if(config, |delivery| matches!(delivery.state, State::Acquired { until, .. } if until <= now));
+        self.counters.get_or_insert_default().lock_timeouts += expired;
+        expired
+    }
+
+    /// Releases the records of a member whose session has ended, and returns their number. The delivery counts.
+    pub fn release_member(&mut self, member: &str, config: &DeliveryConfig) -> u64 {
+        self.release_if(config, |delivery| delivery.is_held_by(member))
+    }
+
+    fn release_if(&mut self, config: &DeliveryConfig, applies: impl Fn(&Delivery) -> bool) -> u64 {
+        let spans = self.window.spans().iter().filter(|span| applies(&span.delivery));
+        let changes: Vec<_> = spans.map(|span| (span.offsets.clone(), ())).collect();
+        if !changes.is_empty() {
+            self.window.change(&changes, |span, ()| release(span, config, self.counters.get_or_insert_default()));
+            self.is_changed = true;
+        }
+        changes.iter().map(|(offsets, ())| len(offsets) as u64).sum()
+    }
+
+    /// The records that wait for their dead letters, in ascending order. They stay here until [`archive`](Self::archive).
+    pub fn dead_letters(&self) -> impl Iterator<Item = DeadLetterRange> {
+        self.window.spans().iter().filter_map(|Span { offsets, delivery }| match delivery.state {
+            State::AwaitingDeadLetter(cause) => {
+                Some(DeadLetterRange { offsets: offsets.clone(), delivery_count: delivery.count, cause })
+            }
+            _ => None,
+        })
+    }
+
+    /// Finishes the records among `offsets` that wait for their dead letters, once those are stored.
+    pub fn archive(&mut self, offsets: Range<i64>) {
+        let mut changed = false;
+        self.window.change(&[(offsets, ())], |span, ()| {
+            if matches!(span.delivery.state, State::AwaitingDeadLetter(_)) {
+                span.delivery = Delivery::FINISHED;
+                changed = true;
+            }
+        });
+        self.is_changed |= changed;
+    }
+
+    /// Whether no record is locked or waits for a dead letter, so that nothing happens without a request.
+    pub fn is_idle(&self) -> bool {
+        self.window.spans().iter().all(|span| matches!(span.delivery.state, State::Available | State::Finished))
+    }
+
+    pub fn gauges(&self) -> Gauges {
+        let mut gauges = Gauges::default();
+        for Span { offsets, delivery } in self.window.spans() {
+            match delivery.state {
+                State::Acquired { .. } => gauges.in_flight += len(offsets) as u64,
+                State::AwaitingDeadLetter(_) => gauges.awaiting_dead_letter += len(offsets) as u64,
+                State::Available | State::Finished => {}
+            }
+            if let Some(first) = &delivery.first {
+                gauges.oldest_open = Some(gauges.oldest_open.map_or(first.at, |oldest| oldest.min(first.at)));
+            }
+        }
+        gauges
+    }
+
+    pub fn take_counters(&mut self) -> Counters {
+        self.counters.take().map(|counters| *counters).unwrap_or_default()
+    }
+}
+
+/// Ends a delivery that was neither accepted nor rejected.
+pub(crate) fn release(span: &mut Span, config: &DeliveryConfig, counters: &mut Counters) {
+    if span.delivery.count < config.delivery_limit {
+        span.delivery.state = State::Available;
+    } else {
+        counters.exhausted += len(&span.offsets) as u64;
+        give_up(span, DeadLetterCause::DeliveryLimit, config);
+    }
+}
+
+/// Ends all deliveries of records that were not processed.
+pub(crate) fn give_up(span: &mut Span, cause: DeadLetterCause, config: &DeliveryConfig) {
+    if config.dead_letters {
+        span.delivery.state = State::AwaitingDeadLetter(cause);
+    } else {
+        span.delivery = Delivery::FINISHED;
+    }
+}

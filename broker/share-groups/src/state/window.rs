@@ -1,0 +1,133 @@
+//! The offsets from the start offset to the last delivered one, as spans of neighbors in the same state.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::state::snapshot::DeadLetterCause;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    Available,
+    Acquired {
+        member: Arc<str>,
+        until: Instant,
+    },
+    AwaitingDeadLetter(DeadLetterCause),
+    /// Accepted or archived, or there is no record to deliver.
+    Finished,
+}
+
+/// The range in which a record was first delivered, and when. Later deliveries are fractions of that range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FirstDelivery {
+    pub offsets: Range<i64>,
+    pub at: Instant,
+}
+
+/// What all offsets of a span have in common.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Delivery {
+    pub state: State,
+    pub count: i16,
+    /// `None` before the first delivery and when finished.
+    pub first: Option<FirstDelivery>,
+}
+
+impl Delivery {
+    pub(crate) const NEW: Self = Self { state: State::Available, count: 0, first: None };
+    pub(crate) const FINISHED: Self = Self { state: State::Finished, count: 0, first: None };
+
+    pub(crate) fn is_held_by(&self, holder: &str) -> bool {
+        matches!(&self.state, State::Acquired { member, .. } if **member == *holder)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Span {
+    pub offsets: Range<i64>,
+    pub delivery: Delivery,
+}
+
+pub(crate) fn len(offsets: &Range<i64>) -> i64 {
+    offsets.end - offsets.start
+}
+
+/// The spans follow each other without gaps from `start` on. The first is not finished, and no two neighbors are equal.
+#[derive(Debug)]
+pub(crate) struct Window {
+    start: i64,
+    spans: Vec<Span>,
+}
+
+impl Window {
+    pub(crate) fn new(start: i64, spans: impl Iterator<Item = Span>) -> Self {
+        let mut window = Self { start, spans: Vec::new() };
+        spans.for_each(|span| window.push(span));
+        window
+    }
+
+    pub(crate) fn start(&self) -> i64 {
+        self.start
+    }
+
+    /// The offset after the last span.
+    pub(crate) fn end(&self) -> i64 {
+        self.spans.last().map_or(self.start, |span| span.offsets.end)
+    }
+
+    pub(crate) fn spans(&self) -> &[Span] {
+        &self.spans
+    }
+
+    /// The spans that end after `offset`.
+    pub(crate) fn spans_from(&self, offset: i64) -> &[Span] {
+        &self.spans[self.spans.partition_point(|span| span.offsets.end <= offset)..]
+    }
+
+    fn push(&mut self, span: Span) {
+        assert!(span.offsets.start == self.end() && !span.offsets.is_empty(), "spans follow each other without gaps");
+        match self.spans.last_mut() {
+            None if span.delivery.state == State::Finished => self.start = span.offsets.end,
+            Some(last) if last.delivery == span.delivery => last.offsets.end = span.offsets.end,
+            _ => self.spans.push(span),
+        }
+    }
+
+    /// Adds offsets that were never delivered, up to `end`.
+    pub(crate) fn extend_to(&mut self, end: i64) {
+        if end > self.end() {
+            self.push(Span { offsets: self.end()..end, delivery: Delivery::NEW });
+        }
+    }
+
+    /// Calls `apply` for each part of a span that a change covers. The changes are in ascending order and do not overlap;
+    /// what they cover outside the window is ignored. One pass, since a request can have a change for each offset.
+    pub(crate) fn change<T>(&mut self, changes: &[(Range<i64>, T)], mut apply: impl FnMut(&mut Span, &T)) {
+        let mut changes = changes.iter().peekable();
+        let capacity = self.spans.len() + 2;
+        for mut rest in std::mem::replace(&mut self.spans, Vec::with_capacity(capacity)) {
+            loop {
+                while changes.next_if(|(offsets, _)| offsets.end <= rest.offsets.start).is_some() {}
+                let (end, change) = match changes.peek() {
+                    Some((offsets, change)) if offsets.start <= rest.offsets.start => (offsets.end, Some(change)),
+                    Some((offsets, _)) => (offsets.start, None),
+                    None => (rest.offsets.end, None),
+                };
+                let after = (end < rest.offsets.end)
+                    .then(|| Span { offsets: end..rest.offsets.end, delivery: rest.delivery.clone() });
+                rest.offsets.end = rest.offsets.end.min(end);
+                if let Some(change) = change {
+                    apply(&mut rest, change);
+                }
+                self.push(rest);
+                let Some(after) = after else { break };
+                rest = after;
+            }
+        }
+        if self.spans.is_empty() {
+            // An idle partition keeps no allocation.
+            self.spans = Vec::new();
+        }
+    }
+}

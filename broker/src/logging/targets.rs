@@ -1,0 +1,103 @@
+//! Keeps the targets of `log.level` working when their modules move.
+
+/// For each release, the targets that the next one has under another path. A target may have several.
+const MOVED: &[&[(&str, &str)]] = &[
+    &[
+        ("lockgate::auth", "lockgate_auth"),
+        ("lockgate::catalog", "lockgate_catalog"),
+        // Targets match by prefix, so this includes `lockgate_cluster_state`.
+        ("lockgate::cluster", "lockgate_cluster"),
+        ("lockgate::cluster::state", "lockgate_cluster_state"),
+        ("lockgate::cluster::view", "lockgate_cluster_state::view"),
+        ("lockgate::config", "lockgate_config"),
+        ("lockgate::connection", "lockgate_connection"),
+        ("lockgate::console", "lockgate_console"),
+        ("lockgate::group", "lockgate_coordinator::group"),
+        ("lockgate::http", "lockgate_http"),
+        ("lockgate::log", "lockgate_storage::log"),
+        ("lockgate::membership", "lockgate_cluster_state::view"),
+        ("lockgate::metrics", "lockgate_metrics"),
+        ("lockgate::peer", "lockgate_cluster::rpc"),
+        ("lockgate::protocol", "lockgate_protocol"),
+        ("lockgate::schema_registry", "lockgate_registry_service"),
+        ("lockgate::server", "lockgate_server"),
+        ("lockgate::server::cluster", "lockgate_cluster::runtime"),
+        ("lockgate::service", "lockgate_service"),
+        ("lockgate::state_topic", "lockgate_coordinator::runtime"),
+        ("lockgate::store", "lockgate_storage::store"),
+        ("lockgate::tls", "lockgate_tls"),
+        ("lockgate::trust", "lockgate_trust"),
+        ("lockgate::txn", "lockgate_coordinator::txn"),
+    ],
+    &[
+        ("lockgate_balancer", "lockgate_cluster_state::balancer"),
+        ("lockgate_http", "lockgate_monitoring::http"),
+        ("lockgate_logs", "lockgate_monitoring::logs"),
+        ("lockgate_metrics", "lockgate_monitoring::metrics"),
+        ("lockgate_registry", "lockgate_schema_registry"),
+        ("lockgate_registry_service", "lockgate_schema_registry"),
+        ("lockgate_service", "lockgate_handlers"),
+        ("lockgate_service", "lockgate_share_groups"),
+        ("lockgate_service::share", "lockgate_share_groups::leader"),
+        ("lockgate_storage", "lockgate_log"),
+        ("lockgate_storage", "lockgate_store"),
+        ("lockgate_storage::log", "lockgate_log"),
+        ("lockgate_storage::store", "lockgate_store"),
+        ("lockgate_storage::store::bucket", "lockgate_store_bucket"),
+        ("lockgate_storage::store::local", "lockgate_store_disk"),
+        ("lockgate_tls", "lockgate_trust::tls"),
+    ],
+];
+
+/// The directives of a filter, such as `lockgate::group=debug`, with today's paths.
+pub(super) fn directives(filter: &str) -> Vec<String> {
+    let mut directives: Vec<_> = filter.split(',').map(str::to_owned).collect();
+    for moved in MOVED {
+        // Of two directives that get the same path the last one counts, which has to be the more specific.
+        directives.sort_by_key(|directive| directive.matches("::").count());
+        directives = directives.iter().flat_map(|directive| rewrite(directive, moved)).collect();
+    }
+    directives
+}
+
+/// Replaces the longest target that the directive starts with.
+fn rewrite(directive: &str, moved: &[(&str, &str)]) -> Vec<String> {
+    let continues_name = |next: char| next.is_alphanumeric() || next == '_';
+    let after = |target| directive.trim_start().strip_prefix(target).filter(|rest| !rest.starts_with(continues_name));
+    let Some(rest) = moved.iter().filter_map(|(target, _)| after(*target)).min_by_key(|rest| rest.len()) else {
+        return vec![directive.to_owned()];
+    };
+    moved.iter().filter(|(target, _)| after(*target) == Some(rest)).map(|(_, path)| format!("{path}{rest}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn targets_of_earlier_releases_get_todays_paths() {
+        for (filter, expected) in [
+            ("info,lockgate=debug", "info,lockgate=debug"),
+            ("lockgate::audit=off", "lockgate::audit=off"),
+            ("lockgate::logging=debug", "lockgate::logging=debug"),
+            ("lockgate::cluster=debug", "lockgate_cluster=debug"),
+            ("lockgate::server::cluster::driver=trace", "lockgate_cluster::runtime::driver=trace"),
+            ("lockgate::peer[request]=trace", "lockgate_cluster::rpc[request]=trace"),
+            (" lockgate::store::local", "lockgate_store_disk"),
+            ("lockgate_storage::store::bucket::merges=debug", "lockgate_store_bucket::merges=debug"),
+            ("lockgate::service=debug", "lockgate_handlers=debug,lockgate_share_groups=debug"),
+            ("lockgate::log=off,lockgate_storage=debug", "lockgate_log=debug,lockgate_store=debug,lockgate_log=off"),
+        ] {
+            assert_eq!(directives(filter).join(","), expected);
+        }
+    }
+
+    #[test]
+    fn every_target_leads_to_a_crate() {
+        let lock = include_str!("../../../Cargo.lock");
+        for path in MOVED.iter().copied().flatten().flat_map(|(target, _)| directives(target)) {
+            let name = path.split("::").next().unwrap().replace('_', "-");
+            assert!(lock.contains(&format!("name = \"{name}")), "{path}");
+        }
+    }
+}

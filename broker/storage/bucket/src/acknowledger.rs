@@ -1,0 +1,162 @@
+//! The task of a shard that learns which writes are durable.
+//!
+//! Owner of acknowledgements: in the order of the writes it advances the partitions' durable ends, notifies callers, and
+//! releases memory.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use lockgate_log::store::Offset;
+use slatedb::DbStatus;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
+
+use super::context::ShardContext;
+use super::keys::PartitionNumber;
+use super::objects::layout::ObjectId;
+use super::partition::BucketPartition;
+use super::writer::AppendedBatch;
+
+/// A write that the bucket lacks.
+pub(super) struct PendingWrite {
+    sequence: u64,
+    since: Instant,
+    batches: Vec<AppendedBatch>,
+    /// `None` for a write that journal members can acknowledge.
+    group: Option<GroupEnd>,
+}
+
+/// What follows when the bucket has a group.
+pub(super) struct GroupEnd {
+    /// When its flush began, unless it waits for that of a later group.
+    pub(super) flushed: Option<Instant>,
+    /// Of all its batches.
+    pub(super) bytes: usize,
+    /// Bytes that the bucket lacked when the group ended.
+    pub(super) bytes_in_flight: usize,
+    pub(super) last_object: ObjectId,
+    pub(super) callers: Vec<oneshot::Sender<()>>,
+}
+
+impl PendingWrite {
+    pub(super) fn journaled(sequence: u64, batches: Vec<AppendedBatch>) -> Self {
+        Self { sequence, since: Instant::now(), batches, group: None }
+    }
+
+    /// `batches`: those that only the bucket acknowledges.
+    pub(super) fn group(sequence: u64, since: Instant, batches: Vec<AppendedBatch>, end: GroupEnd) -> Self {
+        Self { sequence, since, batches, group: Some(end) }
+    }
+}
+
+/// Runs until the database is closed, fenced or failed. Callers of pending writes then get an error: the outcome is unknown.
+pub(super) async fn run_acknowledger(
+    shard: Arc<ShardContext>,
+    mut status: watch::Receiver<DbStatus>,
+    mut pending: mpsc::UnboundedReceiver<PendingWrite>,
+) {
+    let (mut queue, mut journaled) = (PendingWrites::default(), shard.journaled());
+    let (mut writer_runs, mut manifest_id) = (true, None);
+    loop {
+        let (durable, close_reason) = {
+            let status = status.borrow_and_update();
+            let manifest = &status.current_manifest;
+            let id = Some((manifest.id(), manifest.last_l0_seq()));
+            if std::mem::replace(&mut manifest_id, id) != id {
+                shard.memory.release_memtable(manifest.last_l0_seq());
+                shard.count_l0_files(manifest);
+            }
+            (status.durable_seq, status.close_reason)
+        };
+        if let Some(journal) = shard.journal() {
+            journal.durable(durable);
+        }
+        journaled.mark_unchanged();
+        let mut ends = NewEnds::default();
+        // Memory is released first: a notified producer may send its next batch at once.
+        let callers = queue.release(&shard, durable, &mut ends);
+        // After the release, because the journal counts only while the oldest remaining write is young.
+        queue.acknowledge(shard.acknowledged(durable), &mut ends);
+        ends.0.into_values().for_each(|(partition, end)| partition.advance_durable_end(end));
+        callers.into_iter().for_each(|caller| _ = caller.send(()));
+        if let Some(reason) = close_reason {
+            shard.fail(&format!("the database was closed: {reason:?}"));
+            return;
+        }
+        tokio::select! {
+            next = pending.recv(), if writer_runs => match next {
+                Some(next) => {
+                    queue.writes.push_back(next);
+                    while let Ok(next) = pending.try_recv() {
+                        queue.writes.push_back(next);
+                    }
+                }
+                None => writer_runs = false,
+            },
+            changed = status.changed() => if changed.is_err() {
+                shard.fail("the database was dropped");
+                return;
+            },
+            // The sender is in the shard.
+            _ = journaled.changed() => {}
+        }
+    }
+}
+
+/// The ends of partitions after some acknowledged writes.
+#[derive(Default)]
+struct NewEnds(HashMap<PartitionNumber, (Arc<BucketPartition>, Offset)>);
+
+impl NewEnds {
+    fn add(&mut self, batches: &[AppendedBatch]) {
+        for batch in batches {
+            let (_, end) = self.0.entry(batch.partition.number).or_insert_with(|| (batch.partition.clone(), batch.end));
+            *end = batch.end.max(*end);
+        }
+    }
+}
+
+/// The writes that the bucket lacks, oldest first.
+#[derive(Default)]
+struct PendingWrites {
+    writes: VecDeque<PendingWrite>,
+    /// Journal members have the first ones of them.
+    held: usize,
+}
+
+impl PendingWrites {
+    /// Journal members have all writes up to this one, but not the batches that only the bucket acknowledges.
+    fn acknowledge(&mut self, sequence: u64, ends: &mut NewEnds) {
+        while let Some(write) = self.writes.get(self.held).filter(|write| write.sequence <= sequence) {
+            if write.group.is_none() {
+                ends.add(&write.batches);
+            }
+            self.held += 1;
+        }
+    }
+
+    /// Releases the memory of all writes up to this one, which the bucket has. Returns the callers that wait for them.
+    fn release(&mut self, shard: &ShardContext, durable: u64, ends: &mut NewEnds) -> Vec<oneshot::Sender<()>> {
+        let (mut callers, mut batches) = (Vec::new(), Vec::new());
+        while let Some(write) = self.writes.pop_front_if(|write| write.sequence <= durable) {
+            self.held = self.held.saturating_sub(1);
+            match write.group {
+                Some(group) => {
+                    shard.objects.advance_last_durable(group.last_object);
+                    if let Some(flushed) = group.flushed {
+                        shard.throttle.adjust_window(flushed.elapsed(), group.bytes, group.bytes_in_flight);
+                    }
+                    callers.extend(group.callers);
+                }
+                None => shard.memory.remove_journaled(write.batches.iter().map(|batch| batch.bytes).sum()),
+            }
+            batches.extend(write.batches);
+        }
+        if !batches.is_empty() {
+            ends.add(&batches);
+            shard.memory.release(batches, self.writes.front().map(|write| write.since), &shard.settings);
+            shard.throttle.wake();
+        }
+        callers
+    }
+}

@@ -1,0 +1,138 @@
+//! The newest version of each row of a segment prefix, in order. Unlike SlateDB's scans, it goes on behind a damaged block.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_log::store::StoreError;
+use slatedb::db_cache::SplitCache;
+use slatedb::{RowEntry, SstFile, SstReader, ValueDeletable};
+
+use super::super::cold::cache::ClockCache;
+use super::super::keys::SegmentPrefix;
+use super::super::unknown;
+use super::Fault;
+use super::snapshot::{Snapshot, StoredFile, decoded};
+use super::window::WindowStore;
+
+/// Above the size of any index (bytes). Each file has a cache that holds only its own.
+const INDEX_CACHE_BYTES: usize = 1 << 30;
+
+pub(crate) struct Cursor<'a> {
+    shard: &'a Snapshot,
+    prefix: SegmentPrefix,
+    from: Bytes,
+    /// By their next rows. A file is opened when the scan reaches its first key.
+    sources: BTreeMap<(Bytes, Reverse<u64>, usize), Box<Source<'a>>>,
+    last_key: Bytes,
+    /// The highest number and time (ms since 1970) of the writes so far.
+    pub last_write: u64,
+    pub last_write_ms: i64,
+}
+
+#[derive(Default)]
+struct Source<'a> {
+    /// `None` for the write-ahead log.
+    file: Option<&'a StoredFile>,
+    /// With the blocks that are left.
+    opened: Option<(SstFile, Range<usize>)>,
+    rows: VecDeque<RowEntry>,
+}
+
+impl<'a> Cursor<'a> {
+    /// Blocks before the key `from` are not read.
+    pub(crate) fn new(shard: &'a Snapshot, prefix: SegmentPrefix, from: Bytes) -> Self {
+        let mut sources = BTreeMap::new();
+        for (index, file) in shard.files.get(&prefix).into_iter().flatten().enumerate() {
+            let source = Box::new(Source { file: Some(file), ..Source::default() });
+            sources.insert((file.first_key.clone(), Reverse(u64::MAX), index), source);
+        }
+        let rows: VecDeque<_> = shard.wal.range(key_range(prefix)).map(|(_, row)| row.clone()).collect();
+        if let Some(position) = rows.front().map(|row| (row.key.clone(), Reverse(row.seq), usize::MAX)) {
+            sources.insert(position, Box::new(Source { rows, ..Source::default() }));
+        }
+        Self { shard, prefix, from, sources, last_key: Bytes::new(), last_write: 0, last_write_ms: 0 }
+    }
+
+    /// The next key in a range, with its value. Rows before the range are skipped.
+    pub(crate) async fn next(&mut self, keys: &Range<Bytes>) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        while let Some(first) = self.sources.first_entry().filter(|first| first.key().0 < keys.end) {
+            let ((_, _, index), mut source) = first.remove_entry();
+            let row = source.rows.pop_front();
+            if let Some(file) = source.file.filter(|_| source.rows.is_empty()) {
+                Box::pin(self.read_block(file, &mut source)).await?;
+            }
+            if let Some(next) = source.rows.front() {
+                self.sources.insert((next.key.clone(), Reverse(next.seq), index), source);
+            }
+            tokio::task::coop::consume_budget().await;
+            let Some(row) = row.filter(|row| row.key != self.last_key) else { continue };
+            self.last_key = row.key.clone();
+            self.last_write = self.last_write.max(row.seq);
+            self.last_write_ms = self.last_write_ms.max(row.create_ts.unwrap_or(0));
+            if let (ValueDeletable::Value(value), true) = (row.value, row.key >= keys.start) {
+                return Ok(Some((row.key, value)));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn read_block(&self, file: &StoredFile, source: &mut Source<'a>) -> Result<(), StoreError> {
+        if source.opened.is_none() {
+            source.opened = self.open(file).await?;
+        }
+        let Some((opened, blocks)) = &mut source.opened else { return Ok(()) };
+        while source.rows.is_empty()
+            && let Some(block) = blocks.next()
+        {
+            match decoded(opened.read_block(block)).await? {
+                Some(rows) => source.rows = rows.into(),
+                None => self.note(file),
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks all parts but the blocks. The footer and the manifest both say where they are, so either may be damaged.
+    async fn open(&self, file: &StoredFile) -> Result<Option<(SstFile, Range<usize>)>, StoreError> {
+        let store = WindowStore::new(&self.shard.bucket.store, &file.meta);
+        let cache = SplitCache::new().with_meta_cache(Some(Arc::new(ClockCache::new(INDEX_CACHE_BYTES))));
+        let reader = SstReader::new(self.shard.path.clone(), store.clone(), Some(Arc::new(cache.build())), None);
+        let opened = decoded(reader.open(file.id.value())).await?;
+        if opened.as_ref().is_none_or(|opened| file.handle.as_ref().is_some_and(|named| named.info != *opened.info())) {
+            self.note(file);
+        }
+        let Some(opened) = opened.or_else(|| reader.open_with_handle(file.handle.clone()?).ok()) else {
+            return Ok(None);
+        };
+        let info = opened.info();
+        let filter = store.read(info.filter_offset..info.filter_offset + info.filter_len).await.map_err(unknown)?;
+        let index = decoded(opened.index()).await?;
+        if index.is_none()
+            || filter.is_some_and(|filter| !ends_with_crc(&filter))
+            || decoded(opened.stats()).await?.is_none()
+        {
+            self.note(file);
+        }
+        Ok(index.map(|index| (opened, index.partition_point(|key| *key < *self.from).saturating_sub(1)..index.len())))
+    }
+
+    fn note(&self, file: &StoredFile) {
+        self.shard.note(file.meta.location.clone(), Fault::Corrupt, Some(self.prefix));
+    }
+}
+
+fn ends_with_crc(bytes: &[u8]) -> bool {
+    bytes.split_last_chunk().is_some_and(|(data, stored)| {
+        let mut crc = flate2::Crc::new();
+        crc.update(data);
+        crc.sum() == u32::from_be_bytes(*stored)
+    })
+}
+
+/// All keys with a prefix.
+pub(crate) fn key_range(prefix: SegmentPrefix) -> Range<Bytes> {
+    prefix.to_bytes()..[&prefix.to_bytes()[..], &[0xFF; 16]].concat().into()
+}

@@ -1,0 +1,203 @@
+//! What the owner of a shard knows of its damage: from failed reads, and from a search for missing objects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use lockgate_log::store::{Offset, StoreError};
+use object_store::path::Path;
+use parking_lot::Mutex;
+use slatedb::config::ScanOptions;
+use tokio::time::Instant;
+
+use super::super::integrity::find_missing;
+use super::super::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
+use super::super::objects::layout::{ObjectId, ObjectName, ObjectRow};
+use super::super::reading::read_error;
+use super::super::shard::{Shard, shard_path};
+use super::super::writer::WriteCallback;
+use super::segments::list_objects;
+use super::snapshot::{file_path, list};
+
+/// A scan of the rows of data objects reads this much ahead in each file (bytes).
+const READ_AHEAD_BYTES: usize = 256 << 10;
+/// A search ends when it has found this many.
+const MAX_MISSING_OBJECTS: usize = 1_000;
+
+/// Rounds of garbage collection from one search to the next: an hour by default.
+const SEARCH_ROUNDS: u32 = 12;
+/// Pause before a damaged shard is opened again. An attempt may write a manifest and a fence.
+const REOPEN_PAUSE: Duration = Duration::from_secs(10);
+
+/// The shards that a broker could not open because they are damaged, with the reason and the time of the attempt.
+#[derive(Default)]
+pub struct OfflineShards(Mutex<BTreeMap<u32, (Arc<str>, Instant)>>);
+
+impl OfflineShards {
+    /// Runs a step of opening a shard, unless one has just met damage.
+    pub async fn attempt<T>(
+        &self,
+        shard: u32,
+        step: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        if let Some((reason, _)) = self.0.lock().get(&shard).filter(|(_, at)| at.elapsed() < REOPEN_PAUSE) {
+            return Err(StoreError::Corrupt(reason.clone()));
+        }
+        let result = step.await;
+        if let Err(error @ StoreError::Corrupt(reason)) = &result {
+            tracing::error!(shard, %error, "shard offline: see `lockgate cluster check`");
+            self.0.lock().insert(shard, (reason.clone(), Instant::now()));
+        }
+        result
+    }
+
+    /// Forgets the shards that are served, and returns the others.
+    pub fn without(&self, is_served: impl Fn(u32) -> bool) -> BTreeMap<u32, Arc<str>> {
+        let mut shards = self.0.lock();
+        shards.retain(|shard, _| !is_served(*shard));
+        shards.iter().map(|(shard, (reason, _))| (*shard, reason.clone())).collect()
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct ShardHealth {
+    missing: Mutex<BTreeSet<String>>,
+    /// Where the last failed read of each partition began, and its error.
+    unreadable: Mutex<BTreeMap<PartitionNumber, (Offset, Arc<str>)>>,
+}
+
+impl ShardHealth {
+    /// The error lets the opening be repeated, so that restoring the file is enough.
+    pub(crate) fn state_read<T>(
+        &self,
+        partition: PartitionNumber,
+        read: Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let mut unreadable = self.unreadable.lock();
+        if let Err(StoreError::Corrupt(reason)) = read {
+            unreadable.insert(partition, (Offset::MAX, reason.clone()));
+            return Err(StoreError::Rejected(reason));
+        }
+        unreadable.retain(|number, (offset, _)| (*number, *offset) != (partition, Offset::MAX));
+        read
+    }
+
+    pub(crate) fn read_failed(&self, partition: PartitionNumber, offset: Offset, error: &StoreError) {
+        if let StoreError::Corrupt(reason) = error {
+            self.unreadable.lock().insert(partition, (offset, reason.clone()));
+        }
+    }
+
+    pub(crate) fn read_succeeded(&self, partition: PartitionNumber, from: Offset, rows: &[(Offset, Bytes)]) {
+        let (mut unreadable, end) = (self.unreadable.lock(), rows.last().map_or(from, |(last, _)| last + 1));
+        if unreadable.get(&partition).is_some_and(|(at, _)| (from..end).contains(at)) {
+            unreadable.remove(&partition);
+        }
+    }
+}
+
+impl Shard {
+    /// An error for each partition in which a read has met damage that may still be there.
+    pub fn unreadable(&self) -> Vec<Arc<str>> {
+        let partitions = self.context.registry.read();
+        let mut unreadable = self.context.health.unreadable.lock();
+        unreadable.retain(|number, (offset, _)| !partitions.is_deleted(*number, *offset));
+        unreadable.values().map(|(_, reason)| reason.clone()).collect()
+    }
+
+    /// What the last search has found.
+    pub fn missing_objects(&self) -> BTreeSet<String> {
+        self.context.health.missing.lock().clone()
+    }
+
+    /// Searches for missing objects at intervals. Never returns.
+    pub fn search_regularly(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let (shard, mut rounds) = (self.number(), 1);
+            loop {
+                tokio::time::sleep(self.context.settings.garbage_interval * rounds).await;
+                rounds = 1;
+                match self.find_missing_objects().await {
+                    Ok(missing) => {
+                        match missing.first() {
+                            Some(first) => {
+                                tracing::error!(shard, objects = missing.len(), first, "objects missing in the bucket")
+                            }
+                            None => rounds = SEARCH_ROUNDS,
+                        }
+                        *self.context.health.missing.lock() = missing;
+                    }
+                    Err(_) if self.context.is_ending() => {}
+                    Err(error) => tracing::warn!(shard, %error, "shard not searched for missing objects"),
+                }
+            }
+        })
+    }
+
+    /// Compares listings with the manifest and with the rows of data objects.
+    pub(crate) async fn find_missing_objects(&self) -> Result<BTreeSet<String>, StoreError> {
+        let (bucket, mut missing) = (&self.context.moves.bucket, self.unlisted_objects().await?);
+        if !missing.is_empty() {
+            // They may have become garbage meanwhile, or a later owner has deleted them.
+            self.prove_ownership().await?;
+            missing = &missing & &self.unlisted_objects().await?;
+        }
+        let numbered = find_missing(bucket, self.number()).await?;
+        let numbered = numbered.map(|objects| format!("{objects} of {}", shard_path(bucket, self.number())));
+        Ok(missing.iter().map(Path::to_string).chain(numbered).collect())
+    }
+
+    async fn unlisted_objects(&self) -> Result<BTreeSet<Path>, StoreError> {
+        let (shard, bucket) = (&self.context, &self.context.moves.bucket);
+        let (manifest, last, path) =
+            (shard.db.manifest(), shard.objects.last_durable(), shard_path(bucket, self.number()));
+        let files = list(&*bucket.store, &path.clone().join("compacted")).await?;
+        let named = manifest.all_sst_views().map(|view| file_path(&path, view.sst.id));
+        let mut missing: BTreeSet<_> =
+            named.filter(|file| !files.contains_key(file)).take(MAX_MISSING_OBJECTS).collect();
+        let objects = list_objects(bucket, &shard.objects.folder).await?;
+        let mut prefixes = BTreeSet::<SegmentPrefix>::new();
+        for partition in shard.registry.all() {
+            prefixes.extend(partition.log.lock().segments.iter().map(|segment| segment.row.prefix));
+        }
+        let options = ScanOptions::default().with_read_ahead_bytes(READ_AHEAD_BYTES).with_cache_blocks(false);
+        let mut result = Ok(());
+        for prefix in prefixes {
+            let [first, last] = [ObjectId::from_bits(0), last].map(|id| keys::object(ObjectName { prefix, id }));
+            let scan = async {
+                let mut rows = shard.db.scan_with_options(first..=last, &options).await?;
+                while let Some(row) = rows.next().await?.filter(|_| missing.len() < MAX_MISSING_OBJECTS) {
+                    if let Some(ShardKey::Object(name)) = ShardKey::parse(&row.key)
+                        && !objects.contains_key(&name)
+                        && let Some(ObjectRow { runs }) = ObjectRow::decode(&row.value)
+                        && runs.iter().any(|run| !shard.registry.read().is_deleted(run.partition, run.last_offset))
+                    {
+                        missing.insert(shard.objects.path(name));
+                    }
+                }
+                Ok(())
+            };
+            result = result.and(scan.await.map_err(read_error));
+        }
+        // A missing file fails the scan of its prefix.
+        if missing.is_empty() { result.map(|()| missing) } else { Ok(missing) }
+    }
+
+    /// Writes the headers and the memtable to new files, so that a repair loses nothing that the owner still has in memory.
+    pub async fn save_memory(&self) -> Result<(), StoreError> {
+        {
+            let partitions = self.context.registry.read();
+            for partition in partitions.by_id.values().chain(partitions.sealed.values()) {
+                let mut log = partition.log.lock();
+                // A trim may be deleting the earlier ones.
+                let kept = &log.segments[log.closed_below(log.log_start).len()..];
+                let segments = kept.iter().map(|segment| segment.put_op(partition.number, log.moves));
+                let ops = segments.chain([partition.put_op(&log, false)]).collect();
+                self.context.send(ops, log.next_route(), WriteCallback::None)?;
+            }
+        }
+        self.flush_memory().await
+    }
+}

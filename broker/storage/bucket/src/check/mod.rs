@@ -1,0 +1,180 @@
+//! Finds the missing and corrupt objects of a cluster, and the offsets that they make unreadable. It only reads.
+//!
+//! | step | where |
+//! | --- | --- |
+//! | floor, manifest, files and write-ahead log of a shard | [`snapshot`] |
+//! | its rows, block by block | [`cursor`] |
+//! | its partitions, and the loans that other shards need | [`headers`] |
+//! | the batches and pointers of each segment | [`segments`] |
+//!
+//! Invariants: an error of the bucket is never damage. Owners write and delete meanwhile, so only what a second scan of a newer
+//! state finds again is reported.
+
+pub(super) mod cursor;
+pub(super) mod headers;
+pub(super) mod health;
+pub(super) mod segments;
+pub(super) mod snapshot;
+mod window;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use lockgate_bucket::Bucket;
+use lockgate_log::store::{Offset, PartitionId, StoreError};
+use object_store::path::Path;
+
+use self::cursor::Cursor;
+use self::headers::{Headers, MovedRows};
+use self::segments::ShardScan;
+use self::snapshot::{Snapshot, list, stem};
+use super::keys::SegmentPrefix;
+use super::rows::SegmentHome;
+use super::unknown;
+
+const PARALLEL_READS: usize = 16;
+/// Each has its write-ahead log and one segment in memory.
+const PARALLEL_SHARDS: usize = 3;
+/// Failed reads in a row after which a check ends. A read also fails when an owner has just deleted the object.
+const MAX_ATTEMPTS: u32 = 6;
+/// Longer than the bucket lacks the writes that a journal has acknowledged.
+const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    Missing,
+    Corrupt,
+    /// The manifest by which a repair keeps brokers out.
+    RepairUnfinished,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionOffsets {
+    pub id: PartitionId,
+    pub offsets: Range<Offset>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ShardReport {
+    pub shard: u32,
+    pub objects: BTreeMap<Path, Fault>,
+    /// What a repair turns into gaps. In a compacted topic, this includes the holes that compaction has left nearby.
+    pub lost: Vec<PartitionOffsets>,
+    /// Not served, because headers or a loan are incomplete. A repair brings back what is not also lost.
+    pub offline: Vec<PartitionOffsets>,
+    /// Records whose topic is not known any more, with their partition's number as the index. A repair sets them aside.
+    pub unnamed: Vec<PartitionOffsets>,
+    /// Writes may be lost of which nothing is known: the last records of any partition, or whole partitions.
+    pub lacks_writes: bool,
+    /// The stored ends of the partitions that the shard has, or has handed over.
+    pub ends: BTreeMap<PartitionId, Offset>,
+    /// What a repair has to write again.
+    pub(super) prefixes: BTreeSet<SegmentPrefix>,
+}
+
+impl ShardReport {
+    pub fn is_damaged(&self) -> bool {
+        !(self.objects.is_empty() && self.lost.is_empty() && self.offline.is_empty())
+    }
+
+    fn keep_confirmed(&mut self, earlier: &Self) {
+        self.objects.retain(|path, _| earlier.objects.contains_key(path));
+        for (now, earlier) in [(&mut self.lost, &earlier.lost), (&mut self.offline, &earlier.offline)] {
+            let starts: BTreeMap<_, _> =
+                earlier.iter().map(|one| ((one.id, one.offsets.start), &one.offsets)).collect();
+            now.retain(|PartitionOffsets { id, offsets }| {
+                let before = starts.range((*id, 0)..=(*id, offsets.start)).next_back();
+                before.is_some_and(|(_, before)| offsets.start < before.end || offsets == *before)
+            });
+        }
+    }
+}
+
+/// A report for each shard, by number. `checksums`: also reads the data objects.
+pub fn check(bucket: &Bucket, checksums: bool) -> BoxFuture<'_, Result<Vec<ShardReport>, StoreError>> {
+    Box::pin(async move {
+        let (moved, shards) = (read_moved_rows(bucket).await?, list_shards(bucket).await?);
+        let checks = stream::iter(shards).map(|number| check_shard(bucket, number, &moved, checksums, None));
+        let mut reports: Vec<_> = checks.buffered(PARALLEL_SHARDS).try_collect().await?;
+        if reports.iter().any(ShardReport::is_damaged) {
+            tokio::time::sleep(CONFIRMATION_DELAY).await;
+            let moved = read_moved_rows(bucket).await?;
+            for report in &mut reports {
+                if report.is_damaged() {
+                    let mut again =
+                        check_shard(bucket, report.shard, &moved, checksums, Some(&report.prefixes)).await?;
+                    again.keep_confirmed(report);
+                    *report = again;
+                }
+            }
+        }
+        Ok(reports)
+    })
+}
+
+/// A scan can take longer than its files exist, and then continues in a newer state.
+pub(super) async fn check_shard(
+    bucket: &Bucket,
+    number: u32,
+    moved: &MovedRows,
+    checksums: bool,
+    only: Option<&BTreeSet<SegmentPrefix>>,
+) -> Result<ShardReport, StoreError> {
+    let (mut report, mut position, mut failures) =
+        (ShardReport { shard: number, ..Default::default() }, Bytes::new(), 0);
+    loop {
+        let (scan, before) = (retry(|| ShardScan::new(bucket, number, moved, checksums)).await?, position.clone());
+        let Err(error) = scan.examine(only, &mut position, &mut report).await else { return Ok(report) };
+        failures = if position == before { failures + 1 } else { 0 };
+        if failures == MAX_ATTEMPTS {
+            return Err(error);
+        }
+    }
+}
+
+pub(super) async fn retry<T, F: Future<Output = Result<T, StoreError>>>(read: impl Fn() -> F) -> Result<T, StoreError> {
+    let mut attempts = 1;
+    loop {
+        match Box::pin(read()).await {
+            Err(StoreError::Unknown(_)) if attempts < MAX_ATTEMPTS => attempts += 1,
+            result => return result,
+        }
+    }
+}
+
+async fn list_shards(bucket: &Bucket) -> Result<BTreeSet<u32>, StoreError> {
+    let folders = bucket.store.list_with_delimiter(Some(&bucket.path("shards"))).await.map_err(unknown)?;
+    let floors = list(&*bucket.store, &bucket.path("floors")).await?;
+    let mut shards: BTreeSet<_> = folders.common_prefixes.iter().chain(floors.keys()).filter_map(stem).collect();
+    shards.extend((!shards.is_empty()).then_some(0));
+    Ok(shards)
+}
+
+pub(super) async fn read_moved_rows(bucket: &Bucket) -> Result<MovedRows, StoreError> {
+    let read = |shard| async move {
+        let headers = retry(|| async { Headers::read(&Snapshot::read(bucket, shard).await?).await }).await?;
+        let rows = headers.partitions.into_iter().filter(|(_, partition)| partition.row.moves.last() > 0);
+        Ok::<MovedRows, StoreError>(
+            rows.map(|(number, partition)| (SegmentHome { shard, number }, partition)).collect(),
+        )
+    };
+    stream::iter(list_shards(bucket).await?).map(read).buffered(PARALLEL_SHARDS).try_concat().await
+}
+
+/// The batches of the catalog that can be read, in order.
+pub fn read_catalog_batches(bucket: &Bucket) -> BoxFuture<'_, Result<Vec<Bytes>, StoreError>> {
+    Box::pin(retry(move || async move {
+        let (scan, mut batches) = (ShardScan::new(bucket, 0, &Vec::new(), false).await?, BTreeMap::new());
+        for prefix in scan.prefixes() {
+            let mut rows = Cursor::new(&scan.shard, prefix, Bytes::new());
+            for (number, segment) in scan.segments(prefix) {
+                batches.extend(scan.read_segment(&mut rows, number, segment).await?.rows);
+            }
+        }
+        Ok(batches.into_values().collect())
+    }))
+}

@@ -1,0 +1,235 @@
+//! Compares the batches of a shard with its segments and its data objects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use lockgate_bucket::Bucket;
+use lockgate_log::store::header::{StoredBatchHeader, crc_matches};
+use lockgate_log::store::{Offset, StoreError};
+use object_store::ObjectStoreExt;
+use object_store::path::Path;
+
+use super::super::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
+use super::super::objects::layout::{BatchPointer, ObjectName};
+use super::super::partition::BucketSegment;
+use super::super::rows::Compacted;
+use super::super::unknown;
+use super::cursor::{Cursor, key_range};
+use super::headers::{Headers, MovedRows, StoredPartition, UNKNOWN_BYTES};
+use super::snapshot::Snapshot;
+use super::{Fault, PARALLEL_READS, PartitionOffsets, ShardReport};
+
+pub(crate) struct ShardScan {
+    pub shard: Snapshot,
+    pub headers: Headers,
+    /// The data objects in the bucket, with their sizes.
+    pub objects: BTreeMap<ObjectName, u64>,
+    pub lacks_headers: bool,
+    /// What brokers refuse to read because of its headers.
+    pub offline: Vec<PartitionOffsets>,
+    checksums: bool,
+}
+
+/// What is left of a segment, from the log start on.
+#[derive(Default)]
+pub(crate) struct SegmentContent {
+    /// Batches or pointers, by their last offsets.
+    pub rows: Vec<(Offset, Bytes)>,
+    pub gaps: Vec<Range<Offset>>,
+}
+
+/// A batch that can be read, with its first offset if that is known.
+type Readable = Option<Option<Offset>>;
+
+impl ShardScan {
+    pub(crate) async fn new(
+        bucket: &Bucket,
+        number: u32,
+        moved: &MovedRows,
+        checksums: bool,
+    ) -> Result<Self, StoreError> {
+        let shard = Snapshot::read(bucket, number).await?;
+        let objects = list_objects(bucket, &shard.folder("records")).await?;
+        let headers = Headers::read(&shard).await?;
+        let mut scan = Self { shard, headers, objects, lacks_headers: false, offline: Vec::new(), checksums };
+        scan.complete_headers(moved).await?;
+        Ok(scan)
+    }
+
+    /// All prefixes of records.
+    pub(crate) fn prefixes(&self) -> BTreeSet<SegmentPrefix> {
+        let mut prefixes: BTreeSet<_> = self.shard.wal.keys().filter_map(|key| SegmentPrefix::parse(key)).collect();
+        prefixes.extend(self.shard.files.keys());
+        prefixes.extend(self.headers.partitions.values().flat_map(|one| &one.segments).map(|one| one.row.prefix));
+        prefixes.remove(&SegmentPrefix::META);
+        prefixes
+    }
+
+    /// The segments whose batches are stored here under a prefix, in the order of their keys.
+    pub(crate) fn segments(&self, prefix: SegmentPrefix) -> Vec<(PartitionNumber, BucketSegment)> {
+        let all =
+            self.headers.partitions.iter().flat_map(|(number, one)| one.segments.iter().map(|one| (*number, *one)));
+        all.filter(|(_, one)| (one.row.prefix, one.row.home) == (prefix, None) && one.row.bytes > 0).collect()
+    }
+
+    /// Adds what is damaged from the key `position` on, and advances it. `only`: prefixes that an earlier scan has found damaged.
+    pub(crate) async fn examine(
+        &self,
+        only: Option<&BTreeSet<SegmentPrefix>>,
+        position: &mut Bytes,
+        report: &mut ShardReport,
+    ) -> Result<(), StoreError> {
+        let examined = self.examine_segments(only.filter(|_| !self.lacks_headers), position, report).await;
+        for (path, (fault, prefix)) in self.shard.damaged.lock().iter() {
+            report.objects.insert(path.clone(), *fault);
+            report.prefixes.extend(prefix);
+        }
+        let rows = self.headers.partitions.values();
+        report.ends =
+            rows.clone().filter(|one| !one.row.aside).map(|one| (one.row.id, one.offsets().offsets.end)).collect();
+        let unnamed = rows.filter(|one| self.lacks_headers && one.row.id.topic.is_nil());
+        report.unnamed = unnamed.map(StoredPartition::offsets).filter(|one| !one.offsets.is_empty()).collect();
+        (report.offline, report.lacks_writes) = (self.offline.clone(), self.lacks_headers);
+        examined
+    }
+
+    async fn examine_segments(
+        &self,
+        only: Option<&BTreeSet<SegmentPrefix>>,
+        position: &mut Bytes,
+        report: &mut ShardReport,
+    ) -> Result<(), StoreError> {
+        for prefix in self.prefixes() {
+            let end = key_range(prefix).end;
+            if end <= *position || only.is_some_and(|only| !only.contains(&prefix)) {
+                continue;
+            }
+            let mut rows = Cursor::new(&self.shard, prefix, position.clone());
+            for (number, segment) in self.segments(prefix) {
+                if keys::batch(prefix, number, segment.start) < *position {
+                    continue;
+                }
+                let row = self.headers.partitions[&number].row;
+                for offsets in self.read_segment(&mut rows, number, segment).await?.gaps {
+                    report.prefixes.insert(prefix);
+                    report.lost.extend((!row.aside).then_some(PartitionOffsets { id: row.id, offsets }));
+                }
+                if segment.row.bytes == UNKNOWN_BYTES {
+                    report.prefixes.insert(prefix);
+                }
+                *position = keys::batch(prefix, number, segment.row.end);
+            }
+            // Merges read the remaining blocks, too.
+            rows.next(&(end.clone()..end.clone())).await?;
+            *position = end;
+        }
+        Ok(())
+    }
+
+    /// Compaction leaves holes between batches, but keeps a segment's size exact. So holes count only if the size is wrong,
+    /// or if a file of the prefix is damaged.
+    pub(crate) async fn read_segment(
+        &self,
+        cursor: &mut Cursor<'_>,
+        number: PartitionNumber,
+        BucketSegment { start, row: segment }: BucketSegment,
+    ) -> Result<SegmentContent, StoreError> {
+        let (prefix, from) = (segment.prefix, start.max(self.headers.partitions[&number].row.log_start));
+        let (keys, mut rows, mut bytes) = (keys::batch_range(prefix, number, start..segment.end), Vec::new(), 0);
+        while let Some((key, value)) = cursor.next(&keys).await? {
+            let Some(ShardKey::Batch(_, _, last)) = ShardKey::parse(&key) else { continue };
+            bytes += batch_len(&value);
+            rows.extend((last >= from).then_some((last, value)));
+        }
+        let is_incomplete = match self.lacks_headers || !self.offline.is_empty() || self.shard.lacks_rows(prefix) {
+            true => bytes != segment.bytes,
+            // Merges drop the batches below the log start.
+            false => bytes < segment.bytes && from == start,
+        };
+        let object = |(_, value): &(Offset, Bytes)| BatchPointer::decode(value).map(|pointer| pointer.object);
+        let runs = rows.chunk_by(|one, two| object(one) == object(two));
+        let reads: Vec<_> = runs.map(|run| self.read_run(prefix, run, self.checksums || is_incomplete)).collect();
+        let batches: Vec<Readable> = stream::iter(reads).buffered(PARALLEL_READS).try_concat().await?;
+        // A lost tombstone can bring back as many bytes as the lost batches had.
+        let is_incomplete = is_incomplete || (self.shard.lacks_rows(prefix) && segment.compacted != Compacted::Never);
+        let (mut content, mut next) = (SegmentContent::default(), from);
+        for ((last, value), batch) in rows.into_iter().zip(batches) {
+            match batch {
+                None => content.add_gap(next..last + 1),
+                Some(first) => {
+                    content.add_gap(next..first.filter(|_| is_incomplete).unwrap_or(next));
+                    content.rows.push((last, value));
+                }
+            }
+            next = last + 1;
+        }
+        if is_incomplete {
+            content.add_gap(next..segment.end);
+        }
+        Ok(content)
+    }
+
+    /// `run`: batches, or pointers into one object.
+    async fn read_run(
+        &self,
+        prefix: SegmentPrefix,
+        run: &[(Offset, Bytes)],
+        reads_object: bool,
+    ) -> Result<Vec<Readable>, StoreError> {
+        let pointers: Vec<_> = run.iter().filter_map(|(_, value)| BatchPointer::decode(value)).collect();
+        let Some((first, last)) = pointers.first().zip(pointers.last()) else {
+            return Ok(run.iter().map(|(last, batch)| first_offset(batch, *last).map(Some)).collect());
+        };
+        let name = ObjectName { prefix, id: first.object };
+        let (path, size) = (name.path(&self.shard.folder("records")), self.objects.get(&name).copied());
+        let range = first.range().start..last.range().end.min(size.unwrap_or(0));
+        let bytes = match reads_object && !range.is_empty() {
+            true => self.shard.bucket.store.get_range(&path, range.clone()).await.map_err(unknown)?,
+            false => Bytes::new(),
+        };
+        let read = |(pointer, (last, _)): (&BatchPointer, &(Offset, Bytes))| {
+            if !reads_object {
+                return (pointer.range().end <= range.end).then_some(None);
+            }
+            let batch = bytes.get(pointer.position.checked_sub(first.position)? as usize..)?;
+            first_offset(batch.get(..pointer.len as usize)?, *last).map(Some)
+        };
+        let batches: Vec<_> = pointers.iter().zip(run).map(read).collect();
+        if batches.contains(&None) {
+            self.shard.note(path, if size.is_some() { Fault::Corrupt } else { Fault::Missing }, None);
+        }
+        Ok(batches)
+    }
+}
+
+impl SegmentContent {
+    fn add_gap(&mut self, gap: Range<Offset>) {
+        match self.gaps.last_mut() {
+            _ if gap.is_empty() => {}
+            Some(last) if last.end == gap.start => last.end = gap.end,
+            _ => self.gaps.push(gap),
+        }
+    }
+}
+
+/// `None` if the batch is damaged.
+fn first_offset(batch: &[u8], last: Offset) -> Option<Offset> {
+    let header = StoredBatchHeader::parse(batch)?;
+    (header.size == batch.len() as u64 && header.last_offset == last && crc_matches(batch))
+        .then_some(header.base_offset)
+}
+
+/// Bytes of the batch that a row has, or points to.
+pub(crate) fn batch_len(value: &[u8]) -> u64 {
+    BatchPointer::decode(value).map_or(value.len() as u64, |pointer| pointer.len.into())
+}
+
+pub(super) async fn list_objects(bucket: &Bucket, folder: &Path) -> Result<BTreeMap<ObjectName, u64>, StoreError> {
+    let (mut listing, mut objects) = (bucket.store.list(Some(folder)), BTreeMap::new());
+    while let Some(object) = listing.try_next().await.map_err(unknown)? {
+        objects.extend(ObjectName::parse(folder, &object.location).map(|name| (name, object.size)));
+    }
+    Ok(objects)
+}

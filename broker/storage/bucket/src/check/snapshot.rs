@@ -1,0 +1,323 @@
+//! A shard at one moment, as far as it can be read: its newest manifest, the files in it, and the write-ahead log after it.
+
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use lockgate_bucket::Bucket;
+use lockgate_log::store::StoreError;
+use object_store::memory::InMemory;
+use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
+use parking_lot::Mutex;
+use slatedb::admin::Admin;
+use slatedb::manifest::{SsTableHandle, SsTableId, SsTableInfo};
+use slatedb::{ErrorKind, PrefixExtractor, RowEntry, SstReader, VersionedManifest, WalReader};
+
+use super::super::database_store::DatabaseStore;
+use super::super::floor::{Floor, read_floor};
+use super::super::integrity::{MissingObjects, find_missing};
+use super::super::keys::{SegmentPrefix, SegmentPrefixExtractor};
+use super::super::repair::{LOCKED, LOCKED_WITHOUT_FILES};
+use super::super::shard::shard_path;
+use super::super::validation::verified;
+use super::super::{rejected, unknown};
+use super::window::WindowStore;
+use super::{Fault, PARALLEL_READS};
+
+/// Missing objects of the write-ahead log that are named. A damaged number could stand for billions.
+const MAX_NAMED_HOLES: usize = 1_000;
+
+pub(crate) struct Snapshot {
+    pub bucket: Bucket,
+    pub number: u32,
+    pub path: Path,
+    pub floor: Floor,
+    /// The newest one that can be read.
+    pub manifest: Option<VersionedManifest>,
+    /// The files are those of the listing, in unknown order.
+    pub is_manifest_lost: bool,
+    /// The highest numbers that are known to be used.
+    pub last_manifest: u64,
+    pub last_compactions: u64,
+    pub last_wal: u64,
+    pub files: BTreeMap<SegmentPrefix, Vec<StoredFile>>,
+    /// Files that the manifest does not name.
+    pub other_files: Vec<Path>,
+    pub wal: BTreeMap<Bytes, RowEntry>,
+    /// Each with the prefix whose rows it may have had. Scans add to it.
+    pub damaged: Mutex<BTreeMap<Path, (Fault, Option<SegmentPrefix>)>>,
+}
+
+impl Snapshot {
+    pub(crate) async fn read(bucket: &Bucket, number: u32) -> Result<Self, StoreError> {
+        let mut shard = Self {
+            bucket: bucket.clone(),
+            number,
+            path: shard_path(bucket, number),
+            floor: read_floor(bucket, number).await?.unwrap_or_default(),
+            manifest: None,
+            is_manifest_lost: false,
+            last_manifest: 0,
+            last_compactions: 0,
+            last_wal: 0,
+            files: BTreeMap::new(),
+            other_files: Vec::new(),
+            wal: BTreeMap::new(),
+            damaged: Mutex::default(),
+        };
+        shard.read_compactions().await?;
+        shard.read_manifest().await?;
+        let replayed = shard.manifest.as_ref().map_or(0, VersionedManifest::replay_after_wal_id);
+        let wal = shard.list_wal(replayed).await?;
+        let files = list(&*bucket.store, &shard.folder("compacted")).await?;
+        // Only here is nothing left that shows a hole.
+        if wal.is_empty() || shard.manifest.is_none() {
+            shard.find_missing_folders().await?;
+        }
+        let seen = shard.manifest.as_ref().map_or(0, |manifest| manifest.next_wal_sst_id().saturating_sub(1));
+        shard.last_wal = wal.keys().copied().chain([replayed, seen, shard.floor.wal_id]).max().unwrap_or(0);
+        // An earlier manifest with all its files and the log after it is exact. A listing also has files of fenced owners.
+        let is_complete = |manifest: &VersionedManifest| {
+            manifest.segment_extractor_name() == Some(SegmentPrefixExtractor.name())
+                && manifest.all_sst_views().all(|view| files.contains_key(&file_path(&shard.path, view.sst.id)))
+                && (replayed + 1..=shard.last_wal).all(|id| wal.contains_key(&id))
+        };
+        shard.is_manifest_lost &= wal.is_empty() || !shard.manifest.as_ref().is_some_and(is_complete);
+        if !shard.is_manifest_lost {
+            for id in (replayed + 1..=shard.last_wal).filter(|id| !wal.contains_key(id)).take(MAX_NAMED_HOLES) {
+                shard.note(shard.numbered("wal", id), Fault::Missing, Some(SegmentPrefix::META));
+            }
+        }
+        shard.add_files(files, replayed < shard.last_wal && !wal.contains_key(&(replayed + 1))).await?;
+        shard.add_wal(wal, false).await?;
+        Ok(shard)
+    }
+
+    pub(crate) fn folder(&self, name: &str) -> Path {
+        self.path.clone().join(name)
+    }
+
+    pub(crate) fn numbered(&self, folder: &str, id: u64) -> Path {
+        self.folder(folder).join(format!("{id:020}.{}", if folder == "wal" { "sst" } else { folder }))
+    }
+
+    pub(super) fn note(&self, path: Path, fault: Fault, prefix: Option<SegmentPrefix>) {
+        self.damaged.lock().insert(path, (fault, prefix));
+    }
+
+    /// Whether rows of this prefix may be lost. Lost writes count for the headers.
+    pub(super) fn lacks_rows(&self, prefix: SegmentPrefix) -> bool {
+        self.damaged.lock().values().any(|(_, of)| *of == Some(prefix))
+    }
+
+    async fn find_missing_folders(&mut self) -> Result<(), StoreError> {
+        if self.damaged.get_mut().is_empty() {
+            match find_missing(&self.bucket, self.number).await? {
+                Some(MissingObjects::Manifests) => self.lose_manifest(self.folder("manifest"), Fault::Missing),
+                Some(MissingObjects::WholeWal { .. }) => self.lose_manifest(self.folder("wal"), Fault::Missing),
+                _ => {}
+            }
+        } else if self.manifest.is_none() && !self.is_manifest_lost {
+            self.lose_manifest(self.folder("manifest"), Fault::Missing);
+        }
+        Ok(())
+    }
+
+    fn lose_manifest(&mut self, path: Path, fault: Fault) {
+        self.is_manifest_lost = true;
+        self.note(path, fault, Some(SegmentPrefix::META));
+    }
+
+    /// The numbers in a folder that garbage collection has not passed, newest first, and the highest number that was used.
+    async fn list_versions(&self, folder: &str) -> Result<(Vec<u64>, u64), StoreError> {
+        let path = self.folder("gc").join(format!("{folder}.boundary"));
+        let stored = get(&self.bucket, &path).await?;
+        let boundary = stored.map_or(Some(0), |text| String::from_utf8_lossy(&text).trim().parse().ok());
+        let listed = match boundary {
+            Some(_) => list(&DatabaseStore::new(&self.bucket, &self.path), &self.folder(folder)).await?,
+            None => {
+                self.note(path, Fault::Corrupt, None);
+                list(&*self.bucket.store, &self.folder(folder)).await?
+            }
+        };
+        let ids: Vec<_> = listed.keys().rev().filter_map(stem).filter(|id| Some(*id) > boundary).collect();
+        let last = ids.first().copied().or(boundary).unwrap_or(0);
+        Ok((ids, last))
+    }
+
+    /// Reads from a copy in memory, so that each of its errors means damage.
+    async fn admin_of(&self, path: &Path) -> Result<Admin, StoreError> {
+        let bytes = get(&self.bucket, path).await?.ok_or_else(|| unknown(format_args!("{path} was just deleted")))?;
+        let copy = Arc::new(InMemory::new());
+        copy.put(path, verified(bytes).into()).await.map_err(unknown)?;
+        Ok(Admin::builder(self.path.clone(), copy).build())
+    }
+
+    async fn read_compactions(&mut self) -> Result<(), StoreError> {
+        let (ids, last) = self.list_versions("compactions").await?;
+        let path = self.numbered("compactions", last);
+        if ids.is_empty() && last > 0 {
+            self.note(self.folder("compactions"), Fault::Missing, None);
+        } else if last > 0 && decoded(self.admin_of(&path).await?.read_compactions(Some(last))).await?.is_none() {
+            self.note(path, Fault::Corrupt, None);
+        }
+        self.last_compactions = last;
+        Ok(())
+    }
+
+    pub(crate) async fn read_manifest(&mut self) -> Result<(), StoreError> {
+        let (ids, last) = self.list_versions("manifest").await?;
+        self.last_manifest = last;
+        let mut later_formats = 0;
+        for id in ids {
+            let path = self.numbered("manifest", id);
+            self.manifest = decoded(self.admin_of(&path).await?.read_manifest(Some(id))).await?.flatten();
+            match self.manifest.as_ref().and_then(VersionedManifest::segment_extractor_name) {
+                Some(LOCKED) => self.note(path, Fault::RepairUnfinished, None),
+                Some(LOCKED_WITHOUT_FILES) => self.lose_manifest(path, Fault::RepairUnfinished),
+                Some(name) if name == SegmentPrefixExtractor.name() => {}
+                _ => {
+                    // Damage can change the version of one manifest, but hardly that of two.
+                    later_formats +=
+                        u32::from(matches!(get(&self.bucket, &path).await?.as_deref(), Some([0, 3..16, ..])));
+                    if later_formats > 1 {
+                        return Err(rejected(format_args!("{path} has a later format; use the release that wrote it")));
+                    }
+                    self.lose_manifest(path, Fault::Corrupt);
+                    continue;
+                }
+            }
+            break;
+        }
+        let epoch = self.manifest.as_ref().map(VersionedManifest::writer_epoch);
+        if !self.is_manifest_lost && (epoch.unwrap_or(0) < self.floor.epoch || (epoch.is_none() && last > 0)) {
+            self.lose_manifest(self.folder("manifest"), Fault::Missing);
+        }
+        Ok(())
+    }
+
+    async fn add_files(&mut self, listed: BTreeMap<Path, ObjectMeta>, lacks_first_wal: bool) -> Result<(), StoreError> {
+        let named = self.manifest.iter().flat_map(|manifest| manifest.all_sst_views());
+        let mut files: BTreeMap<_, _> =
+            named.map(|view| (file_path(&self.path, view.sst.id), view.sst.clone())).collect();
+        self.other_files = listed.keys().filter(|path| !files.contains_key(path)).cloned().collect();
+        // So it looks when a later manifest is gone, and the log that its files replaced. Names begin with the time.
+        self.is_manifest_lost |= lacks_first_wal && self.other_files.last() > files.keys().next_back();
+        if self.is_manifest_lost {
+            files.clear();
+            for (path, meta) in &listed {
+                let Some(id) = stem(path) else { continue };
+                let reader = SstReader::new(self.path.clone(), WindowStore::new(&self.bucket.store, meta), None, None);
+                match decoded(reader.open(id)).await? {
+                    Some(file) => self.add_file(StoredFile::new(SsTableId::new(id), file.info(), None, meta)),
+                    None => self.note(path.clone(), Fault::Corrupt, None),
+                }
+            }
+        }
+        for (path, handle) in files {
+            match listed.get(&path) {
+                Some(meta) => self.add_file(StoredFile::new(handle.id, &handle.info, Some(handle.clone()), meta)),
+                None => {
+                    self.note(path, Fault::Missing, handle.info.first_entry.as_deref().and_then(SegmentPrefix::parse))
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add_file(&mut self, file: StoredFile) {
+        let prefix = SegmentPrefix::parse(&file.first_key).unwrap_or(SegmentPrefix::META);
+        self.files.entry(prefix).or_default().push(file);
+    }
+
+    async fn list_wal(&self, after: u64) -> Result<BTreeMap<u64, ObjectMeta>, StoreError> {
+        let listing = self.bucket.store.list_with_offset(Some(&self.folder("wal")), &self.numbered("wal", after));
+        let listed: Vec<_> = listing.try_collect().await.map_err(unknown)?;
+        Ok(listed.into_iter().filter_map(|meta| Some((stem(&meta.location)?, meta))).collect())
+    }
+
+    /// Adds the headers from the part of the log that files have replaced, if it still exists.
+    pub(super) async fn add_replaced_wal(&mut self) -> Result<(), StoreError> {
+        let mut objects = self.list_wal(0).await?;
+        objects.split_off(&self.manifest.as_ref().map_or(0, |manifest| manifest.replay_after_wal_id() + 1));
+        self.add_wal(objects, true).await
+    }
+
+    /// A damaged object counts as lost as a whole, because its writes are atomic.
+    async fn add_wal(&mut self, objects: BTreeMap<u64, ObjectMeta>, is_replaced: bool) -> Result<(), StoreError> {
+        let (store, path) = (self.bucket.store.clone(), self.path.clone());
+        let read = move |(id, meta): (u64, ObjectMeta)| {
+            let file = WalReader::new(path.clone(), WindowStore::new(&store, &meta)).get(id);
+            let rows = async move {
+                let (mut entries, mut rows) = (file.iterator().await?, Vec::new());
+                while let Some(row) = entries.next().await? {
+                    rows.push(row);
+                }
+                Ok(rows)
+            };
+            async move { Ok::<_, StoreError>((meta, decoded(rows).await?)) }.boxed()
+        };
+        let flushed = self.manifest.as_ref().map_or(0, VersionedManifest::last_l0_seq);
+        let mut objects = stream::iter(objects).map(read).buffered(PARALLEL_READS);
+        while let Some((meta, rows)) = objects.try_next().await? {
+            let rows = rows.unwrap_or_default();
+            if rows.is_empty() && meta.size > 0 && !is_replaced {
+                self.note(meta.location, Fault::Corrupt, Some(SegmentPrefix::META));
+            }
+            for row in rows {
+                let is_header = SegmentPrefix::parse(&row.key) == Some(SegmentPrefix::META);
+                if (is_header || row.seq > flushed) && self.wal.get(&row.key).is_none_or(|known| known.seq < row.seq) {
+                    self.wal.insert(row.key.clone(), row);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// One of SlateDB's files that the bucket has.
+pub(crate) struct StoredFile {
+    pub id: SsTableId,
+    pub first_key: Bytes,
+    /// What the manifest says about it.
+    pub handle: Option<SsTableHandle>,
+    pub meta: ObjectMeta,
+}
+
+impl StoredFile {
+    fn new(id: SsTableId, info: &SsTableInfo, handle: Option<SsTableHandle>, meta: &ObjectMeta) -> Self {
+        Self { id, first_key: info.first_entry.clone().unwrap_or_default(), handle, meta: meta.clone() }
+    }
+}
+
+pub(crate) fn file_path(shard: &Path, id: SsTableId) -> Path {
+    shard.clone().join("compacted").join(format!("{}.sst", id.value()))
+}
+
+/// The name of an object without its extension.
+pub(crate) fn stem<T: std::str::FromStr>(path: &Path) -> Option<T> {
+    path.filename()?.split('.').next()?.parse().ok()
+}
+
+pub(crate) async fn list(store: &dyn ObjectStore, folder: &Path) -> Result<BTreeMap<Path, ObjectMeta>, StoreError> {
+    let listed = store.list(Some(folder)).map_ok(|meta| (meta.location.clone(), meta)).try_collect().await;
+    listed.map_err(|error| unknown(format_args!("listing {folder} failed: {error}")))
+}
+
+pub(crate) async fn get(bucket: &Bucket, path: &Path) -> Result<Option<Bytes>, StoreError> {
+    match async { bucket.store.get(path).await?.bytes().await }.await {
+        Err(object_store::Error::NotFound { .. }) => Ok(None),
+        read => read.map(Some).map_err(|error| unknown(format_args!("reading {path} failed: {error}"))),
+    }
+}
+
+/// `None` if the bytes are damaged. SlateDB's decoders panic at some damage that no checksum covers.
+pub(super) async fn decoded<T>(read: impl Future<Output = Result<T, slatedb::Error>>) -> Result<Option<T>, StoreError> {
+    match AssertUnwindSafe(read).catch_unwind().await {
+        Ok(Err(error)) if error.kind() == ErrorKind::Unavailable => Err(unknown(error)),
+        read => Ok(read.ok().and_then(Result::ok)),
+    }
+}

@@ -1,0 +1,145 @@
+//! A cache for SlateDB's blocks, indexes and filters.
+//!
+//! Unlike SlateDB's own, it admits every new entry, which a consumer is about to use, and loads an entry once when hundreds of
+//! scans miss it together.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use slatedb::Error;
+use slatedb::db_cache::{CacheFetch, CacheLoader, CachedEntry, CachedKey, DbCache};
+use tokio::sync::OnceCell;
+
+/// Memory of an entry beside its data (bytes).
+const ENTRY_OVERHEAD_BYTES: usize = 256;
+
+/// Evicts the oldest entry that was not used since the last round (CLOCK).
+pub(crate) struct ClockCache {
+    max_bytes: usize,
+    entries: Mutex<Entries>,
+    loading: Mutex<HashMap<CachedKey, Arc<OnceCell<CachedEntry>>>>,
+}
+
+#[derive(Default)]
+struct Entries {
+    by_key: HashMap<CachedKey, Entry>,
+    /// Oldest first. May have keys that were removed.
+    order: VecDeque<CachedKey>,
+    bytes: usize,
+}
+
+struct Entry {
+    value: CachedEntry,
+    bytes: usize,
+    is_used: bool,
+}
+
+impl Entries {
+    fn remove(&mut self, key: &CachedKey) {
+        self.bytes -= self.by_key.remove(key).map_or(0, |entry| entry.bytes);
+    }
+
+    fn evict(&mut self, max_bytes: usize) {
+        while self.bytes > max_bytes
+            && let Some(key) = self.order.pop_front()
+        {
+            match self.by_key.get_mut(&key).is_some_and(|entry| std::mem::take(&mut entry.is_used)) {
+                true => self.order.push_back(key),
+                false => self.remove(&key),
+            }
+        }
+    }
+}
+
+/// Ends the sharing of a load, also when it is cancelled.
+struct SharedLoad<'a>(&'a ClockCache, &'a CachedKey);
+
+impl Drop for SharedLoad<'_> {
+    fn drop(&mut self) {
+        self.0.loading.lock().remove(self.1);
+    }
+}
+
+impl ClockCache {
+    pub(crate) fn new(max_bytes: usize) -> Self {
+        Self { max_bytes, entries: Mutex::default(), loading: Mutex::default() }
+    }
+
+    fn get(&self, key: &CachedKey) -> Option<CachedEntry> {
+        let mut entries = self.entries.lock();
+        let entry = entries.by_key.get_mut(key)?;
+        entry.is_used = true;
+        Some(entry.value.clone())
+    }
+
+    fn put(&self, key: CachedKey, value: CachedEntry) {
+        let bytes = value.size() + ENTRY_OVERHEAD_BYTES;
+        let mut entries = self.entries.lock();
+        if bytes <= self.max_bytes && !entries.by_key.contains_key(&key) {
+            entries.evict(self.max_bytes - bytes);
+            entries.bytes += bytes;
+            entries.order.push_back(key.clone());
+            entries.by_key.insert(key, Entry { value, bytes, is_used: false });
+        }
+    }
+
+    async fn fetch(&self, key: CachedKey, loader: CacheLoader) -> Result<CacheFetch, Error> {
+        if let Some(entry) = self.get(&key) {
+            return Ok(CacheFetch::hit(entry));
+        }
+        let cell = self.loading.lock().entry(key.clone()).or_default().clone();
+        let _load = SharedLoad(self, &key);
+        let entry = cell.get_or_try_init(loader).await?.clone();
+        self.put(key.clone(), entry.clone());
+        Ok(CacheFetch::miss(entry))
+    }
+}
+
+#[async_trait]
+impl DbCache for ClockCache {
+    async fn get_block(&self, key: &CachedKey) -> Result<Option<CachedEntry>, Error> {
+        Ok(self.get(key))
+    }
+
+    async fn get_index(&self, key: &CachedKey) -> Result<Option<CachedEntry>, Error> {
+        Ok(self.get(key))
+    }
+
+    async fn get_filter(&self, key: &CachedKey) -> Result<Option<CachedEntry>, Error> {
+        Ok(self.get(key))
+    }
+
+    async fn get_stats(&self, key: &CachedKey) -> Result<Option<CachedEntry>, Error> {
+        Ok(self.get(key))
+    }
+
+    async fn insert(&self, key: CachedKey, value: CachedEntry) {
+        self.put(key, value);
+    }
+
+    async fn remove(&self, key: &CachedKey) {
+        let entries = &mut *self.entries.lock();
+        entries.remove(key);
+        if entries.order.len() > 2 * entries.by_key.len() {
+            entries.order.retain(|key| entries.by_key.contains_key(key));
+        }
+    }
+
+    fn entry_count(&self) -> u64 {
+        self.entries.lock().by_key.len() as u64
+    }
+
+    async fn fetch_block(&self, key: CachedKey, loader: CacheLoader) -> Result<CacheFetch, Error> {
+        self.fetch(key, loader).await
+    }
+
+    async fn fetch_index(&self, key: CachedKey, loader: CacheLoader) -> Result<CacheFetch, Error> {
+        self.fetch(key, loader).await
+    }
+
+    async fn fetch_filter(&self, key: CachedKey, loader: CacheLoader) -> Result<CacheFetch, Error> {
+        self.fetch(key, loader).await
+    }
+}

@@ -1,0 +1,225 @@
+//! A filter in each of SlateDB's files: the first and the last key of every partition in it.
+//!
+//! Each file has rows of all partitions, so by its key range every scan would read a block of every file. Earlier releases
+//! ignore the filter, and their files have none.
+//!
+//! Format, for each partition: segment prefix and partition number (9 bytes), first offset (8), last offset (8).
+//!
+//! Invariant: a filter never excludes a key of its file, tombstones included. An empty one excludes nothing.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::BufMut;
+use slatedb::{Filter, FilterBuilder, FilterPolicy, FilterQuery, FilterTarget, RowEntry};
+
+use super::super::keys::{PREFIX_LEN, ShardKey};
+
+/// Bytes that the keys of a partition's batches have in common.
+const PARTITION_LEN: usize = PREFIX_LEN + 4;
+const KEY_LEN: usize = PARTITION_LEN + 8;
+const ENTRY_LEN: usize = KEY_LEN + 8;
+
+type Key = [u8; KEY_LEN];
+
+pub(crate) fn filter_policies() -> Vec<Arc<dyn FilterPolicy>> {
+    vec![Arc::new(OffsetFilterPolicy)]
+}
+
+struct OffsetFilterPolicy;
+
+impl FilterPolicy for OffsetFilterPolicy {
+    /// Stored in every file; another format needs another name.
+    fn name(&self) -> &str {
+        "lockgate-offsets-1"
+    }
+
+    fn builder(&self) -> Box<dyn FilterBuilder> {
+        Box::new(OffsetFilterBuilder(Some(OffsetFilter::default())))
+    }
+
+    fn decode(&self, data: &[u8]) -> Arc<dyn Filter> {
+        Arc::new(OffsetFilter::decode(data).unwrap_or_default())
+    }
+
+    /// The size depends on the number of partitions, and is too small to matter for the size of files.
+    fn estimate_size(&self, _keys: usize) -> usize {
+        0
+    }
+
+    fn supports_range_queries(&self) -> bool {
+        true
+    }
+
+    fn supports_prefix_queries(&self) -> bool {
+        false
+    }
+}
+
+/// `None` after a key that the filter cannot describe.
+struct OffsetFilterBuilder(Option<OffsetFilter>);
+
+impl FilterBuilder for OffsetFilterBuilder {
+    fn add_entry(&mut self, entry: &RowEntry) {
+        if self.0.as_mut().is_some_and(|filter| filter.add(&entry.key).is_none()) {
+            self.0 = None;
+        }
+    }
+
+    fn build(&mut self) -> Arc<dyn Filter> {
+        Arc::new(self.0.take().unwrap_or_default())
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct OffsetFilter {
+    /// First and last key, in order.
+    partitions: Vec<(Key, Key)>,
+}
+
+impl OffsetFilter {
+    /// `None` for headers and state, and for keys that are out of order.
+    fn add(&mut self, key: &[u8]) -> Option<()> {
+        let (ShardKey::Batch(..) | ShardKey::Object(_)) = ShardKey::parse(key)? else { return None };
+        let key = Key::try_from(key).ok()?;
+        match self.partitions.last_mut() {
+            Some((_, last)) if key < *last => return None,
+            Some((_, last)) if key[..PARTITION_LEN] == last[..PARTITION_LEN] => *last = key,
+            _ => self.partitions.push((key, key)),
+        }
+        Some(())
+    }
+
+    fn decode(data: &[u8]) -> Option<Self> {
+        let entry = |entry: &[u8]| {
+            let (first, last_offset) = entry.split_first_chunk::<KEY_LEN>().filter(|_| entry.len() == ENTRY_LEN)?;
+            let mut last = *first;
+            last[PARTITION_LEN..].copy_from_slice(last_offset);
+            Some((*first, last))
+        };
+        let partitions: Vec<_> = data.chunks(ENTRY_LEN).map(entry).collect::<Option<_>>()?;
+        partitions.iter().flat_map(|(first, last)| [first, last]).is_sorted().then_some(Self { partitions })
+    }
+
+    fn overlaps(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> bool {
+        let below = self.partitions.partition_point(|(_, last)| match lower {
+            Bound::Included(lower) => last.as_slice() < lower,
+            Bound::Excluded(lower) => last.as_slice() <= lower,
+            Bound::Unbounded => false,
+        });
+        let Some((first, _)) = self.partitions.get(below) else { return self.partitions.is_empty() };
+        match upper {
+            Bound::Included(upper) => first.as_slice() <= upper,
+            Bound::Excluded(upper) => first.as_slice() < upper,
+            Bound::Unbounded => true,
+        }
+    }
+}
+
+impl Filter for OffsetFilter {
+    fn might_match(&self, query: &FilterQuery) -> bool {
+        match &query.target {
+            FilterTarget::Point(key) => self.overlaps(Bound::Included(&key[..]), Bound::Included(&key[..])),
+            FilterTarget::Range { lower, upper } => {
+                self.overlaps(lower.as_ref().map(|key| &key[..]), upper.as_ref().map(|key| &key[..]))
+            }
+            FilterTarget::Prefix(_) => true,
+        }
+    }
+
+    fn encode(&self, writer: &mut dyn BufMut) {
+        for (first, last) in &self.partitions {
+            writer.put_slice(first);
+            writer.put_slice(&last[PARTITION_LEN..]);
+        }
+    }
+
+    fn size(&self) -> usize {
+        size_of_val(self.partitions.as_slice())
+    }
+
+    fn clamp_allocated_size(&self) -> Arc<dyn Filter> {
+        Arc::new(self.clone())
+    }
+}
+
+/// Any bytes are refused as a filter, or are exactly what the encoder returns and match their own keys.
+pub fn fuzz_offset_filter(input: &[u8]) {
+    if let Some(filter) = OffsetFilter::decode(input) {
+        let mut encoded = Vec::new();
+        filter.encode(&mut encoded);
+        assert_eq!(encoded, input);
+        for key in filter.partitions.iter().flat_map(|(first, last)| [first.as_slice(), last.as_slice()]) {
+            assert!(filter.overlaps(Bound::Included(key), Bound::Included(key)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use bytes::Bytes;
+    use rand::Rng as _;
+    use slatedb::ValueDeletable;
+
+    use super::super::super::keys::{self, RetentionClass, SegmentPrefix};
+    use super::*;
+
+    fn key(number: u32, offset: i64) -> Bytes {
+        keys::batch(SegmentPrefix { class: RetentionClass::COMPACTED, time_span: 0 }, number, offset)
+    }
+
+    fn encoded(keys: impl IntoIterator<Item = Bytes>) -> Vec<u8> {
+        let (mut builder, mut encoded) = (OffsetFilterPolicy.builder(), Vec::new());
+        for key in keys {
+            let value = ValueDeletable::Tombstone;
+            builder.add_entry(&RowEntry { key, value, seq: 1, create_ts: None, expire_ts: None });
+        }
+        builder.build().encode(&mut encoded);
+        encoded
+    }
+
+    /// Buckets contain these bytes: a change here hides records.
+    #[test]
+    fn filter_format_never_changes() {
+        let bytes = encoded([key(2, 3), key(2, 4), key(2, 258)]);
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, "01000000000000000200000000000000030000000000000102");
+        assert_eq!(OffsetFilterPolicy.name(), "lockgate-offsets-1");
+    }
+
+    #[test]
+    fn filter_matches_exactly_the_ranges_between_the_keys_of_a_partition() {
+        let mut random = lockgate_seed::rng(1);
+        for _ in 0..300 {
+            let rows: BTreeSet<(u32, i64)> = (0..random.random_range(1..12))
+                .map(|_| (random.random_range(0..4), random.random_range(0..20)))
+                .collect();
+            let mut bytes = encoded(rows.iter().map(|(number, offset)| key(*number, *offset)));
+            let filter = OffsetFilterPolicy.decode(&bytes);
+            for _ in 0..30 {
+                let (number, from) = (random.random_range(0..5), random.random_range(0..20));
+                let until = from + random.random_range(1..5);
+                let offsets = || rows.iter().filter(|row| row.0 == number).map(|row| row.1);
+                let expected = offsets().any(|offset| offset < until) && offsets().any(|offset| offset >= from);
+                let range = FilterQuery::range(Bound::Included(key(number, from)), Bound::Excluded(key(number, until)));
+                assert_eq!(filter.might_match(&range), expected, "{rows:?}: {number} {from}..{until}");
+            }
+            assert!(rows.iter().all(|row| filter.might_match(&FilterQuery::point(key(row.0, row.1)))));
+            assert!(filter.might_match(&FilterQuery::range(Bound::Unbounded, Bound::Unbounded)));
+            let at = random.random_range(0..bytes.len());
+            bytes[at] ^= 1 << random.random_range(0..8);
+            fuzz_offset_filter(&bytes);
+            fuzz_offset_filter(&bytes[..at]);
+        }
+    }
+
+    #[test]
+    fn filter_of_other_keys_and_invalid_filter_exclude_nothing() {
+        let truncated = encoded([key(1, 1)])[..ENTRY_LEN - 1].to_vec();
+        for bytes in [encoded([keys::state(1, b"1234567"), key(1, 1)]), encoded([key(2, 1), key(1, 1)]), truncated] {
+            assert!(OffsetFilterPolicy.decode(&bytes).might_match(&FilterQuery::point(key(9, 9))));
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Cold reads: records that are no longer in memory, and come from the bucket.
+//!
+//! | step | where |
+//! | --- | --- |
+//! | a fetch takes what is loaded, and starts the next loads | [`read_ahead`] |
+//! | a scan ends at the offset that its size can reach | [`scan`] |
+//! | SlateDB skips the files without these offsets | [`filter`] |
+//! | pointers are replaced by their batches | [`super::objects::read`] |
+//! | adjacent ranges of an object become one request, also for different partitions | [`queue`] |
+//!
+//! These steps have threads of their own, see [`runtime`]. Reads from [`super::tail`] use none of this, so they never wait for its limits.
+
+pub(super) mod cache;
+pub(super) mod filter;
+pub(super) mod queue;
+mod queued_store;
+pub(super) mod read_ahead;
+mod runtime;
+pub(super) mod scan;
+pub(super) mod warm;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockgate_log::store::{Offset, PartitionId, StoreError};
+use object_store::ObjectStore;
+use parking_lot::Mutex;
+use slatedb::config::ScanOptions;
+use slatedb::db_cache::{DbCache, SplitCache};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::Instant;
+
+use self::cache::ClockCache;
+use self::queue::RangeQueue;
+use self::queued_store::QueuedStore;
+use self::runtime::ColdRuntime;
+use self::warm::WarmedPrefixes;
+use crate::limits::{COLD_READS, COLD_REQUESTS};
+
+/// Limits of the read-ahead of scans (bytes). By default SlateDB fetches one block per request; a request costs more than the
+/// smaller amount of data does.
+const MAX_READ_AHEAD: usize = 4 << 20;
+const MIN_READ_AHEAD: usize = 256 << 10;
+const MAX_FETCH_TASKS: usize = 4;
+/// Clients repeat a failed fetch at once.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// Bytes of one permit for memory.
+const MEMORY_UNIT: usize = 1 << 10;
+
+/// What the cold reads of all shards of a broker share.
+pub struct ColdReads {
+    /// SlateDB's default is 640 MB for each database.
+    pub(super) cache: Arc<dyn DbCache>,
+    /// For loaded batches. Granted in order, so that no consumer starves.
+    memory: Arc<Semaphore>,
+    memory_units: u32,
+    /// Loads that wait for memory. Receivers are woken only when the first one begins.
+    memory_waiters: watch::Sender<usize>,
+    /// A load takes its permit before its memory: otherwise loads that need more memory could wait for each other.
+    loads: Semaphore,
+    requests: Arc<Semaphore>,
+    runtime: ColdRuntime,
+    last_warning: Mutex<Option<Instant>>,
+}
+
+impl ColdReads {
+    /// `cache_bytes`: half for loaded batches, a quarter for indexes and filters, an eighth for blocks. The rest is left for
+    /// responses of the bucket that are being copied.
+    pub fn new(cache_bytes: u64) -> Arc<Self> {
+        Self::with_runtime(cache_bytes, ColdRuntime::default())
+    }
+
+    /// Without threads of their own, for tests that control the order of tasks or the time.
+    pub(super) fn on_shared_runtime(cache_bytes: u64) -> Arc<Self> {
+        Self::with_runtime(cache_bytes, ColdRuntime::shared())
+    }
+
+    fn with_runtime(cache_bytes: u64, runtime: ColdRuntime) -> Arc<Self> {
+        let bytes = usize::try_from(cache_bytes).unwrap_or(usize::MAX);
+        let cache = SplitCache::new()
+            .with_meta_cache(Some(Arc::new(ClockCache::new(bytes / 4))))
+            .with_block_cache(Some(Arc::new(ClockCache::new(bytes / 8))));
+        let memory_units = u32::try_from(bytes / 2 / MEMORY_UNIT).unwrap_or(u32::MAX).max(1);
+        Arc::new(Self {
+            cache: Arc::new(cache.build()),
+            memory: Arc::new(Semaphore::new(memory_units as usize)),
+            memory_units,
+            memory_waiters: watch::Sender::new(0),
+            loads: Semaphore::new(COLD_READS),
+            requests: Arc::new(Semaphore::new(COLD_REQUESTS)),
+            runtime,
+            last_warning: Mutex::default(),
+        })
+    }
+
+    /// The store for a shard's database: its reads of records count as cold reads.
+    pub(super) fn queued_store(self: &Arc<Self>, store: Arc<dyn ObjectStore>) -> Arc<dyn ObjectStore> {
+        Arc::new(QueuedStore { queue: RangeQueue::new(store.clone(), self.clone()), store })
+    }
+
+    /// Memory for loaded batches (bytes).
+    fn memory_bytes(&self) -> usize {
+        self.memory_units as usize * MEMORY_UNIT
+    }
+
+    /// A batch that is larger than the memory gets all of it.
+    fn units(&self, bytes: usize) -> u32 {
+        bytes.div_ceil(MEMORY_UNIT).min(self.memory_units as usize) as u32
+    }
+
+    async fn reserve(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let units = self.units(bytes);
+        if let Ok(memory) = self.memory.clone().try_acquire_many_owned(units) {
+            return memory;
+        }
+        let _waiter = MemoryWaiter::new(&self.memory_waiters);
+        self.memory.clone().acquire_many_owned(units).await.expect("the semaphore is never closed")
+    }
+
+    /// Changes a reservation. Nothing is held while it waits for more.
+    async fn resize(&self, mut memory: OwnedSemaphorePermit, bytes: usize) -> OwnedSemaphorePermit {
+        if let Some(part) = memory.split(self.units(bytes) as usize) {
+            return part;
+        }
+        drop(memory);
+        self.reserve(bytes).await
+    }
+
+    /// Logs a failed read, because a fetch response has only an error code.
+    pub(super) fn warn(&self, id: PartitionId, offset: Offset, error: &StoreError) {
+        let mut last = self.last_warning.lock();
+        if !matches!(error, StoreError::Unknown(_)) && last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+            *last = Some(Instant::now());
+            tracing::warn!(topic_id = %id.topic, partition = id.index, offset, %error, "records not readable");
+        }
+    }
+}
+
+/// Counts a load while it waits for memory.
+struct MemoryWaiter<'a>(&'a watch::Sender<usize>);
+
+impl<'a> MemoryWaiter<'a> {
+    fn new(waiters: &'a watch::Sender<usize>) -> Self {
+        waiters.send_if_modified(|count| {
+            *count += 1;
+            *count == 1
+        });
+        Self(waiters)
+    }
+}
+
+impl Drop for MemoryWaiter<'_> {
+    fn drop(&mut self) {
+        self.0.send_if_modified(|count| {
+            *count -= 1;
+            false
+        });
+    }
+}
+
+/// What the cold reads of one shard share.
+pub(super) struct ShardReads {
+    pub(super) broker: Arc<ColdReads>,
+    /// For data objects.
+    pub(super) queue: Arc<RangeQueue>,
+    warmed: WarmedPrefixes,
+}
+
+impl ShardReads {
+    pub(super) fn new(broker: Arc<ColdReads>, store: Arc<dyn ObjectStore>) -> Self {
+        Self { queue: RangeQueue::new(store, broker.clone()), broker, warmed: WarmedPrefixes::default() }
+    }
+}
+
+/// Options of a scan that reads about this number of bytes.
+pub(super) fn scan_options(bytes: usize) -> ScanOptions {
+    let read_ahead = bytes.clamp(MIN_READ_AHEAD, MAX_READ_AHEAD);
+    ScanOptions::default()
+        .with_read_ahead_bytes(read_ahead)
+        .with_max_fetch_tasks(bytes.div_ceil(read_ahead).clamp(1, MAX_FETCH_TASKS))
+        // The first and the last block also have rows of the next scan, or of other partitions.
+        .with_cache_blocks(true)
+}
+
+/// Options of a scan whose data is not read again soon.
+pub(super) fn scan_once_options() -> ScanOptions {
+    scan_options(MAX_READ_AHEAD * MAX_FETCH_TASKS).with_cache_blocks(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scans_read_ahead_by_expected_size() {
+        for (bytes, read_ahead, tasks) in [(1, MIN_READ_AHEAD, 1), (1 << 20, 1 << 20, 1), (64 << 20, MAX_READ_AHEAD, 4)]
+        {
+            let options = scan_options(bytes);
+            assert_eq!((options.read_ahead_bytes, options.max_fetch_tasks), (read_ahead, tasks));
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Collects the ranges that cold reads need, and reads adjacent ones with one request.
+//!
+//! Files and data objects are sorted by partition, and a consumer reads many partitions at about the same place. So its small
+//! ranges are usually neighbours. Bytes that no read needs are never requested.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::TryStreamExt;
+use lockgate_bucket::http::BackgroundRequest;
+use object_store::path::Path;
+use object_store::{Error, GetOptions, GetResult, GetResultPayload, ObjectMeta, ObjectStore, Result};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::ColdReads;
+
+/// How long ranges are collected. Repeated while more are coming.
+const COLLECT_INTERVAL: Duration = Duration::from_millis(1);
+const MAX_COLLECT_INTERVALS: usize = 5;
+/// Size above which no range is added to a request (bytes). Its transfer takes about as long as a second request.
+const MAX_MERGED_BYTES: u64 = 2 << 20;
+
+/// The bytes of a range, in memory of their own; fewer if the object ends before the range does.
+pub(crate) struct RangeResponse {
+    pub bytes: Bytes,
+    pub meta: ObjectMeta,
+}
+
+struct QueuedRange {
+    path: Path,
+    range: Range<u64>,
+    response: oneshot::Sender<Result<RangeResponse>>,
+}
+
+/// One request, and the ranges that it covers.
+struct MergedRequest {
+    path: Path,
+    range: Range<u64>,
+    parts: Vec<QueuedRange>,
+}
+
+pub(crate) struct RangeQueue {
+    store: Arc<dyn ObjectStore>,
+    limits: Arc<ColdReads>,
+    /// Not empty only while a task is about to send them.
+    queued: Mutex<Vec<QueuedRange>>,
+}
+
+impl RangeQueue {
+    pub(super) fn new(store: Arc<dyn ObjectStore>, limits: Arc<ColdReads>) -> Arc<Self> {
+        Arc::new(Self { store, limits, queued: Mutex::default() })
+    }
+
+    pub(crate) async fn get(self: &Arc<Self>, path: Path, range: Range<u64>) -> Result<RangeResponse> {
+        let (response, received) = oneshot::channel();
+        let is_first = {
+            let mut queued = self.queued.lock();
+            queued.push(QueuedRange { path, range, response });
+            queued.len() == 1
+        };
+        if is_first {
+            self.limits.runtime.spawn(self.clone().send_queued());
+        }
+        received.await.unwrap_or_else(|error| Err(Error::Generic { store: "bucket", source: error.into() }))
+    }
+
+    async fn send_queued(self: Arc<Self>) {
+        for _ in 0..MAX_COLLECT_INTERVALS {
+            let before = self.queued.lock().len();
+            tokio::time::sleep(COLLECT_INTERVAL).await;
+            if self.queued.lock().len() == before {
+                break;
+            }
+        }
+        // More ranges are collected while earlier requests wait.
+        drop(self.limits.requests.acquire().await);
+        let queued = std::mem::take(&mut *self.queued.lock());
+        for request in merge(queued) {
+            let (permit, store) = (self.limits.requests.clone().acquire_owned().await, self.store.clone());
+            tokio::spawn(async move {
+                request.send(&*store).await;
+                drop(permit);
+            });
+        }
+    }
+}
+
+fn merge(mut queued: Vec<QueuedRange>) -> Vec<MergedRequest> {
+    queued.retain(|part| !part.response.is_closed());
+    queued.sort_unstable_by(|one, two| (&one.path, one.range.start).cmp(&(&two.path, two.range.start)));
+    let mut requests: Vec<MergedRequest> = Vec::new();
+    for part in queued {
+        match requests.last_mut() {
+            Some(last) if last.can_add(&part) => {
+                last.range.end = last.range.end.max(part.range.end);
+                last.parts.push(part);
+            }
+            _ => requests.push(MergedRequest { path: part.path.clone(), range: part.range.clone(), parts: vec![part] }),
+        }
+    }
+    requests
+}
+
+impl MergedRequest {
+    fn can_add(&self, part: &QueuedRange) -> bool {
+        let max_end = self.range.end.max(self.range.start + MAX_MERGED_BYTES);
+        self.path == part.path && part.range.start <= self.range.end && part.range.end <= max_end
+    }
+
+    async fn send(self, store: &dyn ObjectStore) {
+        let Self { path, range, mut parts } = self;
+        let ranges: Vec<_> = parts.iter().map(|part| part.range.clone()).collect();
+        let get = async {
+            let mut options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
+            options.extensions.insert(BackgroundRequest);
+            let result = store.get_opts(&path, options).await?;
+            Ok::<_, Error>((result.meta.clone(), split_body(result, &ranges).await?))
+        };
+        let abandoned = async {
+            for part in &mut parts {
+                part.response.closed().await;
+            }
+        };
+        let result = tokio::select! {
+            result = get => result,
+            () = abandoned => return,
+        };
+        match result {
+            Ok((meta, bodies)) => {
+                for (part, body) in parts.into_iter().zip(bodies) {
+                    _ = part.response.send(Ok(RangeResponse { bytes: body.freeze(), meta: meta.clone() }));
+                }
+            }
+            Err(error) => {
+                let last = parts.pop();
+                parts.into_iter().for_each(|part| _ = part.response.send(Err(copy_error(&error))));
+                if let Some(part) = last {
+                    _ = part.response.send(Err(error));
+                }
+            }
+        }
+    }
+}
+
+/// Copies a response once, as it arrives. Slices of one buffer would keep all of it in memory for the slowest consumer.
+async fn split_body(result: GetResult, ranges: &[Range<u64>]) -> Result<Vec<BytesMut>> {
+    let Range { start: mut position, end } = result.range;
+    let capacity = |range: &Range<u64>| range.end.min(end).saturating_sub(range.start) as usize;
+    let mut bodies: Vec<_> = ranges.iter().map(|range| BytesMut::with_capacity(capacity(range))).collect();
+    let mut add = |piece: &[u8]| {
+        let at = |offset: u64| (offset.saturating_sub(position) as usize).min(piece.len());
+        for (range, body) in ranges.iter().zip(&mut bodies) {
+            body.extend_from_slice(&piece[at(range.start)..at(range.end)]);
+        }
+        position += piece.len() as u64;
+    };
+    match result.payload {
+        GetResultPayload::Stream(mut stream) => {
+            while let Some(piece) = stream.try_next().await? {
+                add(&piece);
+            }
+        }
+        // The stream of a file would read it in pieces of 8 KiB.
+        GetResultPayload::File(..) => add(&result.bytes().await?),
+    }
+    Ok(bodies)
+}
+
+fn copy_error(error: &Error) -> Error {
+    match error {
+        Error::NotFound { path, source } => Error::NotFound { path: path.clone(), source: source.to_string().into() },
+        _ => Error::Generic { store: "bucket", source: error.to_string().into() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use object_store::ObjectStoreExt;
+    use object_store::memory::InMemory;
+
+    use super::super::super::requests::{RequestKind, count_requests};
+    use super::super::super::tests::bucket_on;
+    use super::*;
+
+    #[tokio::test]
+    async fn adjacent_and_overlapping_ranges_share_a_request() {
+        let (bucket, requests) = count_requests(bucket_on(Arc::new(InMemory::new())));
+        let object: Vec<u8> = (0..100).collect();
+        for name in ["a", "b"] {
+            bucket.store.put(&Path::from(name), object.clone().into()).await.expect("stored");
+        }
+        let queue = RangeQueue::new(bucket.store, ColdReads::on_shared_runtime(1 << 20));
+        let ranges = [("a", 10..20), ("a", 0..10), ("b", 20..30), ("a", 5..8), ("a", 91..99), ("a", 99..110)];
+        let gets = ranges.iter().map(|(name, range)| queue.get(Path::from(*name), range.clone()));
+        for (response, (_, range)) in join_all(gets).await.into_iter().zip(&ranges) {
+            assert_eq!(response.expect("read").bytes, object[range.start as usize..range.end.min(100) as usize]);
+        }
+        let gets = requests.of(RequestKind::Get);
+        assert_eq!((gets.requests, gets.bytes), (3, 39));
+        let missing = join_all([0..1, 1..2].map(|range| queue.get(Path::from("c"), range))).await;
+        assert!(missing.iter().all(|response| matches!(response, Err(Error::NotFound { .. }))));
+    }
+}

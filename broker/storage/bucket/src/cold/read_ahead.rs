@@ -1,0 +1,440 @@
+//! Loads batches for consumers in the background, and keeps them until a fetch takes them.
+//!
+//! A load belongs to the partition, not to the fetch that started it, so it goes on when that fetch has to answer.
+//!
+//! Invariant: a loaded chunk has every batch of the log whose last offset is between its start and its end.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use lockgate_log::limits::MIN_READ_AHEAD_BYTES;
+use lockgate_log::store::{BatchSlice, BufferedRead, ByteSource, ColdRead, Offset, ReadRange, StoreError};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::super::objects::read::BatchRow;
+use super::super::partition_handle::BucketPartitionHandle;
+use super::ColdReads;
+use super::scan::RowScan;
+use crate::limits::{FIRST_READ_AHEAD_BYTES, MAX_READ_AHEAD_BYTES, READ_AHEAD_AGE_WHEN_FULL, READ_AHEAD_IDLE};
+
+/// How much larger a chunk may be than the one before it.
+const MAX_GROWTH: f64 = 8.0;
+/// Chunks grow while a consumer needs less than this for one, and shrink otherwise: slow consumers should hold little memory.
+const CHUNK_TIME: Duration = Duration::from_secs(1);
+/// A scan also reads the block before its first row, which is a whole batch if batches are large.
+const MIN_INLINE_BATCHES: usize = 8;
+/// Sequential consumers of a partition that are recognized.
+const MAX_POSITIONS: usize = 8;
+
+/// The chunks of one partition handle.
+#[derive(Default)]
+pub(crate) struct ReadAhead(Mutex<Chunks>);
+
+#[derive(Default)]
+struct Chunks {
+    by_start: BTreeMap<Offset, Chunk>,
+    /// Of the newest chunks. They outlive them.
+    positions: VecDeque<Position>,
+    last_id: u64,
+}
+
+/// What a chunk tells about the next one.
+#[derive(Clone, Copy)]
+struct Position {
+    end: Offset,
+    offsets: Offset,
+    bytes: usize,
+    batches: usize,
+    largest_inline: usize,
+    loaded: Instant,
+}
+
+impl Position {
+    /// Size of the next chunk. It is asked for when the consumer begins this one, which has waited for the one before it.
+    fn next_bytes(&self, max_bytes: usize) -> usize {
+        let growth = CHUNK_TIME.div_duration_f64(self.loaded.elapsed()).min(MAX_GROWTH);
+        let bytes = ((self.bytes as f64 * growth) as usize).max(MIN_READ_AHEAD_BYTES);
+        bytes.min(max_bytes).max(self.largest_inline.saturating_mul(MIN_INLINE_BATCHES))
+    }
+}
+
+/// Consecutive batches. Dropping it cancels the load and frees the memory.
+struct Chunk {
+    id: u64,
+    state: ChunkState,
+    /// When it was loaded, or last asked for.
+    used: Instant,
+    /// Fetches to wake when it is loaded or dropped.
+    waiters: Vec<Weak<Notify>>,
+    /// Wakes its task: the last batch was returned.
+    consumed: Arc<Notify>,
+    _task: AbortOnDropHandle<()>,
+}
+
+enum ChunkState {
+    Loading { bytes: usize },
+    Loaded(LoadedChunk),
+    Failed(StoreError),
+}
+
+struct LoadedChunk {
+    end: Offset,
+    bytes: ChunkBytes,
+    /// Last offset of each batch, and the bytes up to its end.
+    batches: Vec<(Offset, usize)>,
+    /// A batch was returned, and the last one.
+    is_started: bool,
+    is_consumed: bool,
+    loaded: Instant,
+    _memory: OwnedSemaphorePermit,
+}
+
+enum ChunkBytes {
+    /// A copy: batches from SlateDB are parts of blocks that other partitions share, and would keep these in memory.
+    Joined(Bytes),
+    /// Each batch as it came from its data object.
+    Separate(Vec<Bytes>),
+}
+
+/// Why a read of chunks ended.
+enum ReadEnd {
+    Full,
+    Until,
+    Missing,
+    Tail,
+}
+
+impl LoadedChunk {
+    fn len(&self) -> usize {
+        self.batches.last().map_or(0, |(_, end)| *end)
+    }
+
+    /// Index of the first batch from `from` on, and the bytes before it.
+    fn seek(&self, from: Offset) -> (usize, usize) {
+        let first = self.batches.partition_point(|(last_offset, _)| *last_offset < from);
+        (first, first.checked_sub(1).map_or(0, |before| self.batches[before].1))
+    }
+
+    /// Adds batches to a slice. `None` if it got all from `from` on.
+    fn read(&mut self, from: Offset, read: &ReadRange, slice: &mut BatchSlice) -> Option<ReadEnd> {
+        let ((first, start), len) = (self.seek(from), slice.len());
+        let (mut end, mut count, mut reason) = (start, 0, None);
+        for &(last_offset, batch_end) in &self.batches[first..] {
+            if last_offset >= read.until || !read.fits(len + end - start, batch_end - end) {
+                reason = Some(if last_offset >= read.until { ReadEnd::Until } else { ReadEnd::Full });
+                break;
+            }
+            (end, count, slice.next_offset) = (batch_end, count + 1, last_offset + 1);
+        }
+        match &self.bytes {
+            ChunkBytes::Joined(_) if count == 0 => {}
+            ChunkBytes::Joined(bytes) => slice.pieces.push(ByteSource::Memory(bytes.slice(start..end))),
+            ChunkBytes::Separate(batches) => {
+                slice.pieces.extend(batches[first..first + count].iter().cloned().map(ByteSource::Memory));
+            }
+        }
+        self.is_consumed |= reason.is_none();
+        self.is_started |= end > start || self.is_consumed;
+        reason
+    }
+}
+
+impl Chunk {
+    fn add_waiter(&mut self, waiter: &Arc<Notify>) {
+        self.waiters.retain(|other| other.strong_count() > 0 && other.as_ptr() != Arc::as_ptr(waiter));
+        self.waiters.push(Arc::downgrade(waiter));
+    }
+
+    fn wake_waiters(&mut self) {
+        self.waiters.drain(..).filter_map(|waiter| waiter.upgrade()).for_each(|waiter| waiter.notify_one());
+    }
+
+    /// How much longer it is kept.
+    fn time_left(&self, is_memory_full: bool) -> Duration {
+        match &self.state {
+            ChunkState::Loaded(chunk) if is_memory_full && chunk.is_consumed => Duration::ZERO,
+            ChunkState::Loaded(chunk) if is_memory_full => {
+                READ_AHEAD_AGE_WHEN_FULL.saturating_sub(chunk.loaded.elapsed())
+            }
+            _ => READ_AHEAD_IDLE.saturating_sub(self.used.elapsed()),
+        }
+    }
+}
+
+impl Drop for Chunk {
+    fn drop(&mut self) {
+        self.wake_waiters();
+    }
+}
+
+impl Chunks {
+    /// The chunk that has the batch at `offset`, or is going to, and its start.
+    fn find(&mut self, offset: Offset) -> Option<(Offset, &mut Chunk)> {
+        let mut before = self.by_start.range_mut(..=offset).rev().take(2 * MAX_POSITIONS);
+        let found = before.find(|(start, chunk)| match &chunk.state {
+            ChunkState::Loaded(loaded) => offset < loaded.end,
+            ChunkState::Loading { .. } | ChunkState::Failed(_) => **start == offset,
+        });
+        found.map(|(start, chunk)| {
+            chunk.used = Instant::now();
+            (*start, chunk)
+        })
+    }
+
+    fn get(&mut self, start: Offset, id: u64) -> Option<&mut Chunk> {
+        self.by_start.get_mut(&start).filter(|chunk| chunk.id == id)
+    }
+
+    /// Adds loaded batches to a slice, and moves `from` past the chunks that it has finished.
+    fn read(
+        &mut self,
+        from: &mut Offset,
+        tail_start: Offset,
+        read: &ReadRange,
+        slice: &mut BatchSlice,
+        waiter: &Arc<Notify>,
+    ) -> Result<ReadEnd, StoreError> {
+        while *from < tail_start.min(read.until) {
+            let Some((start, chunk)) = self.find(*from) else { return Ok(ReadEnd::Missing) };
+            match &mut chunk.state {
+                ChunkState::Loaded(loaded) => {
+                    if let Some(reason) = loaded.read(*from, read, slice) {
+                        return Ok(reason);
+                    }
+                    *from = loaded.end;
+                    chunk.consumed.notify_one();
+                }
+                // The next fetch tries again.
+                ChunkState::Failed(error) if slice.is_empty() => {
+                    let error = error.clone();
+                    self.by_start.remove(&start);
+                    return Err(error);
+                }
+                ChunkState::Loading { .. } | ChunkState::Failed(_) => {
+                    chunk.add_waiter(waiter);
+                    return Ok(ReadEnd::Missing);
+                }
+            }
+        }
+        Ok(if *from >= tail_start { ReadEnd::Tail } else { ReadEnd::Until })
+    }
+
+    /// Bytes from `from` on that are loaded or being loaded.
+    fn bytes_ahead(&mut self, mut from: Offset) -> usize {
+        let mut ahead = 0;
+        while let Some((_, chunk)) = self.find(from) {
+            match &chunk.state {
+                ChunkState::Loaded(loaded) => {
+                    ahead += loaded.len() - loaded.seek(from).1;
+                    from = loaded.end;
+                }
+                ChunkState::Loading { bytes } => return ahead + bytes,
+                ChunkState::Failed(_) => break,
+            }
+        }
+        ahead
+    }
+
+    /// Where the next load of a consumer at `from` starts. It has at most one chunk that it has not begun to read.
+    fn next_start(&mut self, mut from: Offset, waiter: &Arc<Notify>) -> Option<Offset> {
+        while let Some((_, chunk)) = self.find(from) {
+            // Another fetch may have started it since the caller's read.
+            let ChunkState::Loaded(loaded) = &chunk.state else {
+                match chunk.state {
+                    ChunkState::Loading { .. } => chunk.add_waiter(waiter),
+                    _ => waiter.notify_one(),
+                }
+                return None;
+            };
+            if !loaded.batches.is_empty() || !loaded.is_started {
+                waiter.notify_one();
+            }
+            from = loaded.is_started.then_some(loaded.end)?;
+        }
+        Some(from)
+    }
+}
+
+impl ReadAhead {
+    /// Forgets all chunks, because stored batches were replaced.
+    pub(crate) fn clear(&self) {
+        self.0.lock().by_start.clear();
+    }
+}
+
+/// What the task of a chunk loads.
+struct Load {
+    id: u64,
+    from: Offset,
+    bytes: usize,
+    previous: Option<Position>,
+}
+
+impl BucketPartitionHandle {
+    pub(crate) fn read_loaded(&self, read: ReadRange, waiter: &Arc<Notify>) -> Result<BufferedRead, StoreError> {
+        let mut slice = BatchSlice { pieces: Vec::new(), next_offset: read.from };
+        let log = self.partition.log.lock();
+        log.check_usable(self.generation)?;
+        let (mut from, tail_start) = (read.from.max(log.log_start), log.tail.start());
+        if from >= tail_start {
+            log.tail.read(from, &read, &mut slice);
+            return Ok(BufferedRead { slice, cold: None });
+        }
+        let mut chunks = self.read_ahead.0.lock();
+        let end = chunks.read(&mut from, tail_start, &read, &mut slice, waiter)?;
+        if let ReadEnd::Tail = end {
+            log.tail.read(from, &read, &mut slice);
+        }
+        let cold = matches!(end, ReadEnd::Full | ReadEnd::Missing).then(|| ColdRead {
+            is_missing: matches!(end, ReadEnd::Missing),
+            bytes_ahead: chunks.bytes_ahead(from.max(slice.next_offset)),
+        });
+        Ok(BufferedRead { slice, cold })
+    }
+
+    pub(crate) fn start_load(&self, from: Offset, max_bytes: usize, waiter: &Arc<Notify>) -> usize {
+        let tail_start = self.partition.log.lock().tail.start();
+        let mut chunks = self.read_ahead.0.lock();
+        let Some(from) = chunks.next_start(from, waiter).filter(|from| *from < tail_start) else { return 0 };
+        let previous = chunks.positions.iter().rev().find(|position| position.end == from).copied();
+        // A consumer gets its first records soon, and one that seeks wastes little.
+        let bytes = previous.map_or(FIRST_READ_AHEAD_BYTES, |previous| previous.next_bytes(max_bytes));
+        let bytes = bytes.min(MAX_READ_AHEAD_BYTES).min(self.shard.reads.broker.memory_bytes() / 4).max(1);
+        chunks.last_id += 1;
+        let (id, consumed) = (chunks.last_id, Arc::new(Notify::new()));
+        let task = run_chunk(self.clone(), Load { id, from, bytes, previous }, consumed.clone());
+        let chunk = Chunk {
+            id,
+            state: ChunkState::Loading { bytes },
+            used: Instant::now(),
+            waiters: vec![Arc::downgrade(waiter)],
+            consumed,
+            _task: AbortOnDropHandle::new(self.shard.reads.broker.runtime.spawn(task)),
+        };
+        chunks.by_start.insert(from, chunk);
+        bytes
+    }
+
+    /// `None` if its consumer went away while it waited.
+    async fn load_chunk(&self, load: &Load) -> Option<Result<(LoadedChunk, Position), StoreError>> {
+        let limits = &self.shard.reads.broker;
+        let _permit = limits.loads.acquire().await;
+        // The end of a scan is an estimate, and its last rows should not be thrown away.
+        let max_bytes = load.bytes + load.bytes / 4;
+        let memory = limits.reserve(max_bytes).await;
+        let is_wanted = self.read_ahead.0.lock().get(load.from, load.id).is_some_and(|chunk| {
+            chunk.used.elapsed() < READ_AHEAD_IDLE || chunk.waiters.iter().any(|waiter| waiter.strong_count() > 0)
+        });
+        if !is_wanted {
+            return None;
+        }
+        let loading = async {
+            let until = self.partition.log.lock().tail.start();
+            let read = ReadRange { from: load.from, until, max_bytes, at_least_one: true };
+            let rows = self.with_read_timeout(load.from, self.scan_chunk(read, load)).await?;
+            let memory =
+                limits.resize(memory, rows.iter().map(|row| row.len() + size_of::<(Offset, usize)>()).sum()).await;
+            self.with_read_timeout(load.from, self.load_rows(read, rows, memory)).await
+        };
+        Some(loading.await)
+    }
+
+    async fn scan_chunk(&self, read: ReadRange, load: &Load) -> Result<Vec<BatchRow>, StoreError> {
+        // Sizes of records may change within a segment.
+        let (batch_offsets, max_offsets) = load.previous.map_or((1, Offset::MAX), |previous| {
+            let offsets = previous.offsets as f64 * load.bytes as f64 / previous.bytes as f64;
+            (previous.offsets / previous.batches as Offset, offsets.ceil() as Offset)
+        });
+        let mut scan = RowScan::new(self, read, batch_offsets);
+        while scan.rows.is_empty() && !scan.is_done() {
+            scan.advance(load.bytes, max_offsets).await?;
+        }
+        Ok(scan.rows)
+    }
+
+    async fn load_rows(
+        &self,
+        read: ReadRange,
+        rows: Vec<BatchRow>,
+        memory: OwnedSemaphorePermit,
+    ) -> Result<(LoadedChunk, Position), StoreError> {
+        let (loaded, _) = self.load_without_gaps(read.from, &rows, rows.is_empty().then_some(read.until)).await?;
+        let (mut batches, mut len) = (Vec::with_capacity(loaded.len()), 0);
+        for (last_offset, batch) in &loaded {
+            len += batch.len();
+            batches.push((*last_offset, len));
+        }
+        let pieces: Vec<_> = loaded.into_iter().map(|(_, batch)| batch).collect();
+        let bytes = match rows.iter().any(BatchRow::is_inline) {
+            true => ChunkBytes::Joined(pieces.concat().into()),
+            false => ChunkBytes::Separate(pieces),
+        };
+        // The consumer continues after the last batch, so the next chunk has to start there.
+        let end = batches.last().map_or(read.until, |(last_offset, _)| last_offset + 1);
+        let largest_inline = rows.iter().filter(|row| row.is_inline()).map(BatchRow::len).max().unwrap_or(0);
+        let now = Instant::now();
+        let position =
+            Position { end, offsets: end - read.from, bytes: len, batches: batches.len(), largest_inline, loaded: now };
+        Ok((
+            LoadedChunk { end, bytes, batches, is_started: false, is_consumed: false, loaded: now, _memory: memory },
+            position,
+        ))
+    }
+}
+
+/// The task of a chunk: loads it, and removes it when it has expired.
+async fn run_chunk(handle: BucketPartitionHandle, load: Load, consumed: Arc<Notify>) {
+    let result = handle.load_chunk(&load).await;
+    {
+        let mut chunks = handle.read_ahead.0.lock();
+        let Some(chunk) = chunks.get(load.from, load.id) else { return };
+        let (state, position) = match result {
+            Some(Ok((loaded, position))) => (ChunkState::Loaded(loaded), Some(position)),
+            Some(Err(error)) => (ChunkState::Failed(error), None),
+            None => {
+                chunks.by_start.remove(&load.from);
+                return;
+            }
+        };
+        (chunk.state, chunk.used) = (state, Instant::now());
+        chunk.wake_waiters();
+        if let Some(position) = position.filter(|position| position.batches > 0) {
+            if chunks.positions.len() == MAX_POSITIONS {
+                chunks.positions.pop_front();
+            }
+            chunks.positions.push_back(position);
+        }
+    }
+    // The chunks of a closed partition are dropped with its handle.
+    let (chunks, limits) = (Arc::downgrade(&handle.read_ahead), handle.shard.reads.broker.clone());
+    drop(handle);
+    expire(&chunks, &load, &limits, &consumed).await;
+}
+
+async fn expire(chunks: &Weak<ReadAhead>, load: &Load, limits: &ColdReads, consumed: &Notify) {
+    let mut memory_waiters = limits.memory_waiters.subscribe();
+    loop {
+        let is_memory_full = *memory_waiters.borrow_and_update() > 0;
+        let time_left = {
+            let Some(chunks) = chunks.upgrade() else { return };
+            let mut chunks = chunks.0.lock();
+            let Some(chunk) = chunks.get(load.from, load.id) else { return };
+            let time_left = chunk.time_left(is_memory_full);
+            if time_left.is_zero() {
+                chunks.by_start.remove(&load.from);
+                return;
+            }
+            time_left
+        };
+        tokio::select! {
+            () = tokio::time::sleep(time_left) => {}
+            () = consumed.notified() => {}
+            _ = memory_waiters.changed() => {}
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! Finds the rows of a partition's batches in SlateDB.
+//!
+//! SlateDB starts to read every file that has rows of a scan before it returns the first row. So a scan ends at the offset that
+//! the wanted bytes are expected to reach, and another one follows if that was too early.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use lockgate_log::store::{Offset, ReadRange, StoreError};
+use slatedb::DbIterator;
+
+use super::super::context::ShardContext;
+use super::super::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
+use super::super::objects::read::BatchRow;
+use super::super::partition::BucketSegment;
+use super::super::partition_handle::BucketPartitionHandle;
+use super::super::reading::read_error;
+use super::super::rows::SegmentHome;
+use super::scan_options;
+
+/// How much longer a scan is than one that found nothing.
+const EMPTY_SCAN_GROWTH: Offset = 8;
+
+/// Offsets that one scan reads.
+pub(crate) struct ScanRange {
+    pub home: Option<SegmentHome>,
+    pub prefix: SegmentPrefix,
+    pub from: Offset,
+    pub until: Offset,
+}
+
+/// The rows of batches in a shard's own database.
+pub(crate) struct StoredRows(DbIterator);
+
+impl StoredRows {
+    /// `bytes`: about how much will be read.
+    pub(crate) async fn scan(
+        shard: &ShardContext,
+        prefix: SegmentPrefix,
+        number: PartitionNumber,
+        last_offsets: Range<Offset>,
+        bytes: usize,
+    ) -> Result<Self, StoreError> {
+        shard.reads.warmed.warm(&shard.db, prefix).await;
+        let keys = keys::batch_range(prefix, number, last_offsets);
+        shard.db.scan_with_options(keys, &scan_options(bytes)).await.map(Self).map_err(read_error)
+    }
+
+    /// The last offset of the next batch, and the batch or a pointer to it.
+    pub(crate) async fn next(&mut self) -> Result<Option<(Offset, Bytes)>, StoreError> {
+        while let Some(row) = self.0.next().await.map_err(read_error)? {
+            tokio::task::coop::consume_budget().await;
+            if let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&row.key) {
+                return Ok(Some((last_offset, row.value)));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The rows that one read has found so far.
+pub(crate) struct RowScan<'a> {
+    handle: &'a BucketPartitionHandle,
+    /// `from` is where the next scan starts. Nothing from `until` on has to be in SlateDB.
+    read: ReadRange,
+    /// Offsets that a scan covers at least, so that it reaches the end of a batch.
+    min_offsets: Offset,
+    pub rows: Vec<BatchRow>,
+    /// Of the batches of `rows`.
+    pub bytes: usize,
+    /// The next batch does not fit.
+    pub is_full: bool,
+}
+
+impl<'a> RowScan<'a> {
+    /// `batch_offsets`: expected offsets in a batch.
+    pub(crate) fn new(handle: &'a BucketPartitionHandle, read: ReadRange, batch_offsets: Offset) -> Self {
+        Self { handle, read, min_offsets: batch_offsets.max(1), rows: Vec::new(), bytes: 0, is_full: false }
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.is_full || self.read.from >= self.read.until
+    }
+
+    /// Adds the rows of about `bytes`, or of `max_offsets` if these are fewer.
+    pub(crate) async fn advance(&mut self, bytes: usize, max_offsets: Offset) -> Result<(), StoreError> {
+        let (from, found) = (self.read.from, self.rows.len());
+        let (ranges, until, has_unwritten_rows) = {
+            let log = self.handle.partition.log.lock();
+            log.check_usable(self.handle.generation)?;
+            let offsets = (reach(&log.segments, from, bytes) - from).min(max_offsets).max(self.min_offsets);
+            let until = from.saturating_add(offsets).min(self.read.until);
+            (scan_ranges(&log.segments, from, until), until, log.unwritten_replacements > 0)
+        };
+        if has_unwritten_rows {
+            self.handle.shard.wait_readable().await?;
+        }
+        for range in ranges {
+            match range.home {
+                Some(home) => self.scan_foreign(home, &range).await?,
+                None => self.scan(&range).await?,
+            }
+            if self.is_full {
+                return Ok(());
+            }
+        }
+        self.min_offsets = match self.rows.len() - found {
+            0 => (until - from).saturating_mul(EMPTY_SCAN_GROWTH),
+            rows => ((until - from) / rows as Offset).max(1),
+        };
+        self.read.from = until;
+        Ok(())
+    }
+
+    async fn scan(&mut self, range: &ScanRange) -> Result<(), StoreError> {
+        let (shard, number, offsets) = (&self.handle.shard, self.handle.partition.number, range.from..range.until);
+        let mut rows = StoredRows::scan(shard, range.prefix, number, offsets, self.bytes_left()).await?;
+        while !self.is_full
+            && let Some((last_offset, value)) = rows.next().await?
+        {
+            self.add(BatchRow::decode(None, range.prefix, last_offset, value)?);
+        }
+        Ok(())
+    }
+
+    async fn scan_foreign(&mut self, home: SegmentHome, range: &ScanRange) -> Result<(), StoreError> {
+        let mut from = range.from;
+        while !self.is_full && from < range.until {
+            let read = self.handle.read_loan(home, range.prefix, from..range.until, self.bytes_left());
+            let (rows, next_len) = read.await?;
+            from = rows.last().filter(|_| next_len.is_some()).map_or(range.until, |row| row.last_offset + 1);
+            rows.into_iter().for_each(|row| self.add(row));
+            self.is_full |= next_len.is_some_and(|len| !self.read.fits(self.bytes, len));
+        }
+        Ok(())
+    }
+
+    fn bytes_left(&self) -> usize {
+        self.read.max_bytes.saturating_sub(self.bytes)
+    }
+
+    fn add(&mut self, row: BatchRow) {
+        self.is_full |= !self.read.fits(self.bytes, row.len());
+        if !self.is_full {
+            self.bytes += row.len();
+            self.rows.push(row);
+        }
+    }
+}
+
+/// The offset that `bytes` reach, if the records of each segment have the same size.
+fn reach(segments: &[BucketSegment], from: Offset, bytes: usize) -> Offset {
+    let (mut reached, mut left) = (from, bytes as f64);
+    for segment in &segments[segments.partition_point(|segment| segment.row.end <= from)..] {
+        let start = segment.start.max(from);
+        let offset_bytes = segment.row.bytes as f64 / (segment.row.end - segment.start).max(1) as f64;
+        let segment_bytes = offset_bytes * (segment.row.end - start) as f64;
+        if segment_bytes > left {
+            return start.saturating_add((left / offset_bytes).ceil() as Offset);
+        }
+        (reached, left) = (segment.row.end, left - segment_bytes);
+    }
+    reached
+}
+
+/// The scans for a range of offsets: one for adjacent segments with the same prefix and home.
+pub(crate) fn scan_ranges(segments: &[BucketSegment], from: Offset, until: Offset) -> Vec<ScanRange> {
+    let mut ranges: Vec<ScanRange> = Vec::new();
+    let first = segments.partition_point(|segment| segment.row.end <= from);
+    for segment in segments[first..].iter().take_while(|segment| segment.start < until) {
+        let (from, until) = (segment.start.max(from), segment.row.end.min(until));
+        if from >= until || segment.row.bytes == 0 {
+            continue;
+        }
+        let (home, prefix) = (segment.row.home, segment.row.prefix);
+        match ranges.last_mut() {
+            // A loan still has the batches of a segment that compaction has emptied.
+            Some(last) if (last.home, last.prefix) == (home, prefix) && (home.is_none() || last.until == from) => {
+                last.until = until;
+            }
+            _ => ranges.push(ScanRange { home, prefix, from, until }),
+        }
+    }
+    ranges
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::keys::RetentionClass;
+    use super::super::super::rows::SegmentRow;
+    use super::*;
+
+    fn segment(start: Offset, end: Offset, time_span: u32, bytes: u64) -> BucketSegment {
+        let prefix = SegmentPrefix { class: RetentionClass::COMPACTED, time_span };
+        BucketSegment { start, row: SegmentRow { bytes, ..SegmentRow::empty(prefix, end) } }
+    }
+
+    #[test]
+    fn scan_ends_where_its_bytes_reach() {
+        let segments =
+            [segment(0, 10, 1, 100), segment(10, 50, 1, 0), segment(50, 60, 1, 1_000), segment(60, 60, 1, 0)];
+        let reads = [(0, 1), (2, 30), (5, 250), (20, 100), (0, usize::MAX), (70, 5)];
+        assert_eq!(reads.map(|(from, bytes)| reach(&segments, from, bytes)), [1, 5, 52, 51, 60, 70]);
+    }
+
+    #[test]
+    fn adjacent_segments_with_the_same_prefix_share_a_scan() {
+        let segments = [
+            segment(0, 5, 1, 9),
+            segment(5, 9, 1, 9),
+            segment(9, 12, 2, 0),
+            segment(12, 20, 3, 9),
+            segment(20, 20, 3, 0),
+        ];
+        let ranges = |from, until| -> Vec<(u32, Offset, Offset)> {
+            let ranges = scan_ranges(&segments, from, until);
+            ranges.iter().map(|range| (range.prefix.time_span, range.from, range.until)).collect()
+        };
+        assert_eq!(ranges(0, 20), [(1, 0, 9), (3, 12, 20)]);
+        assert_eq!(ranges(6, 13), [(1, 6, 9), (3, 12, 13)]);
+        assert_eq!(ranges(9, 12), []);
+        assert_eq!(ranges(20, 30), []);
+        assert_eq!(ranges(5, 5), []);
+    }
+
+    #[test]
+    fn scans_do_not_cross_homes_or_emptied_segments_of_a_loan() {
+        let homes = [Some(1), Some(1), None, Some(1), Some(2), None];
+        let mut segments: Vec<_> = (0..6).map(|start| segment(start, start + 1, 1, u64::from(start != 2))).collect();
+        for (segment, home) in segments.iter_mut().zip(homes) {
+            segment.row.home = home.map(|number| SegmentHome { shard: 1, number });
+        }
+        let ranges: Vec<_> = scan_ranges(&segments, 0, 6).iter().map(|range| range.from..range.until).collect();
+        assert_eq!(ranges, [0..2, 3..4, 4..5, 5..6]);
+    }
+}

@@ -1,0 +1,64 @@
+//! Loads the filters of a segment prefix in parallel. A scan opens four files at a time, which takes 25 round trips for 100.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use slatedb::manifest::{Segment, SsTableView};
+use slatedb::{CacheTarget, Db, DbCacheManagerOps};
+use tokio::sync::OnceCell;
+use tokio::time::Instant;
+
+use super::super::keys::{RetentionClass, SegmentPrefix};
+
+/// After this time the cache may have evicted the filters.
+const WARM_INTERVAL: Duration = Duration::from_secs(60);
+/// Indexes up to this size are loaded with the filter (bytes). Their files are small, so one scan needs many of them.
+const SMALL_INDEX_BYTES: u64 = 64 << 10;
+const PARALLEL_LOADS: usize = 256;
+
+/// The prefixes of a shard that were read recently.
+#[derive(Default)]
+pub(super) struct WarmedPrefixes(Mutex<HashMap<SegmentPrefix, Warming>>);
+
+struct Warming {
+    started: Instant,
+    done: Arc<OnceCell<()>>,
+}
+
+impl WarmedPrefixes {
+    pub(super) async fn warm(&self, db: &Db, prefix: SegmentPrefix) {
+        let done = {
+            let (mut prefixes, now) = (self.0.lock(), Instant::now());
+            prefixes.retain(|_, warming| now < warming.started + WARM_INTERVAL);
+            prefixes.entry(prefix).or_insert_with(|| Warming { started: now, done: Arc::default() }).done.clone()
+        };
+        done.get_or_init(|| warm_prefix(db, prefix)).await;
+    }
+}
+
+/// For the scans of headers and state that open a shard.
+pub(crate) async fn warm_headers(db: &Db) {
+    warm_prefix(db, SegmentPrefix { class: RetentionClass::META, time_span: 0 }).await;
+}
+
+/// Errors are ignored: the scan that needs the file reports them.
+async fn warm_prefix(db: &Db, prefix: SegmentPrefix) {
+    let (manifest, mut loads) = (db.manifest(), Vec::new());
+    let segment = manifest.segments().iter().find(|segment| SegmentPrefix::parse(segment.prefix()) == Some(prefix));
+    for file in segment.into_iter().flat_map(files) {
+        let (id, info) = (file.sst.id, &file.sst.info);
+        let filter = (info.filter_len > 0).then_some(CacheTarget::Filters);
+        let index = (info.index_len <= SMALL_INDEX_BYTES).then_some(CacheTarget::Index);
+        for target in filter.into_iter().chain(index) {
+            loads.push(async move { _ = db.warm_sst(id, &[target]).await });
+        }
+    }
+    stream::iter(loads).buffer_unordered(PARALLEL_LOADS).count().await;
+}
+
+fn files(segment: &Segment) -> Vec<&SsTableView> {
+    segment.l0().iter().chain(segment.compacted().iter().flat_map(|run| run.sst_views())).collect()
+}

@@ -1,0 +1,221 @@
+//! What the tasks and partition handles of an open shard share: the database, the queue of writes, and its memory.
+//!
+//! Invariant: after [`ShardContext::fail`], nothing more is written or acknowledged through this shard.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use lockgate_log::store::StoreError;
+use slatedb::Db;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::check::health::ShardHealth;
+use super::clock::ClusterClock;
+use super::cold::ShardReads;
+use super::journal::{MAX_UNDURABLE_AGE, ShardJournal};
+use super::memory::ShardMemory;
+use super::moves::ShardMoves;
+use super::objects::DataObjects;
+use super::registry::PartitionRegistry;
+use super::settings::{BucketSettings, ShardEnvironment};
+use super::stats::WriteStats;
+use super::throttle::Throttle;
+use super::unknown;
+use super::writer::{WriteCallback, WriteCommand, WriteOp, WriteRoute};
+
+pub(super) struct ShardContext {
+    /// For reads. Only the shard's own tasks write and flush.
+    pub(super) db: Db,
+    pub(super) epoch: i32,
+    pub(super) clock: Arc<ClusterClock>,
+    pub(super) settings: BucketSettings,
+    pub(super) registry: Arc<PartitionRegistry>,
+    pub(super) objects: DataObjects,
+    pub(super) moves: ShardMoves,
+    pub(super) reads: ShardReads,
+    pub(super) health: ShardHealth,
+    pub(super) memory: ShardMemory,
+    pub(super) throttle: Throttle,
+    pub(super) stats: Arc<WriteStats>,
+    /// Wakes the writer: the next flush may be due earlier.
+    pub(super) flush_requested: Notify,
+    /// Wakes the flusher: SlateDB has a group that is to be flushed.
+    pub(super) group_written: Notify,
+    /// Someone waits for the bucket since the last flush, although a journal acknowledges.
+    bucket_awaited: AtomicBool,
+    journal: OnceLock<Arc<dyn ShardJournal>>,
+    /// All journal members have the writes up to this one.
+    journaled: watch::Sender<u64>,
+    commands: mpsc::UnboundedSender<WriteCommand>,
+    /// No more commands are accepted.
+    writes_stopped: AtomicBool,
+    failed: watch::Sender<Option<Arc<str>>>,
+    stop: CancellationToken,
+}
+
+impl ShardContext {
+    pub(super) fn new(
+        db: Db,
+        environment: ShardEnvironment,
+        registry: Arc<PartitionRegistry>,
+        objects: DataObjects,
+        moves: ShardMoves,
+        commands: mpsc::UnboundedSender<WriteCommand>,
+        stop: CancellationToken,
+    ) -> Arc<Self> {
+        let epoch = i32::try_from(registry.read().writer_epoch).expect("the opening has checked the epoch");
+        let ShardEnvironment { settings, clock, cold_reads, memory, stats, .. } = environment;
+        Arc::new(Self {
+            db,
+            epoch,
+            clock,
+            registry,
+            health: ShardHealth::default(),
+            reads: ShardReads::new(cold_reads, objects.store.clone()),
+            objects,
+            moves,
+            memory: ShardMemory::new(memory),
+            throttle: Throttle::new(&settings),
+            stats,
+            settings,
+            flush_requested: Notify::new(),
+            group_written: Notify::new(),
+            bucket_awaited: AtomicBool::new(false),
+            journal: OnceLock::new(),
+            journaled: watch::Sender::new(0),
+            commands,
+            writes_stopped: AtomicBool::new(false),
+            failed: watch::Sender::new(None),
+            stop,
+        })
+    }
+
+    /// Ends the shard and all handles of its partitions. Only the first reason counts.
+    pub(super) fn fail(&self, reason: &str) {
+        let reason: Arc<str> = Arc::from(reason);
+        let first = self.failed.send_if_modified(|failed| {
+            let first = failed.is_none();
+            failed.get_or_insert_with(|| reason.clone());
+            first
+        });
+        if first {
+            self.registry.all().iter().for_each(|partition| partition.fail(&reason));
+            self.stop.cancel();
+            self.memory.close();
+            self.throttle.wake();
+        }
+    }
+
+    pub(super) fn failed(&self) -> watch::Receiver<Option<Arc<str>>> {
+        self.failed.subscribe()
+    }
+
+    pub(super) fn check_usable(&self) -> Result<(), StoreError> {
+        match &*self.failed.borrow() {
+            Some(reason) => Err(StoreError::Unknown(reason.clone())),
+            None => Ok(()),
+        }
+    }
+
+    /// The error for a caller whose write was dropped.
+    pub(super) fn dropped_write_error(&self) -> StoreError {
+        let reason = self.failed.borrow().clone();
+        StoreError::Unknown(reason.unwrap_or_else(|| Arc::from("the shard is closed")))
+    }
+
+    pub(super) fn stop_writes(&self) {
+        self.writes_stopped.store(true, Ordering::Release);
+        self.throttle.wake();
+    }
+
+    pub(super) fn are_writes_stopped(&self) -> bool {
+        self.writes_stopped.load(Ordering::Acquire)
+    }
+
+    /// Whether the shard failed, or moves to another broker.
+    pub(super) fn is_ending(&self) -> bool {
+        self.are_writes_stopped() || self.failed.borrow().is_some()
+    }
+
+    pub(super) fn send(&self, ops: Vec<WriteOp>, route: WriteRoute, callback: WriteCallback) -> Result<(), StoreError> {
+        if self.are_writes_stopped() {
+            return Err(unknown("the shard is released"));
+        }
+        self.commands.send(WriteCommand { ops, route, callback }).map_err(|_| self.dropped_write_error())
+    }
+
+    /// Waits until SlateDB has all earlier writes, so that scans see them. An acknowledged write may be only in the journal.
+    pub(super) async fn wait_readable(&self) -> Result<(), StoreError> {
+        let (sender, readable) = oneshot::channel();
+        self.send(Vec::new(), WriteRoute::Bucket, WriteCallback::Readable(sender))?;
+        readable.await.map_err(|_| self.dropped_write_error())
+    }
+
+    /// Waits until the bucket has all earlier writes.
+    pub(super) async fn wait_durable(&self) -> Result<(), StoreError> {
+        self.write_durably(Vec::new(), WriteRoute::Bucket)?.await
+    }
+
+    /// Sends changes at once. The returned future waits until they and all earlier ones are durable.
+    pub(super) fn write_durably(
+        &self,
+        ops: Vec<WriteOp>,
+        route: WriteRoute,
+    ) -> Result<impl Future<Output = Result<(), StoreError>> + Send + '_, StoreError> {
+        let (sender, durable) = oneshot::channel();
+        self.send(ops, route, WriteCallback::Durable(sender))?;
+        Ok(async move { durable.await.map_err(|_| self.dropped_write_error()) })
+    }
+
+    pub(super) fn attach_journal(&self, journal: Arc<dyn ShardJournal>) {
+        // Only the first journal counts.
+        let _ = self.journal.set(journal);
+    }
+
+    pub(super) fn journal(&self) -> Option<&Arc<dyn ShardJournal>> {
+        self.journal.get()
+    }
+
+    pub(super) fn acknowledge(&self, sequence: u64) {
+        self.journaled.send_if_modified(|journaled| {
+            let is_newer = sequence > *journaled;
+            *journaled = sequence.max(*journaled);
+            is_newer
+        });
+    }
+
+    /// Changes when journal members acknowledge writes.
+    pub(super) fn journaled(&self) -> watch::Receiver<u64> {
+        self.journaled.subscribe()
+    }
+
+    /// The writes up to this one are acknowledged. `durable`: the bucket has these.
+    pub(super) fn acknowledged(&self, durable: u64) -> u64 {
+        match self.memory.undurable_age().is_some_and(|age| age > MAX_UNDURABLE_AGE) {
+            true => durable,
+            false => durable.max(*self.journaled.borrow()),
+        }
+    }
+
+    /// Makes the writer use the interval that applies without a journal.
+    pub(super) fn request_flush(&self) {
+        self.bucket_awaited.store(true, Ordering::Release);
+        self.flush_requested.notify_one();
+    }
+
+    /// Whether the next flush can wait, because journal members acknowledge.
+    pub(super) fn may_flush_late(&self) -> bool {
+        !self.bucket_awaited.load(Ordering::Acquire) && self.journal().is_some_and(|journal| journal.acknowledges())
+    }
+
+    pub(super) fn flush_starts(&self) {
+        self.bucket_awaited.store(false, Ordering::Release);
+    }
+
+    /// Counts the batches of a group by where they are stored.
+    pub(super) fn count_written(&self, inline_bytes: usize, object_bytes: usize) {
+        self.stats.count_written(inline_bytes, object_bytes);
+        self.throttle.count_group(inline_bytes, object_bytes);
+    }
+}

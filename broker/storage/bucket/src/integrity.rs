@@ -1,0 +1,177 @@
+//! Finds the missing objects that SlateDB would not notice. It creates a database that has no manifest, and takes the first
+//! hole that it meets for the end of the write-ahead log.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use futures_util::{FutureExt, TryStreamExt};
+use lockgate_bucket::Bucket;
+use lockgate_log::store::StoreError;
+use object_store::path::Path;
+use slatedb::manifest::VersionedManifest;
+
+use super::check::Fault;
+use super::check::snapshot::{Snapshot, get};
+use super::database_store::DatabaseStore;
+use super::floor::{Floor, read_floor};
+use super::listing::number;
+use super::shard::shard_path;
+use super::{corrupt, unknown};
+
+/// Searches after which a shard that looks different each time is given up.
+const MAX_SEARCHES: usize = 5;
+const MAX_NAMED_OBJECTS: usize = 8;
+/// SlateDB takes an object of the write-ahead log for a fence unless it is longer than this.
+const FOOTER_BYTES: u64 = 10;
+const REMEDY: &str = "restore the objects, or accept the loss with `lockgate cluster repair`";
+
+/// What a shard lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum MissingObjects {
+    /// All manifests, although the shard has a floor or files.
+    Manifests,
+    /// The manifests after the epoch `found`, up to the floor's.
+    NewestManifest { found: u64, floor: u64 },
+    /// All objects of the write-ahead log, fences included. The replay would begin at `first`; its end is unknown.
+    WholeWal { first: u64 },
+    /// These ids of the write-ahead log, in ascending order.
+    Wal(Vec<RangeInclusive<u64>>),
+}
+
+/// With the names below the shard's folder.
+impl fmt::Display for MissingObjects {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Manifests => formatter.write_str("manifest/"),
+            Self::NewestManifest { found, floor } => {
+                write!(formatter, "the newest objects of manifest/ (it has epoch {found}, but its floor {floor})")
+            }
+            Self::WholeWal { .. } => formatter.write_str("wal/"),
+            Self::Wal(holes) => {
+                let name = |ids: &RangeInclusive<u64>| match (ids.start(), ids.end()) {
+                    (first, last) if first == last => format!("wal/{first:020}.sst"),
+                    (first, last) => format!("wal/{first:020}.sst to wal/{last:020}.sst"),
+                };
+                let names: Vec<_> = holes.iter().take(MAX_NAMED_OBJECTS).map(name).collect();
+                write!(formatter, "{}{}", names.join(", "), if holes.len() > names.len() { " and more" } else { "" })
+            }
+        }
+    }
+}
+
+/// `Corrupt` if opening the shard would lose writes.
+pub(super) async fn check_complete(bucket: &Bucket, shard: u32) -> Result<(), StoreError> {
+    let (missing, boundary) = tokio::join!(find_missing(bucket, shard), check_boundary(bucket, shard, "compactions"));
+    let Some(missing) = missing? else { return boundary };
+    Err(corrupt(format_args!("{} is missing {missing}; {REMEDY}", shard_path(bucket, shard))))
+}
+
+/// Garbage collection never passes the newest object of a folder. If it seems to have, SlateDB would repeat its requests for ever.
+async fn check_boundary(bucket: &Bucket, shard: u32, name: &str) -> Result<(), StoreError> {
+    let folder = shard_path(bucket, shard).join(name);
+    let path = shard_path(bucket, shard).join("gc").join(format!("{name}.boundary"));
+    let Some(text) = get(bucket, &path).await? else { return Ok(()) };
+    let boundary = String::from_utf8_lossy(&text).trim().parse().unwrap_or(u64::MAX);
+    let mut newer =
+        bucket.store.list_with_offset(Some(&folder), &folder.clone().join(format!("{boundary:020}.{name}")));
+    match newer.try_next().await.map_err(|error| listing_error(&folder, &error))? {
+        Some(_) => Ok(()),
+        None => {
+            Err(corrupt(format_args!("the newest objects of {folder}/ are missing, or {path} is corrupt; {REMEDY}")))
+        }
+    }
+}
+
+/// Names the objects because of which SlateDB could not open a shard. Its own errors mostly do not.
+pub(super) async fn name_damage(bucket: &Bucket, shard: u32) -> Option<StoreError> {
+    let damaged = Box::pin(Snapshot::read(bucket, shard)).await.ok()?.damaged.into_inner();
+    let corrupt_paths = damaged.into_iter().filter(|(_, (fault, _))| *fault == Fault::Corrupt);
+    let names: Vec<_> = corrupt_paths.take(MAX_NAMED_OBJECTS).map(|(path, _)| path.to_string()).collect();
+    (!names.is_empty()).then(|| corrupt(format_args!("corrupt objects: {}; {REMEDY}", names.join(", "))))
+}
+
+/// Only reads. An owner may write and delete objects meanwhile, so a finding counts when the next search has it too.
+pub(super) async fn find_missing(bucket: &Bucket, shard: u32) -> Result<Option<MissingObjects>, StoreError> {
+    // At once, because a failover waits. The manifests that confirm a finding are read after the floor.
+    let (floor, manifest) = tokio::try_join!(read_floor(bucket, shard), read_manifest(bucket, shard))?;
+    let Some(mut last) = search(bucket, shard, floor, manifest).await? else { return Ok(None) };
+    for _ in 1..MAX_SEARCHES {
+        match search(bucket, shard, floor, read_manifest(bucket, shard).await?).await? {
+            Some(found) if found != last => last = found,
+            found => return Ok(found),
+        }
+    }
+    Err(unknown(format_args!("the bucket's listings of shard {shard} are inconsistent")))
+}
+
+pub(super) async fn read_manifest(bucket: &Bucket, shard: u32) -> Result<Option<VersionedManifest>, StoreError> {
+    let path = shard_path(bucket, shard);
+    let admin = slatedb::admin::Admin::builder(path.clone(), Arc::new(DatabaseStore::new(bucket, &path))).build();
+    let ((), read) = tokio::try_join!(check_boundary(bucket, shard, "manifest"), admin.read_manifest(None).map(Ok))?;
+    read.map_err(|error| match error.kind() {
+        // SlateDB reports a manifest that it cannot decode as an internal error.
+        slatedb::ErrorKind::Data | slatedb::ErrorKind::Internal => {
+            corrupt(format_args!("the newest object of {path}/manifest/ is damaged: {error}"))
+        }
+        _ => unknown(format_args!("reading {path}/manifest/ from the bucket failed: {error}")),
+    })
+}
+
+async fn search(
+    bucket: &Bucket,
+    shard: u32,
+    floor: Option<Floor>,
+    manifest: Option<VersionedManifest>,
+) -> Result<Option<MissingObjects>, StoreError> {
+    let path = shard_path(bucket, shard);
+    let Some(manifest) = manifest else {
+        // The catalog's shard is created before all others.
+        let has_existed = floor.is_some()
+            || has_objects(bucket, &path).await?
+            || (shard == 0 && has_objects(bucket, &shard_path(bucket, 1)).await?);
+        return Ok(has_existed.then_some(MissingObjects::Manifests));
+    };
+    let floor = floor.unwrap_or_default();
+    if manifest.writer_epoch() < floor.epoch {
+        return Ok(Some(MissingObjects::NewestManifest { found: manifest.writer_epoch(), floor: floor.epoch }));
+    }
+    let (wal, replayed) = (path.join("wal"), manifest.replay_after_wal_id());
+    let listing = bucket.store.list_with_offset(Some(&wal), &wal.clone().join(format!("{replayed:020}")));
+    let listed: Vec<_> = listing.try_collect().await.map_err(|error| listing_error(&wal, &error))?;
+    let mut replay = listed.iter().filter(|object| number(&object.location) > Some(replayed));
+    if let Some(object) = replay.find(|object| (1..=FOOTER_BYTES).contains(&object.size)) {
+        return Err(corrupt(format_args!("{} is truncated; {REMEDY}", object.location)));
+    }
+    let ids: Vec<_> = listed.iter().filter_map(|object| number(&object.location)).collect();
+    // The compactor starts after the first fence, and fences are never deleted.
+    let is_gone = ids.is_empty() && manifest.compactor_epoch() > 0 && !has_objects(bucket, &wal).await?;
+    let first = replayed.saturating_add(1);
+    let holes = holes(ids, first, floor.wal_id.max(manifest.next_wal_sst_id().saturating_sub(1)));
+    Ok(match holes.is_empty() {
+        true => is_gone.then_some(MissingObjects::WholeWal { first }),
+        false => Some(MissingObjects::Wal(holes)),
+    })
+}
+
+/// What `ids` lacks from `first` up to its highest one, or up to `last` if that is higher.
+fn holes(mut ids: Vec<u64>, first: u64, last: u64) -> Vec<RangeInclusive<u64>> {
+    ids.sort_unstable();
+    let (mut holes, mut next) = (Vec::new(), first);
+    for id in ids.into_iter().chain([last.saturating_add(1)]) {
+        if id > next {
+            holes.push(next..=id - 1);
+        }
+        next = next.max(id.saturating_add(1));
+    }
+    holes
+}
+
+async fn has_objects(bucket: &Bucket, folder: &Path) -> Result<bool, StoreError> {
+    let first = bucket.store.list(Some(folder)).try_next().await;
+    first.map(|first| first.is_some()).map_err(|error| listing_error(folder, &error))
+}
+
+fn listing_error(folder: &Path, error: &object_store::Error) -> StoreError {
+    unknown(format_args!("listing {folder} in the bucket failed: {error}"))
+}

@@ -1,0 +1,228 @@
+//! The shard's side of a journal: brokers that keep its newest writes until the bucket has them.
+//!
+//! The cluster decides which brokers these are. The row with their names is part of the shard's database, and its content
+//! belongs to the cluster.
+//!
+//! Order of a takeover: open the database, which fences the old owner; read the row; read the writes that the bucket lacks
+//! from a member; repeat them with their numbers; remove the row; and only then read the headers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures_util::future::BoxFuture;
+use lockgate_log::store::StoreError;
+use slatedb::config::{FlushOptions, FlushType, WriteOptions};
+use slatedb::{Db, WriteBatch};
+
+use super::clock::ClusterClock;
+use super::cold::scan_once_options;
+use super::keys;
+use super::reading::read_error;
+use super::shard::Shard;
+use super::writer::{WriteCallback, WriteOp, WriteRoute};
+use super::{corrupt, unknown};
+
+/// Journal members acknowledge only while the bucket lacks nothing older than this. Otherwise a slow bucket would turn the
+/// last second, which can be lost, into hours.
+pub(super) const MAX_UNDURABLE_AGE: Duration = Duration::from_secs(5);
+/// Length of the value of a deleted key in an encoded write.
+const DELETED: u32 = u32::MAX;
+
+/// Keeps the writes of one shard outside of the bucket.
+pub trait ShardJournal: Send + Sync + 'static {
+    /// Whether [`written`](Self::written) needs the content of the next write.
+    fn has_followers(&self) -> bool;
+
+    /// Takes the write `sequence`, before SlateDB has it. Called in the order of the writes. Must not block.
+    ///
+    /// Without `write`, only the bucket can acknowledge it. `names_members`: the write contains the row of [`Shard::name_journal_members`].
+    fn written(&self, sequence: u64, write: Option<Bytes>, names_members: bool);
+
+    /// The bucket has all writes up to this one.
+    fn durable(&self, sequence: u64);
+
+    /// Whether writes are acknowledged without the bucket at present, so that it can have them later.
+    fn acknowledges(&self) -> bool;
+
+    /// The shard is handed over: from now on, only the bucket acknowledges.
+    fn close(&self);
+}
+
+/// Finds the writes of a shard's previous owner that the bucket lacks.
+pub trait JournalReader: Send + Sync + 'static {
+    /// Returns the writes after `last`, the last one in the bucket, without a gap. They may be none.
+    ///
+    /// `epoch`: of the new owner. `members`: the content of the row.
+    fn read(
+        &self,
+        shard: u32,
+        epoch: u64,
+        members: Bytes,
+        last: u64,
+    ) -> BoxFuture<'_, Result<Vec<(u64, Bytes)>, StoreError>>;
+}
+
+impl Shard {
+    /// Uses a journal from the next write on. Has an effect only once.
+    pub fn attach_journal(&self, journal: Arc<dyn ShardJournal>) {
+        self.context.attach_journal(journal);
+    }
+
+    /// Writes the row with the journal members; `None` deletes it.
+    pub fn name_journal_members(&self, members: Option<Bytes>) -> Result<(), StoreError> {
+        let key = keys::journal_members();
+        let op = members.map_or_else(|| WriteOp::Delete(key.clone()), |members| WriteOp::Put(key.clone(), members));
+        self.context.send(vec![op], WriteRoute::Journal, WriteCallback::MembersNamed)
+    }
+
+    /// All journal members have the writes up to this one.
+    pub fn acknowledge(&self, sequence: u64) {
+        self.context.acknowledge(sequence);
+    }
+
+    /// Flushes at once, because the journal does not acknowledge.
+    pub fn request_flush(&self) {
+        self.context.request_flush();
+    }
+}
+
+/// Repeats the writes of the previous owner that the bucket lacks, and removes its journal members.
+pub(super) async fn recover(
+    db: &Db,
+    shard: u32,
+    clock: &ClusterClock,
+    reader: Option<&dyn JournalReader>,
+    member_timeout: Duration,
+) -> Result<(), StoreError> {
+    let Some(members) = db.get(keys::journal_members()).await.map_err(read_error)? else { return Ok(()) };
+    let reader =
+        reader.ok_or_else(|| unknown(format_args!("shard {shard} has journal members; a broker has to open it")))?;
+    let failed = |error: slatedb::Error| unknown(format_args!("recovering the journal of shard {shard}: {error}"));
+    let last = db.subscribe().borrow().durable_seq;
+    let reading = tokio::time::timeout(member_timeout, reader.read(shard, db.manifest().writer_epoch(), members, last));
+    let writes = reading.await.map_err(|_| unknown("the journal members of the last owner are unreachable"))??;
+    let count = writes.len();
+    // SlateDB refuses writes with an earlier time than the last one.
+    let observe = |ms| clock.observe(ms).map_err(|error| unknown(format_args!("shard {shard}: {error}")));
+    observe(newest_header_ms(db).await.map_err(read_error)?)?;
+    for (sequence, write) in writes {
+        let (written_ms, ops) = decode_write(write).ok_or_else(|| {
+            corrupt(format_args!("write {sequence} from a journal member of shard {shard} is damaged"))
+        })?;
+        observe(written_ms)?;
+        // A write is empty if it changed only partitions that the bucket acknowledges.
+        if !ops.is_empty() {
+            db.write_with_options(batch(ops), &WriteOptions { seqnum: sequence }).await.map_err(failed)?;
+        }
+    }
+    let mut ops = vec![WriteOp::Delete(keys::journal_members())];
+    // The next owner learns the time of this write from the headers, where a deletion leaves none.
+    ops.extend(db.get(keys::shard()).await.map_err(read_error)?.map(|row| WriteOp::Put(keys::shard(), row)));
+    let removed = db.write(batch(ops)).await.map_err(failed)?;
+    db.flush_with_options(FlushOptions { flush_type: FlushType::Wal }).await.map_err(failed)?;
+    removed.await_durable().await.map_err(failed)?;
+    tracing::info!(shard, writes = count, "journal recovered");
+    Ok(())
+}
+
+async fn newest_header_ms(db: &Db) -> Result<i64, slatedb::Error> {
+    let (mut rows, mut newest) = (db.scan_with_options(keys::header_range(), &scan_once_options()).await?, i64::MIN);
+    while let Some(row) = rows.next().await? {
+        newest = newest.max(row.create_ts);
+    }
+    Ok(newest)
+}
+
+pub(super) fn batch(ops: Vec<WriteOp>) -> WriteBatch {
+    let mut batch = WriteBatch::new();
+    for op in ops {
+        match op {
+            WriteOp::Put(key, value) => batch.put_bytes(key, value),
+            WriteOp::Delete(key) => batch.delete(key),
+        }
+    }
+    batch
+}
+
+/// Encodes a write for journal members: its time (ms since 1970), and for each change the lengths of key and value, the key,
+/// and the value.
+pub(super) fn encode_write<'a>(written_ms: i64, ops: impl Iterator<Item = &'a WriteOp> + Clone) -> Bytes {
+    let size = ops.clone().map(|op| 8 + op.len()).sum::<usize>();
+    let mut write = BytesMut::with_capacity(8 + size);
+    write.put_i64(written_ms);
+    for op in ops {
+        let (key, value) = match op {
+            WriteOp::Put(key, value) => (key, Some(value)),
+            WriteOp::Delete(key) => (key, None),
+        };
+        write.put_u32(key.len() as u32);
+        write.put_u32(value.map_or(DELETED, |value| value.len() as u32));
+        write.put_slice(key);
+        write.put_slice(value.map_or(&[], |value| value));
+    }
+    write.freeze()
+}
+
+/// `None` if the write is damaged.
+pub(super) fn decode_write(mut write: Bytes) -> Option<(i64, Vec<WriteOp>)> {
+    let written_ms = write.try_get_i64().ok()?;
+    let mut ops = Vec::new();
+    while !write.is_empty() {
+        let (key_len, value_len) = (write.try_get_u32().ok()? as usize, write.try_get_u32().ok()?);
+        if key_len == 0 || key_len > write.len() {
+            return None;
+        }
+        let key = write.split_to(key_len);
+        ops.push(match value_len {
+            DELETED => WriteOp::Delete(key),
+            len if len as usize <= write.len() => WriteOp::Put(key, write.split_to(len as usize)),
+            _ => return None,
+        });
+    }
+    Some((written_ms, ops))
+}
+
+/// Any bytes are refused, or are exactly what [`encode_write`] returns.
+pub fn fuzz_journal_write(input: &[u8]) {
+    if let Some((written_ms, ops)) = decode_write(Bytes::copy_from_slice(input)) {
+        assert_eq!(encode_write(written_ms, ops.iter()), input);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::Rng as _;
+    use rand::rngs::StdRng;
+
+    use super::*;
+
+    fn any_bytes(random: &mut StdRng, len: std::ops::Range<usize>) -> Bytes {
+        let len = random.random_range(len);
+        (0..len).map(|_| random.random::<u8>()).collect()
+    }
+
+    #[test]
+    fn journal_write_round_trip_and_damaged_writes_are_refused() {
+        let mut random = lockgate_seed::rng(1);
+        for _ in 0..2_000 {
+            let count = random.random_range(0..5);
+            let mut any_op = || match random.random_range(0..3) {
+                0 => WriteOp::Delete(any_bytes(&mut random, 1..20)),
+                _ => WriteOp::Put(any_bytes(&mut random, 1..20), any_bytes(&mut random, 0..20)),
+            };
+            let ops: Vec<_> = (0..count).map(|_| any_op()).collect();
+            let time = random.random();
+            let write = encode_write(time, ops.iter());
+            assert_eq!(decode_write(write.clone()), Some((time, ops.clone())));
+            let cut = write.slice(..random.random_range(0..write.len()));
+            if let Some((_, fewer)) = decode_write(cut) {
+                assert!(fewer.len() < ops.len() && ops.starts_with(&fewer));
+            }
+            let mut changed = write.to_vec();
+            let at = random.random_range(0..changed.len());
+            changed[at] ^= 1 << random.random_range(0..8);
+            fuzz_journal_write(&changed);
+        }
+    }
+}

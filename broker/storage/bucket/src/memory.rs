@@ -1,0 +1,249 @@
+//! The memory of records: those that the bucket lacks, the newest durable ones, and SlateDB's memtables.
+//!
+//! The limits in [`BucketSettings`] apply to all shards of a broker together. Nothing here waits or refuses records:
+//! [`super::throttle`] slows producers before they append.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use lockgate_log::store::Offset;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::partition::BucketPartition;
+use super::settings::BucketSettings;
+use super::writer::AppendedBatch;
+use crate::limits::MAX_UNDURABLE_INTERNAL_BYTES;
+
+/// The memory that all shards of a broker use.
+#[derive(Default)]
+pub struct BrokerMemory {
+    shards: AtomicUsize,
+    undurable: AtomicUsize,
+    memtables: AtomicUsize,
+    recent: Mutex<RecentBatches>,
+    /// Wakes all shards, because an idle one may have the largest memtable.
+    pub(super) memtables_full: Notify,
+}
+
+/// Durable batches that are still in memory, oldest first.
+#[derive(Default)]
+struct RecentBatches {
+    batches: VecDeque<(Weak<BucketPartition>, Offset, usize)>,
+    bytes: usize,
+}
+
+impl BrokerMemory {
+    /// Bytes of batches that the bucket lacks.
+    pub fn undurable_bytes(&self) -> usize {
+        self.undurable.load(Ordering::Acquire)
+    }
+
+    /// Estimated bytes of the rows that are not in SlateDB's files yet.
+    pub fn memtable_bytes(&self) -> usize {
+        self.memtables.load(Ordering::Acquire)
+    }
+
+    fn are_memtables_nearly_full(&self, settings: &BucketSettings) -> bool {
+        self.memtable_bytes() > settings.memtable_bytes / 4 * 3
+    }
+
+    pub(super) fn check_memtables(&self, settings: &BucketSettings) {
+        if self.are_memtables_nearly_full(settings) {
+            self.memtables_full.notify_waiters();
+        }
+    }
+
+    fn shards(&self) -> usize {
+        self.shards.load(Ordering::Relaxed).max(1)
+    }
+
+    fn keep_recent(&self, batches: Vec<AppendedBatch>, limit: usize) {
+        let mut recent = self.recent.lock();
+        for AppendedBatch { partition, end, bytes, .. } in batches {
+            recent.bytes += bytes;
+            recent.batches.push_back((Arc::downgrade(&partition), end, bytes));
+        }
+        while recent.bytes > limit
+            && let Some((partition, end, bytes)) = recent.batches.pop_front()
+        {
+            recent.bytes -= bytes;
+            if let Some(partition) = partition.upgrade() {
+                partition.log.lock().tail.remove_below(end);
+            }
+        }
+    }
+}
+
+/// One shard's part of the broker's memory.
+pub(super) struct ShardMemory {
+    pub(super) broker: Arc<BrokerMemory>,
+    usage: Mutex<ShardUsage>,
+}
+
+#[derive(Default)]
+struct ShardUsage {
+    undurable: usize,
+    /// Since when the oldest of these bytes wait.
+    oldest_undurable: Option<Instant>,
+    /// The parts of `undurable` that internal topics have, and that the journal got.
+    internal: usize,
+    journaled: usize,
+    /// Sequence number and bytes of each write in the memtables.
+    memtable_writes: VecDeque<(u64, usize)>,
+    memtable: usize,
+    /// The shard has ended, and no longer counts for the broker.
+    closed: bool,
+}
+
+impl ShardMemory {
+    pub(super) fn new(broker: Arc<BrokerMemory>) -> Self {
+        broker.shards.fetch_add(1, Ordering::Relaxed);
+        Self { broker, usage: Mutex::default() }
+    }
+
+    /// Gives the shard's part to the other shards. Handles may outlive a shard for long.
+    pub(super) fn close(&self) {
+        let mut usage = self.usage.lock();
+        if !std::mem::replace(&mut usage.closed, true) {
+            self.broker.shards.fetch_sub(1, Ordering::Relaxed);
+            self.broker.undurable.fetch_sub(usage.undurable, Ordering::AcqRel);
+            self.broker.memtables.fetch_sub(usage.memtable, Ordering::AcqRel);
+        }
+    }
+
+    /// Counts a batch until it is durable. Returns false if internal topics, which are not throttled, exceed their own limit.
+    pub(super) fn reserve(&self, bytes: usize, is_internal: bool) -> bool {
+        let mut usage = self.usage.lock();
+        if is_internal {
+            if usage.internal > 0 && usage.internal + bytes > MAX_UNDURABLE_INTERNAL_BYTES {
+                return false;
+            }
+            usage.internal += bytes;
+        }
+        usage.undurable += bytes;
+        usage.oldest_undurable.get_or_insert_with(Instant::now);
+        if !usage.closed {
+            self.broker.undurable.fetch_add(bytes, Ordering::AcqRel);
+        }
+        true
+    }
+
+    /// The newest of these durable batches stay in memory for consumers. `oldest`: since when the next write waits.
+    pub(super) fn release(&self, batches: Vec<AppendedBatch>, oldest: Option<Instant>, settings: &BucketSettings) {
+        let bytes = batches.iter().map(|batch| batch.bytes).sum();
+        let internal: usize = batches.iter().filter(|batch| batch.is_internal).map(|batch| batch.bytes).sum();
+        {
+            let mut usage = self.usage.lock();
+            usage.undurable -= bytes;
+            usage.internal -= internal;
+            usage.oldest_undurable = (usage.undurable > 0).then(|| oldest.unwrap_or_else(Instant::now));
+            if !usage.closed {
+                self.broker.undurable.fetch_sub(bytes, Ordering::AcqRel);
+            }
+        }
+        self.broker.keep_recent(batches, settings.recent_bytes);
+    }
+
+    /// Whether the shard may take more records. When the broker's memory is full, each shard still gets an equal part of it.
+    pub(super) fn has_room(&self, window: usize, limit: usize) -> bool {
+        let own = self.undurable_bytes();
+        own < window && (self.broker.undurable_bytes() < limit || own <= limit / self.broker.shards() / 2)
+    }
+
+    pub(super) fn undurable_bytes(&self) -> usize {
+        self.usage.lock().undurable
+    }
+
+    /// How long the oldest batch that is not durable has been waiting.
+    pub(super) fn undurable_age(&self) -> Option<Duration> {
+        self.usage.lock().oldest_undurable.map(|since| since.elapsed())
+    }
+
+    /// Returns the bytes that were given to the journal, and that the bucket lacks.
+    pub(super) fn add_journaled(&self, bytes: usize) -> usize {
+        let mut usage = self.usage.lock();
+        usage.journaled += bytes;
+        usage.journaled
+    }
+
+    pub(super) fn remove_journaled(&self, bytes: usize) {
+        self.usage.lock().journaled -= bytes;
+    }
+
+    pub(super) fn add_to_memtable(&self, sequence: u64, bytes: usize) {
+        let mut usage = self.usage.lock();
+        usage.memtable_writes.push_back((sequence, bytes));
+        usage.memtable += bytes;
+        if !usage.closed {
+            self.broker.memtables.fetch_add(bytes, Ordering::AcqRel);
+        }
+    }
+
+    /// SlateDB's files have all writes up to this one.
+    pub(super) fn release_memtable(&self, flushed: u64) {
+        let mut usage = self.usage.lock();
+        while let Some((_, bytes)) = usage.memtable_writes.pop_front_if(|(sequence, _)| *sequence <= flushed) {
+            usage.memtable -= bytes;
+            if !usage.closed {
+                self.broker.memtables.fetch_sub(bytes, Ordering::AcqRel);
+            }
+        }
+    }
+
+    pub(super) fn has_memtable(&self) -> bool {
+        self.usage.lock().memtable > 0
+    }
+
+    /// Whether the broker's memtables are nearly full, and this shard's are among the larger ones.
+    pub(super) fn should_flush_memtable(&self, settings: &BucketSettings) -> bool {
+        let average = self.broker.memtable_bytes() / self.broker.shards();
+        self.broker.are_memtables_nearly_full(settings) && self.usage.lock().memtable >= average
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn two_shards() -> (ShardMemory, ShardMemory, BucketSettings) {
+        let broker = Arc::new(BrokerMemory::default());
+        let settings = BucketSettings { memtable_bytes: 100, ..BucketSettings::default() };
+        (ShardMemory::new(broker.clone()), ShardMemory::new(broker), settings)
+    }
+
+    #[test]
+    fn shards_share_one_limit_and_none_starves() {
+        let (busy, quiet, _) = two_shards();
+        assert!(busy.reserve(99, false) && busy.has_room(1_000, 100) && !busy.has_room(99, 100));
+        assert!(quiet.reserve(25, false) && quiet.has_room(1_000, 100) && !busy.has_room(1_000, 100));
+        assert!(quiet.reserve(1, false) && !quiet.has_room(1_000, 100));
+        busy.close();
+        assert!(quiet.has_room(1_000, 100));
+        assert_eq!(quiet.broker.undurable_bytes(), 26);
+    }
+
+    #[test]
+    fn internal_topics_are_refused_only_because_of_their_own_batches() {
+        let (shard, _, _) = two_shards();
+        assert!(shard.reserve(10 * MAX_UNDURABLE_INTERNAL_BYTES, false));
+        assert!(shard.reserve(MAX_UNDURABLE_INTERNAL_BYTES - 1, true) && shard.reserve(1, true));
+        assert!(!shard.reserve(1, true) && shard.reserve(1, false));
+    }
+
+    #[test]
+    fn larger_memtable_is_flushed_when_all_together_are_nearly_full() {
+        let (large, small, settings) = two_shards();
+        large.add_to_memtable(1, 30);
+        large.add_to_memtable(2, 30);
+        small.add_to_memtable(1, 15);
+        assert!(!large.should_flush_memtable(&settings));
+        small.add_to_memtable(2, 1);
+        assert!(large.should_flush_memtable(&settings) && !small.should_flush_memtable(&settings));
+        large.release_memtable(1);
+        assert_eq!(large.broker.memtable_bytes(), 46);
+    }
+}

@@ -1,0 +1,111 @@
+//! Runs the planner and the slots for days on a model of a shard, in which only the sizes of files exist.
+
+use lockgate_log::store::PartitionOptions;
+use lockgate_log::store::conformance::options;
+use slatedb::compactor::SourceId;
+
+use super::super::keys::{RetentionClass, SegmentPrefix};
+use super::plan::{Merge, MergePlanner, PrefixFiles, Source};
+use super::slots::MergeSlots;
+use crate::limits::MAX_RUNS;
+
+const MIB: u64 = 1 << 20;
+const DAY_MS: i64 = 86_400_000;
+/// Batches in a memtable of 32 MiB. With 10 MiB/s it is full after this time.
+const L0_FILE_BYTES: u64 = 24 * MIB;
+const L0_FILE_MS: i64 = 2_400;
+/// A merge takes this long to start and to be committed, and writes 80 MiB/s.
+const MERGE_LATENCY_MS: i64 = 2_000;
+const MERGE_BYTES_PER_MS: u64 = 80 * MIB / 1_000;
+
+#[derive(Debug, Default)]
+struct Outcome {
+    /// How often each record was merged, on average.
+    merges: f64,
+    most_l0_files: usize,
+    most_runs: usize,
+}
+
+impl Outcome {
+    /// With batches of 1 KiB, the write-ahead log has 1.3 bytes for each of their bytes, and other files 1.04.
+    fn bytes_written(&self) -> f64 {
+        1.3 + 1.04 * (1.0 + self.merges)
+    }
+}
+
+fn finish(files: &mut PrefixFiles, merge: &Merge, new_run: u32) -> u64 {
+    let bytes = merge.sources.iter().map(|source| source.bytes).sum();
+    let run = Source { id: SourceId::SortedRun(merge.replaced_run.unwrap_or(new_run)), bytes, is_busy: false };
+    let first = files.runs.iter().position(|run| run.is_busy).filter(|_| merge.replaced_run.is_some());
+    match merge.replaced_run {
+        Some(_) => files.runs.retain(|run| !run.is_busy),
+        None => files.l0.retain(|file| !file.is_busy),
+    }
+    files.runs.insert(first.unwrap_or(0), run);
+    bytes
+}
+
+/// A shard that gets 10 MiB/s. The planner runs after each `files_per_step` L0 files.
+fn simulate(class: RetentionClass, days: i64, files_per_step: i64) -> Outcome {
+    let (mut planner, slots) = (MergePlanner::new(32 * MIB), MergeSlots::new(2).for_shard(Default::default()));
+    let (mut prefixes, mut running) = (Vec::<PrefixFiles>::new(), Vec::<(i64, Merge)>::new());
+    let (mut outcome, mut flushed, mut merged) = (Outcome::default(), 0, 0);
+    let mut ids = 0..;
+    for now_ms in (0..days * DAY_MS).step_by((files_per_step * L0_FILE_MS) as usize) {
+        let prefix = SegmentPrefix { class, time_span: class.time_span(now_ms) };
+        if prefixes.first().is_none_or(|files| files.prefix != prefix) {
+            prefixes.iter_mut().for_each(|files| files.is_over = true);
+            prefixes.insert(0, PrefixFiles { prefix, l0: vec![], runs: vec![], is_over: false, live_bytes: None });
+        }
+        for id in ids.by_ref().take(files_per_step as usize) {
+            prefixes[0].l0.insert(0, Source { id: SourceId::SortedRun(id), bytes: L0_FILE_BYTES, is_busy: false });
+            flushed += L0_FILE_BYTES;
+        }
+        outcome.most_l0_files = outcome.most_l0_files.max(prefixes[0].l0.len());
+        outcome.most_runs = outcome.most_runs.max(prefixes[0].runs.len());
+        for (_, merge) in running.extract_if(.., |(end_ms, _)| *end_ms <= now_ms) {
+            let files = prefixes.iter_mut().find(|files| files.prefix == merge.prefix).expect("its prefix");
+            merged += finish(files, &merge, ids.next().expect("an id"));
+        }
+        let merges = planner.plan(&prefixes);
+        let running_kinds: Vec<_> = running.iter().map(|(_, merge)| merge.kind).collect();
+        let granted = slots.update(&running_kinds, &merges.iter().map(|merge| merge.kind).collect::<Vec<_>>());
+        // Nothing changes in an ended time span without merges, and leaving it out makes the model fast.
+        if merges.is_empty() {
+            prefixes.retain(|files| !files.is_over || !files.is_idle());
+        }
+        for merge in merges.into_iter().filter(|merge| granted.contains(&merge.kind)) {
+            let files = prefixes.iter_mut().find(|files| files.prefix == merge.prefix).expect("its prefix");
+            for source in files.l0.iter_mut().chain(&mut files.runs) {
+                source.is_busy |= merge.sources.contains(source);
+            }
+            let bytes: u64 = merge.sources.iter().map(|source| source.bytes).sum();
+            running.push((now_ms + MERGE_LATENCY_MS + (bytes / MERGE_BYTES_PER_MS) as i64, merge));
+        }
+    }
+    outcome.merges = merged as f64 / flushed as f64;
+    println!("{class:?}, {days} days: {outcome:?}, {:.2} bytes written for each", outcome.bytes_written());
+    outcome
+}
+
+fn class(retention_ms: i64) -> RetentionClass {
+    RetentionClass::of(&PartitionOptions { retention_ms, ..options(1) }).with_short_time_spans()
+}
+
+#[test]
+fn default_retention_is_written_about_four_times_and_never_throttled() {
+    let day = simulate(class(7 * DAY_MS), 1, 1);
+    // The rest up to 4.5 is for manifests and headers.
+    assert!((3.4..4.2).contains(&day.bytes_written()), "{day:?}");
+    assert!(day.most_l0_files <= 20 && day.most_runs <= 56, "{day:?}");
+    let week = simulate(class(7 * DAY_MS), 7, 16);
+    assert!((3.4..4.2).contains(&week.bytes_written()) && week.most_runs <= 56, "{week:?}");
+}
+
+#[test]
+fn week_in_one_prefix_has_a_bounded_number_of_runs() {
+    let week = simulate(class(-1), 7, 16);
+    assert!((2.0..3.5).contains(&week.merges), "{week:?}");
+    // New runs arrive while large ones are merged, which takes up to an hour.
+    assert!((MAX_RUNS..2 * MAX_RUNS).contains(&week.most_runs), "{week:?}");
+}

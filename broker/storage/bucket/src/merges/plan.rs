@@ -1,0 +1,331 @@
+//! Chooses the files of a segment prefix that are merged next. Sizes are multiples of the size of a memtable.
+//!
+//! | files | are merged |
+//! | --- | --- |
+//! | L0 files | 16 at a time; 8 if they are small; all when their time span is over |
+//! | small runs, and runs of headers | from 8 adjacent ones on; from 2 on when their time span is over |
+//! | other runs | 16 at a time, while the prefix has more than [`MANY_RUNS`] |
+//! | large runs | only while the prefix has more than [`MAX_RUNS`] |
+//! | all, the oldest first | while the prefix has more deleted than live bytes |
+//!
+//! So records are merged once or twice, unless their prefix gets more than about 20,000 full L0 files.
+
+use std::collections::HashMap;
+
+use slatedb::compactor::SourceId;
+
+use super::super::keys::{RetentionClass, SegmentPrefix};
+use super::slots::MergeKind;
+use crate::limits::MAX_RUNS;
+
+/// Files that are merged at once. Each needs its own read buffers.
+const MAX_SOURCES: usize = 16;
+/// Small files are merged from this number on.
+const MIN_SMALL_SOURCES: usize = 8;
+/// Runs of a prefix that are left as they are. A read needs a request for each.
+const MANY_RUNS: usize = 48;
+/// Sizes in memtables: below the first a run is small, above the second it is large.
+const SMALL_RUN: u64 = 2;
+const LARGE_RUN: u64 = 64;
+/// Deleted records that are worth a merge (bytes): two memtables, within these bounds.
+const MIN_DELETED_BYTES: (u64, u64) = (1 << 20, 64 << 20);
+/// Merges of at most this many bytes need little memory and time.
+const SMALL_MERGE_BYTES: u64 = 4 << 20;
+
+/// An L0 file or a sorted run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Source {
+    pub(crate) id: SourceId,
+    pub(crate) bytes: u64,
+    /// A merge or a drain of it is running or scheduled.
+    pub(crate) is_busy: bool,
+}
+
+impl Source {
+    fn run(&self) -> Option<u32> {
+        match self.id {
+            SourceId::SortedRun(run) => Some(run),
+            SourceId::SstView(_) => None,
+        }
+    }
+}
+
+fn total_bytes(sources: &[Source]) -> u64 {
+    sources.iter().map(|source| source.bytes).sum()
+}
+
+fn are_idle(sources: &[Source]) -> bool {
+    sources.iter().all(|source| !source.is_busy)
+}
+
+fn oldest(sources: &[Source]) -> &[Source] {
+    &sources[sources.len().saturating_sub(MAX_SOURCES)..]
+}
+
+/// The files of one segment prefix, the newest first.
+pub(crate) struct PrefixFiles {
+    pub(crate) prefix: SegmentPrefix,
+    pub(crate) l0: Vec<Source>,
+    pub(crate) runs: Vec<Source>,
+    /// Its time span has ended.
+    pub(crate) is_over: bool,
+    /// Bytes of its live batches, also of those in data objects. `None` while this is not known.
+    pub(crate) live_bytes: Option<u64>,
+}
+
+impl PrefixFiles {
+    pub(crate) fn is_idle(&self) -> bool {
+        are_idle(&self.l0) && are_idle(&self.runs)
+    }
+}
+
+/// Adjacent L0 files or adjacent runs of one prefix, the newest first.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Merge {
+    pub(crate) prefix: SegmentPrefix,
+    pub(crate) sources: Vec<Source>,
+    /// The oldest of the merged runs, which the result replaces. `None` for L0 files, which become a new run.
+    pub(crate) replaced_run: Option<u32>,
+    pub(crate) kind: MergeKind,
+    cleanup: Option<Cleanup>,
+}
+
+/// How far the merges for the deleted records of a prefix get. They go once through all its files, so that the oldest run is not
+/// written again for each group of newer ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cleanup {
+    L0Merged,
+    MergedUpTo(u32),
+    Finished,
+}
+
+impl Merge {
+    fn new(files: &PrefixFiles, sources: &[Source], is_l0: bool, cleanup: Option<Cleanup>) -> Self {
+        let replaced_run = sources.last().and_then(Source::run).filter(|_| !is_l0);
+        let kind = merge_kind(files.prefix, total_bytes(sources), is_l0);
+        Self { prefix: files.prefix, sources: sources.to_vec(), replaced_run, kind, cleanup }
+    }
+}
+
+pub(crate) fn merge_kind(prefix: SegmentPrefix, bytes: u64, is_l0: bool) -> MergeKind {
+    if prefix.class == RetentionClass::META || bytes <= SMALL_MERGE_BYTES {
+        MergeKind::Small
+    } else if is_l0 {
+        MergeKind::L0
+    } else {
+        MergeKind::Runs
+    }
+}
+
+/// Plans the merges of one shard.
+pub(crate) struct MergePlanner {
+    l0_bytes: u64,
+    cleanups: HashMap<SegmentPrefix, Cleanup>,
+}
+
+impl MergePlanner {
+    pub(crate) fn new(l0_bytes: u64) -> Self {
+        Self { l0_bytes, cleanups: HashMap::new() }
+    }
+
+    /// The most urgent merge of each kind. They share no files.
+    pub(crate) fn plan(&mut self, prefixes: &[PrefixFiles]) -> Vec<Merge> {
+        let cleanups = std::mem::take(&mut self.cleanups);
+        let mut merges = Vec::new();
+        for files in prefixes {
+            let has_deleted = self.has_many_deleted_bytes(files);
+            let cleanup = cleanups.get(&files.prefix).copied().filter(|_| has_deleted);
+            self.cleanups.extend(cleanup.map(|cleanup| (files.prefix, cleanup)));
+            let is_starting = matches!(cleanup, None | Some(Cleanup::Finished)) || files.runs.is_empty();
+            // L0 files come first: they may hold the tombstones of the records in the runs.
+            let cleans_l0 = has_deleted && is_starting && !files.l0.is_empty();
+            let l0_merge = self.l0_merge(files, cleans_l0 && are_idle(&files.runs));
+            let cleanup_merge = (has_deleted && !cleans_l0).then(|| cleanup_merge(files, cleanup)).flatten();
+            // Too many L0 files slow producers; too many runs only slow reads.
+            merges.extend(l0_merge.map(|merge| ((true, files.l0.len()), merge)));
+            let run_merge = cleanup_merge.or_else(|| self.run_merge(files));
+            merges.extend(run_merge.map(|merge| ((false, files.runs.len()), merge)));
+        }
+        merges.sort_by_key(|(urgency, merge)| (merge.kind, std::cmp::Reverse(*urgency)));
+        merges.dedup_by_key(|(_, merge)| merge.kind);
+        merges.into_iter().map(|(_, merge)| merge).collect()
+    }
+
+    /// A planned merge has got a slot.
+    pub(crate) fn start(&mut self, merge: &Merge) {
+        self.cleanups.extend(merge.cleanup.map(|cleanup| (merge.prefix, cleanup)));
+    }
+
+    /// Whether it has more deleted than live bytes. Rows are at most twice as long as the smallest batch, so this is false after
+    /// a merge of all files.
+    fn has_many_deleted_bytes(&self, files: &PrefixFiles) -> bool {
+        let Some(live) = files.live_bytes.filter(|_| files.prefix.class != RetentionClass::META) else { return false };
+        let min_deleted = (2 * self.l0_bytes).clamp(MIN_DELETED_BYTES.0, MIN_DELETED_BYTES.1);
+        total_bytes(&files.l0) + total_bytes(&files.runs) > live.saturating_mul(2).saturating_add(min_deleted)
+    }
+
+    /// SlateDB allows one merge of L0 files in a prefix at a time, and it has to include the oldest.
+    fn l0_merge(&self, files: &PrefixFiles, is_cleanup: bool) -> Option<Merge> {
+        let min_files = if files.is_over || is_cleanup {
+            1
+        } else if self.is_small(files, total_bytes(&files.l0)) {
+            MIN_SMALL_SOURCES
+        } else {
+            MAX_SOURCES
+        };
+        (files.l0.len() >= min_files && are_idle(&files.l0))
+            .then(|| Merge::new(files, oldest(&files.l0), true, is_cleanup.then_some(Cleanup::L0Merged)))
+    }
+
+    /// Headers are overwritten, so they do not grow with the number of merges.
+    fn is_small(&self, files: &PrefixFiles, bytes: u64) -> bool {
+        files.prefix.class == RetentionClass::META || bytes < SMALL_RUN * self.l0_bytes
+    }
+
+    fn run_merge(&self, files: &PrefixFiles) -> Option<Merge> {
+        if !are_idle(&files.runs) {
+            return None;
+        }
+        let sources = self.small_runs(files).or_else(|| self.surplus_runs(&files.runs))?;
+        Some(Merge::new(files, sources, false, None))
+    }
+
+    fn small_runs<'a>(&self, files: &'a PrefixFiles) -> Option<&'a [Source]> {
+        let min_runs = if files.is_over && files.l0.is_empty() { 2 } else { MIN_SMALL_SOURCES };
+        files.runs.split(|run| !self.is_small(files, run.bytes)).find(|small| small.len() >= min_runs).map(oldest)
+    }
+
+    fn surplus_runs<'a>(&self, runs: &'a [Source]) -> Option<&'a [Source]> {
+        if runs.len() <= MANY_RUNS {
+            return None;
+        }
+        let is_at_limit = runs.len() > MAX_RUNS;
+        // Each run has to grow fourfold, or one run would be written again for every few newer ones.
+        let is_worthwhile = |sources: &&[Source]| {
+            let largest = sources.iter().map(|run| run.bytes).max().unwrap_or(0);
+            largest <= total_bytes(sources) / 4 && (is_at_limit || largest <= LARGE_RUN * self.l0_bytes)
+        };
+        let worthwhile = || runs.windows(MAX_SOURCES).filter(is_worthwhile);
+        match worthwhile().map(total_bytes).min() {
+            // The oldest of the cheap ones, so that no smaller runs are left between larger ones.
+            Some(least) => worthwhile().rfind(|sources| total_bytes(sources) <= least + least / 2),
+            None => runs.windows(MAX_SOURCES).filter(|_| is_at_limit).min_by_key(|sources| total_bytes(sources)),
+        }
+    }
+}
+
+/// The oldest runs that the present cleanup has not merged yet.
+fn cleanup_merge(files: &PrefixFiles, cleanup: Option<Cleanup>) -> Option<Merge> {
+    if !files.is_idle() {
+        return None;
+    }
+    let newer = match cleanup {
+        Some(Cleanup::MergedUpTo(merged)) => files.runs.iter().take_while(|run| run.run() > Some(merged)).count(),
+        Some(Cleanup::L0Merged | Cleanup::Finished) | None => 0,
+    };
+    let remaining = if newer > 0 { &files.runs[..newer] } else { &files.runs[..] };
+    let sources = oldest(remaining);
+    let newest = sources.first()?.run()?;
+    let cleanup = if sources.len() == remaining.len() { Cleanup::Finished } else { Cleanup::MergedUpTo(newest) };
+    Some(Merge::new(files, sources, false, Some(cleanup)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// Sizes in MiB, the newest first. Sources are numbered from the oldest on.
+    fn sources(sizes: &[u64]) -> Vec<Source> {
+        let source = |(id, size): (usize, &u64)| Source {
+            id: SourceId::SortedRun((sizes.len() - 1 - id) as u32),
+            bytes: size * MIB,
+            is_busy: false,
+        };
+        sizes.iter().enumerate().map(source).collect()
+    }
+
+    fn files(time_span: u32, l0: &[u64], runs: &[u64]) -> PrefixFiles {
+        let prefix = SegmentPrefix { class: RetentionClass::from_byte(3).expect("a class"), time_span };
+        PrefixFiles { prefix, l0: sources(l0), runs: sources(runs), is_over: false, live_bytes: None }
+    }
+
+    fn in_class(class: RetentionClass, files: PrefixFiles) -> PrefixFiles {
+        PrefixFiles { prefix: SegmentPrefix { class, time_span: 0 }, ..files }
+    }
+
+    /// Time span, number of sources and replaced run of each merge.
+    fn start_all(planner: &mut MergePlanner, prefixes: &[PrefixFiles]) -> Vec<(u32, usize, Option<u32>)> {
+        let merges = planner.plan(prefixes);
+        merges.iter().for_each(|merge| planner.start(merge));
+        merges.iter().map(|merge| (merge.prefix.time_span, merge.sources.len(), merge.replaced_run)).collect()
+    }
+
+    fn planned(prefixes: &[PrefixFiles]) -> Vec<(u32, usize, Option<u32>)> {
+        start_all(&mut MergePlanner::new(32 * MIB), prefixes)
+    }
+
+    #[test]
+    fn files_are_merged_when_their_time_span_is_over() {
+        let over = |time_span, l0: &[u64], runs: &[u64]| PrefixFiles { is_over: true, ..files(time_span, l0, runs) };
+        assert_eq!(planned(&[over(1, &[24; 3], &[]), over(3, &[24; 7], &[]), files(5, &[24; 9], &[])]), [(3, 7, None)]);
+        assert_eq!(planned(&[over(1, &[24], &[]), over(2, &[], &[400, 400])]), [(1, 1, None)]);
+        assert_eq!(planned(&[over(2, &[], &[5, 9, 400]), files(5, &[], &[5, 9])]), [(2, 2, Some(1))]);
+    }
+
+    #[test]
+    fn oldest_l0_files_of_the_prefix_with_most_are_merged_first() {
+        assert_eq!(planned(&[files(5, &[24; 15], &[]), files(6, &[1; 7], &[])]), []);
+        assert_eq!(planned(&[files(6, &[1; 8], &[])]), [(6, 8, None)]);
+        let mut prefixes = [files(5, &[24; 16], &[]), files(7, &[24; 20], &[])];
+        let merge = MergePlanner::new(32 * MIB).plan(&prefixes).remove(0);
+        assert_eq!((merge.kind, &merge.sources[..]), (MergeKind::L0, &prefixes[1].l0[4..]));
+        prefixes[1].l0[19].is_busy = true;
+        assert_eq!(planned(&prefixes), [(5, 16, None)]);
+    }
+
+    #[test]
+    fn headers_l0_files_and_runs_do_not_wait_for_each_other() {
+        let prefixes =
+            [files(1, &[24; 16], &[400; MANY_RUNS + 1]), in_class(RetentionClass::META, files(0, &[9; 8], &[]))];
+        let kinds: Vec<_> = MergePlanner::new(32 * MIB).plan(&prefixes).iter().map(|merge| merge.kind).collect();
+        assert_eq!(kinds, [MergeKind::Small, MergeKind::L0, MergeKind::Runs]);
+        assert_eq!(planned(&[in_class(RetentionClass::META, files(0, &[], &[100; 8]))]), [(0, 8, Some(0))]);
+    }
+
+    #[test]
+    fn runs_are_merged_only_when_there_are_many() {
+        let runs = |new: usize, large: usize| files(1, &[], &[vec![400; new], vec![6_400; large]].concat());
+        assert_eq!(planned(&[runs(MANY_RUNS - 2, 2)]), []);
+        assert_eq!(planned(&[runs(MANY_RUNS - 1, 2)]), [(1, 16, Some(2))], "the oldest of the smaller ones");
+        assert_eq!(planned(&[runs(15, MAX_RUNS - 15)]), []);
+        assert_eq!(planned(&[runs(0, MAX_RUNS + 1)]), [(1, 16, Some(0))]);
+        let uneven: Vec<u64> = (0..=MAX_RUNS).map(|run| if run % 8 == 0 { 100_000 } else { 100 }).collect();
+        assert_eq!(planned(&[files(1, &[], &uneven[..MAX_RUNS])]), []);
+        assert_eq!(planned(&[files(1, &[], &uneven)]).len(), 1, "the limit holds for any sizes");
+    }
+
+    #[test]
+    fn prefix_with_many_deleted_bytes_is_merged() {
+        let with_live = |live, files| PrefixFiles { live_bytes: Some(live), ..files };
+        assert_eq!(planned(&[with_live(64 * MIB, files(7, &[], &[96, 96]))]), []);
+        assert_eq!(planned(&[files(7, &[], &[96, 96])]), []);
+        assert_eq!(planned(&[with_live(64 * MIB - 1, files(7, &[], &[96, 96]))]), [(7, 2, Some(0))]);
+        let dead = |class| in_class(class, with_live(0, files(0, &[], &[96])));
+        assert_eq!(planned(&[dead(RetentionClass::COMPACTED)]), [(0, 1, Some(0))]);
+        assert_eq!(planned(&[dead(RetentionClass::META)]), []);
+    }
+
+    #[test]
+    fn cleanup_goes_through_all_files_once() {
+        let mut planner = MergePlanner::new(32 * MIB);
+        let mut prefixes = [PrefixFiles { live_bytes: Some(0), ..files(7, &[1, 1], &[400; 20]) }];
+        assert_eq!(start_all(&mut planner, &prefixes), [(7, 2, None)]);
+        // New L0 files do not hold up the runs.
+        assert_eq!(start_all(&mut planner, &prefixes), [(7, 16, Some(0))]);
+        prefixes[0].runs.drain(4..19);
+        assert_eq!(start_all(&mut planner, &prefixes), [(7, 4, Some(16))]);
+        assert_eq!(start_all(&mut planner, &prefixes), [(7, 2, None)]);
+    }
+}

@@ -1,0 +1,121 @@
+//! Ends the waits of SlateDB's compactor as soon as it has something to do.
+//!
+//! The compactor's coordinator, which proposes and commits merges, and its worker, which runs them, each poll the bucket at a
+//! fixed interval. Short intervals cost requests while a shard is idle, and long ones limit its throughput. All changes that they
+//! look for come from this process, so the shard's clock ends their waits after such a change.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use slatedb_common::clock::{SystemClock, SystemClockTicker};
+use tokio::sync::Notify;
+
+use super::super::clock::ClusterClock;
+use super::super::settings::BucketSettings;
+
+/// The clock of a shard's database.
+pub(crate) struct MergePolls {
+    clock: Arc<ClusterClock>,
+    coordinator: PollClock,
+    worker: PollClock,
+    has_new_merges: AtomicBool,
+}
+
+/// The intervals of the coordinator and the worker. SlateDB tells the clock only a ticker's interval, so these differ from all
+/// others by nanoseconds.
+pub(crate) fn poll_intervals(settings: &BucketSettings) -> [Duration; 2] {
+    [1, 2].map(|nanos| settings.compactor_poll + Duration::from_nanos(nanos))
+}
+
+impl MergePolls {
+    pub(crate) fn new(clock: Arc<ClusterClock>, settings: &BucketSettings) -> Arc<Self> {
+        let delay = settings.compactor_poll.min(settings.garbage_age) / 40;
+        let [coordinator, worker] = poll_intervals(settings).map(|interval| PollClock {
+            clock: clock.clone(),
+            interval,
+            delay,
+            wake: Arc::default(),
+        });
+        Arc::new(Self { clock, coordinator, worker, has_new_merges: AtomicBool::new(false) })
+    }
+
+    /// Notifying it makes the coordinator poll.
+    pub(crate) fn coordinator(&self) -> Arc<Notify> {
+        self.coordinator.wake.clone()
+    }
+
+    /// Whether the last proposal had merges. The worker is woken only for these, so a merge that fails is not repeated at once.
+    pub(crate) fn set_has_new_merges(&self, has_new_merges: bool) {
+        self.has_new_merges.store(has_new_merges, Ordering::Release);
+    }
+
+    /// There may be new L0 files or runs.
+    pub(crate) fn manifest_written(&self) {
+        self.coordinator.wake.notify_one();
+    }
+
+    /// A merge may have been scheduled or finished.
+    pub(crate) fn compactions_written(&self) {
+        self.coordinator.wake.notify_one();
+        if self.has_new_merges.load(Ordering::Acquire) {
+            self.worker.wake.notify_one();
+        }
+    }
+}
+
+impl fmt::Debug for MergePolls {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.clock.fmt(formatter)
+    }
+}
+
+impl SystemClock for MergePolls {
+    fn now(&self) -> DateTime<Utc> {
+        self.clock.now()
+    }
+
+    fn sleep<'a>(&'a self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
+        self.clock.sleep(duration)
+    }
+
+    fn ticker<'a>(&'a self, duration: Duration) -> SystemClockTicker<'a> {
+        match [&self.coordinator, &self.worker].into_iter().find(|poll| poll.interval == duration) {
+            Some(poll) => poll.ticker(duration),
+            None => self.clock.ticker(duration),
+        }
+    }
+}
+
+/// The clock of one ticker, whose waits can be ended.
+#[derive(Debug)]
+struct PollClock {
+    clock: Arc<ClusterClock>,
+    interval: Duration,
+    /// Time between a change and the poll. The changes within it share one poll.
+    delay: Duration,
+    wake: Arc<Notify>,
+}
+
+impl SystemClock for PollClock {
+    fn now(&self) -> DateTime<Utc> {
+        self.clock.now()
+    }
+
+    fn sleep<'a>(&'a self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
+        Box::pin(async move {
+            if tokio::time::timeout(duration, self.wake.notified()).await.is_ok() {
+                tokio::time::sleep(self.delay).await;
+                // The poll also sees the changes of this time.
+                std::pin::pin!(self.wake.notified()).enable();
+            }
+        })
+    }
+
+    fn ticker<'a>(&'a self, duration: Duration) -> SystemClockTicker<'a> {
+        SystemClockTicker::new(self, duration)
+    }
+}

@@ -1,0 +1,147 @@
+//! The slots for merges, which all shards of a broker share. Shards get them in the order in which they asked.
+//!
+//! A large merge holds 1.5 MiB of each of its up to 16 sources, their indexes, and a part of 10 MiB of its output.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::limits::SMALL_MERGES;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum MergeKind {
+    /// Of headers, or of few bytes. These have their own slots.
+    Small,
+    L0,
+    /// These may take minutes, so they get at most half of the slots for large merges.
+    Runs,
+}
+
+pub(crate) struct MergeSlots {
+    large_merges: usize,
+    state: Mutex<SlotState>,
+}
+
+#[derive(Default)]
+struct SlotState {
+    next_shard: u64,
+    running: HashMap<u64, Vec<MergeKind>>,
+    waiting: Vec<Waiting>,
+}
+
+struct Waiting {
+    shard: u64,
+    kind: MergeKind,
+    wake: Arc<Notify>,
+}
+
+impl MergeSlots {
+    pub(super) fn new(large_merges: usize) -> Arc<Self> {
+        assert!(large_merges >= 2, "merges of runs leave a slot for L0 files");
+        Arc::new(Self { large_merges, state: Mutex::default() })
+    }
+
+    /// `wake` is notified when a slot is free that the shard has asked for.
+    pub(crate) fn for_shard(self: &Arc<Self>, wake: Arc<Notify>) -> ShardSlots {
+        let mut state = self.state.lock();
+        state.next_shard += 1;
+        ShardSlots { slots: self.clone(), shard: state.next_shard, wake }
+    }
+
+    fn has_room(&self, taken: &[MergeKind], kind: MergeKind) -> bool {
+        let count = |kind| taken.iter().filter(|taken| **taken == kind).count();
+        let has_large_slot = count(MergeKind::L0) + count(MergeKind::Runs) < self.large_merges;
+        match kind {
+            MergeKind::Small => count(MergeKind::Small) < SMALL_MERGES,
+            MergeKind::L0 => has_large_slot,
+            MergeKind::Runs => has_large_slot && count(MergeKind::Runs) < self.large_merges / 2,
+        }
+    }
+}
+
+/// One shard's use of the slots. Dropping it frees them.
+pub(crate) struct ShardSlots {
+    slots: Arc<MergeSlots>,
+    shard: u64,
+    wake: Arc<Notify>,
+}
+
+impl ShardSlots {
+    /// Replaces what the shard runs and what it waits for. Returns the wanted kinds that may start, which then count as running.
+    pub(crate) fn update(&self, running: &[MergeKind], wanted: &[MergeKind]) -> Vec<MergeKind> {
+        let mut state = self.slots.state.lock();
+        state.waiting.retain(|waiting| waiting.shard != self.shard || wanted.contains(&waiting.kind));
+        for &kind in wanted {
+            if !state.waiting.iter().any(|waiting| waiting.shard == self.shard && waiting.kind == kind) {
+                state.waiting.push(Waiting { shard: self.shard, kind, wake: self.wake.clone() });
+            }
+        }
+        state.running.remove(&self.shard);
+        let mut taken: Vec<_> = state.running.values().flatten().chain(running).copied().collect();
+        let mut granted = Vec::new();
+        state.waiting.retain(|waiting| {
+            if !self.slots.has_room(&taken, waiting.kind) {
+                return true;
+            }
+            taken.push(waiting.kind);
+            match waiting.shard == self.shard {
+                true => granted.push(waiting.kind),
+                // The slot stays free until that shard takes it or no longer wants it.
+                false => waiting.wake.notify_one(),
+            }
+            waiting.shard != self.shard
+        });
+        if !running.is_empty() || !granted.is_empty() {
+            state.running.insert(self.shard, [running, &granted].concat());
+        }
+        granted
+    }
+}
+
+impl Drop for ShardSlots {
+    fn drop(&mut self) {
+        self.update(&[], &[]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::MergeKind::{L0, Runs, Small};
+    use super::*;
+
+    fn three_shards() -> [ShardSlots; 3] {
+        let slots = MergeSlots::new(2);
+        [(); 3].map(|()| slots.for_shard(Arc::default()))
+    }
+
+    fn is_woken(shard: &ShardSlots) -> bool {
+        shard.wake.notified().now_or_never().is_some()
+    }
+
+    #[test]
+    fn merges_of_runs_leave_slots_for_l0_files_and_headers() {
+        let [one, two, three] = three_shards();
+        assert_eq!(one.update(&[], &[Runs, Small]), [Runs, Small]);
+        assert_eq!(two.update(&[], &[Runs, L0, Small]), [L0, Small]);
+        assert_eq!(three.update(&[], &[L0, Small]), []);
+        assert_eq!(two.update(&[L0], &[Runs]), []);
+        assert_eq!(three.update(&[], &[L0, Small]), [Small]);
+    }
+
+    #[test]
+    fn shards_take_turns() {
+        let [one, two, three] = three_shards();
+        assert_eq!((one.update(&[], &[L0]), two.update(&[], &[L0])), (vec![L0], vec![L0]));
+        assert!(three.update(&[], &[L0]).is_empty() && !is_woken(&three));
+        assert_eq!(one.update(&[], &[L0]), [], "its merge is finished, but another shard has waited");
+        assert!(is_woken(&three) && !is_woken(&one));
+        assert_eq!(three.update(&[], &[L0]), [L0]);
+        drop(two);
+        assert!(is_woken(&one));
+        assert_eq!(one.update(&[], &[L0]), [L0]);
+    }
+}

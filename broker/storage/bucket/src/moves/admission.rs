@@ -1,0 +1,49 @@
+//! Finds the partitions that their shard could not export. A stored move only goes forward, so theirs must not start.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use lockgate_log::store::{PartitionId, StoreError};
+
+use super::super::BucketStore;
+use super::super::context::ShardContext;
+use super::messages::{Request, Response};
+use crate::limits::MAX_SHARD_REQUEST_PARTITIONS;
+
+/// A move may start while its source fails over, or has a release that does not know the request.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl BucketStore {
+    pub(crate) async fn ask_for_damage(&self, ids: Vec<PartitionId>) -> HashMap<PartitionId, String> {
+        let mut by_shard = BTreeMap::<u32, Vec<_>>::new();
+        for (shard, id) in ids.into_iter().filter_map(|id| Some((self.placement.shard_of(id)?, id))) {
+            by_shard.entry(shard).or_default().push(id);
+        }
+        let mut calls = Vec::new();
+        for (shard, ids) in by_shard {
+            for ids in ids.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
+                calls.push(tokio::time::timeout(ANSWER_TIMEOUT, self.call(shard, Request::Damage(ids.to_vec()))));
+            }
+        }
+        let damaged = join_all(calls).await.into_iter().flat_map(|response| match response {
+            Ok(Ok(Response::Damage(damaged))) => damaged,
+            _ => Vec::new(),
+        });
+        damaged.map(|(id, reason)| (id, String::from_utf8_lossy(&reason).into_owned())).collect()
+    }
+}
+
+impl ShardContext {
+    pub(super) async fn answer_damage(&self, ids: Vec<PartitionId>) -> Vec<(PartitionId, Bytes)> {
+        let checks = ids.into_iter().map(|id| async move {
+            let partition = self.registry.read().rows_of(id).next_back().cloned()?;
+            match partition.check_undamaged().and(self.read_state(partition.number, &[], usize::MAX).await) {
+                Err(StoreError::Corrupt(reason)) => Some((id, reason.to_string().into())),
+                _ => None,
+            }
+        });
+        join_all(checks).await.into_iter().flatten().collect()
+    }
+}

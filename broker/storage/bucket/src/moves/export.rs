@@ -1,0 +1,57 @@
+//! The rows of sealed partitions, for the target of their move.
+//!
+//! A sealed row does not change until the target has it. So pages fit together, also if they come from different owners.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use lockgate_log::store::{Offset, StoreError};
+
+use super::super::context::ShardContext;
+use super::super::partition::BucketPartition;
+use super::super::rejected;
+use super::super::rows::{SEGMENT_ROW_LEN, SegmentHome};
+use super::messages::{ExportPage, ExportRequest};
+use super::rules::{exported_segments, is_exportable};
+use crate::limits::MAX_SHARD_RESPONSE_BYTES;
+
+const SEGMENT_BYTES: usize = size_of::<Offset>() + SEGMENT_ROW_LEN;
+
+impl ShardContext {
+    /// The next page of each partition, or why there is none. All are read at once, and get equal parts of the response.
+    pub(super) async fn export(&self, requests: &[ExportRequest]) -> Vec<Result<ExportPage, String>> {
+        let max_bytes = (MAX_SHARD_RESPONSE_BYTES / requests.len().max(1)).max(SEGMENT_BYTES);
+        let pages = join_all(requests.iter().map(|request| self.export_page(request, max_bytes))).await;
+        let reason = |error| match error {
+            StoreError::Rejected(reason) => reason.to_string(),
+            error => error.to_string(),
+        };
+        pages.into_iter().map(|page| page.map_err(reason)).collect()
+    }
+
+    async fn export_page(&self, request: &ExportRequest, max_bytes: usize) -> Result<ExportPage, StoreError> {
+        let partition = self.exportable(request)?;
+        partition.check_undamaged()?;
+        self.confirm_moved_row(&partition, request.number).await?;
+        let mut page = {
+            let log = partition.log.lock();
+            let own = SegmentHome { shard: self.moves.number, number: partition.number };
+            let segments = exported_segments(log.segments_in(request.segments_from..Offset::MAX), log.log_start, own);
+            let segments = segments.take(max_bytes / SEGMENT_BYTES).collect();
+            ExportPage { log_start: log.log_start, end: log.end(), segments, state: Vec::new(), is_last: false }
+        };
+        if page.segments.len() < max_bytes / SEGMENT_BYTES {
+            let left = max_bytes - page.segments.len() * SEGMENT_BYTES;
+            (page.state, page.is_last) = self.read_state(partition.number, &request.state_from, left).await?;
+        }
+        // The rows may have been deleted during the scan.
+        self.exportable(request).map(|_| page)
+    }
+
+    fn exportable(&self, request: &ExportRequest) -> Result<Arc<BucketPartition>, StoreError> {
+        let ExportRequest { id, number, target, .. } = *request;
+        let partitions = self.registry.read();
+        let found = partitions.rows_of(id).find(|partition| is_exportable(partition.log.lock().moves, number, target));
+        found.cloned().ok_or_else(|| rejected(format_args!("it is not sealed for move {number} to shard {target}")))
+    }
+}

@@ -1,0 +1,161 @@
+//! The target's step of a move: it fetches the rows of partitions, and writes them under new partition numbers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
+use lockgate_log::store::StoreError;
+
+use super::super::load::find_damage;
+use super::super::partition::BucketPartition;
+use super::super::registry::ShardPartitions;
+use super::super::rows::{PartitionRow, RowMoves, ShardRow};
+use super::super::writer::WriteOp;
+use super::super::{Shard, keys, rejected};
+use super::messages::{ExportPage, ExportRequest, Request, Response};
+use super::rules::{Step, decide_import, first_own_segment};
+use super::{MovedRow, PartitionMove, invalid_response};
+use crate::limits::MAX_SHARD_REQUEST_PARTITIONS;
+
+/// The pages of a partition so far, joined.
+type Fetched = Result<Option<ExportPage>, StoreError>;
+
+impl Shard {
+    /// Returns a result for each move, when the bucket has the partitions. Repeating it changes nothing. `Rejected` while the
+    /// source cannot be reached, or has not sealed the partition.
+    pub fn import<'a>(&'a self, moves: &'a [PartitionMove]) -> BoxFuture<'a, Vec<Result<(), StoreError>>> {
+        Box::pin(async move {
+            let mut fetched = self.fetch_missing(moves).await;
+            let (mut ops, mut rows) = (Vec::new(), Vec::new());
+            let (results, sent) = {
+                let mut partitions = self.context.registry.write();
+                let import = |(index, wanted)| {
+                    let exported = fetched.remove(&index).unwrap_or(Ok(None));
+                    self.import_in_memory(&mut partitions, wanted, exported, &mut ops).map(|row| rows.extend(row))
+                };
+                let results: Vec<_> = moves.iter().enumerate().map(import).collect();
+                if !ops.is_empty() {
+                    ops.push(WriteOp::Put(keys::shard(), ShardRow { next_number: partitions.next_number }.encode()));
+                }
+                (results, self.context.send_moved_rows(ops))
+            };
+            let stored = self.context.confirm_moved_rows(sent, &rows).await;
+            results.into_iter().map(|result| result.and_then(|()| stored.clone())).collect()
+        })
+    }
+
+    /// The rows that this shard lacks, by the index of their move.
+    async fn fetch_missing(&self, moves: &[PartitionMove]) -> BTreeMap<usize, Fetched> {
+        let mut by_source: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
+        for (index, wanted) in moves.iter().enumerate() {
+            if matches!(self.decide(&self.context.registry.read(), wanted), Ok(Step::Write)) {
+                by_source.entry(wanted.source).or_default().push(index);
+            }
+        }
+        let mut fetches = Vec::new();
+        for (source, indexes) in &by_source {
+            for indexes in indexes.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
+                fetches.push(self.fetch(*source, moves, indexes));
+            }
+        }
+        join_all(fetches).await.into_iter().flatten().collect()
+    }
+
+    async fn fetch(&self, source: u32, moves: &[PartitionMove], indexes: &[usize]) -> Vec<(usize, Fetched)> {
+        let mut unfinished: Vec<(usize, Option<ExportPage>)> = indexes.iter().map(|index| (*index, None)).collect();
+        let mut finished = Vec::new();
+        while !unfinished.is_empty() {
+            let requests = unfinished.iter().map(|(index, rows)| next_request(&moves[*index], rows.as_ref())).collect();
+            let pages = match self.context.call(source, Request::Export(requests)).await {
+                Ok(Response::Export(pages)) if pages.len() == unfinished.len() => pages,
+                failed => {
+                    let error = failed.err().unwrap_or_else(invalid_response);
+                    finished.extend(unfinished.into_iter().map(|(index, _)| (index, Err(error.clone()))));
+                    break;
+                }
+            };
+            for ((index, rows), page) in std::mem::take(&mut unfinished).into_iter().zip(pages) {
+                let refused = |reason| rejected(format_args!("shard {source} did not export the partition: {reason}"));
+                match page.map_err(refused).and_then(|page| add_page(rows, page)) {
+                    Ok(rows) if !rows.is_last => unfinished.push((index, Some(rows))),
+                    rows => finished.push((index, rows.map(Some))),
+                }
+            }
+        }
+        finished
+    }
+
+    fn decide(&self, partitions: &ShardPartitions, wanted: &PartitionMove) -> Result<Step, StoreError> {
+        self.context.check_usable()?;
+        if wanted.target != self.number() || wanted.number == 0 {
+            let PartitionMove { number, target, .. } = wanted;
+            return Err(rejected(format_args!("shard {} cannot import move {number} to {target}", self.number())));
+        }
+        decide_import(&partitions.moves_of(wanted.id), wanted.number)
+    }
+
+    fn import_in_memory(
+        &self,
+        partitions: &mut ShardPartitions,
+        wanted: &PartitionMove,
+        exported: Fetched,
+        ops: &mut Vec<WriteOp>,
+    ) -> Result<Option<MovedRow>, StoreError> {
+        // Again, because another call may have been faster.
+        if self.decide(partitions, wanted)? == Step::Write {
+            let exported = exported?.ok_or_else(|| rejected("the partition was deleted during its import"))?;
+            add_partition(partitions, wanted, exported, ops)?;
+        }
+        let mut rows = partitions.rows_of(wanted.id).map(|row| (row.clone(), row.log.lock().moves.made_by));
+        Ok(rows.next_back())
+    }
+}
+
+fn next_request(wanted: &PartitionMove, rows: Option<&ExportPage>) -> ExportRequest {
+    let segments_from = rows.and_then(|rows| rows.segments.last()).map_or(0, |segment| segment.row.end);
+    let last_key = rows.and_then(|rows| rows.state.last());
+    let state_from = last_key.map_or_else(Bytes::new, |(key, _)| [&key[..], b"\0"].concat().into());
+    ExportRequest { id: wanted.id, number: wanted.number, target: wanted.target, segments_from, state_from }
+}
+
+fn add_page(rows: Option<ExportPage>, page: ExportPage) -> Result<ExportPage, StoreError> {
+    if !page.is_last && page.segments.is_empty() && page.state.is_empty() {
+        return Err(invalid_response());
+    }
+    let Some(mut rows) = rows else { return Ok(page) };
+    if (rows.log_start, rows.end) != (page.log_start, page.end) {
+        return Err(rejected("the partition changed during its export"));
+    }
+    rows.segments.extend(page.segments);
+    rows.state.extend(page.state);
+    Ok(ExportPage { is_last: page.is_last, ..rows })
+}
+
+fn add_partition(
+    partitions: &mut ShardPartitions,
+    wanted: &PartitionMove,
+    exported: ExportPage,
+    ops: &mut Vec<WriteOp>,
+) -> Result<(), StoreError> {
+    let ExportPage { log_start, end, mut segments, state, .. } = exported;
+    let moves = RowMoves { made_by: wanted.number, seal: None };
+    let row = PartitionRow { id: wanted.id, aside: false, log_start, moves };
+    segments.push(first_own_segment(end));
+    if find_damage(&row, &segments).is_some() || segments[0].start > log_start {
+        return Err(rejected(format_args!(
+            "the segments from shard {} do not cover {log_start}..{end}",
+            wanted.source
+        )));
+    }
+    let number = partitions.next_number;
+    partitions.next_number =
+        number.checked_add(1).ok_or_else(|| rejected("the shard has no unused partition numbers"))?;
+    ops.push(WriteOp::Put(keys::partition(number), row.encode()));
+    ops.extend(segments.iter().map(|segment| segment.put_op(number, moves)));
+    ops.extend(state.iter().map(|(key, row)| WriteOp::Put(keys::state(number, key), row.encode())));
+    let partition = Arc::new(BucketPartition::imported(number, row, segments));
+    partitions.by_number.insert(number, partition.clone());
+    partitions.by_id.insert(wanted.id, partition);
+    Ok(())
+}

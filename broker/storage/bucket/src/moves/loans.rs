@@ -1,0 +1,177 @@
+//! Loans: the batches of a sealed row. Their home asks the partition's shard what it still needs, and moves the log start of the
+//! sealed row there. [`super::super::retention`] and the sweep then delete the rest like any expired records.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use lockgate_log::store::{Offset, StoreError};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::super::Shard;
+use super::super::context::ShardContext;
+use super::super::keys::{self, PartitionNumber};
+use super::super::partition::BucketPartition;
+use super::super::rows::{Seal, SegmentHome};
+use super::super::writer::{WriteOp, WriteRoute};
+use super::invalid_response;
+use super::messages::{Loan, Request, Response};
+use super::rules::{is_obsolete, needed_from};
+use crate::limits::MAX_SHARD_REQUEST_PARTITIONS;
+
+/// The records that a shard keeps for partitions that have moved away.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LoanUsage {
+    /// Loans that still have records.
+    pub loans: u64,
+    pub bytes: u64,
+}
+
+impl Shard {
+    pub fn loan_usage(&self) -> LoanUsage {
+        let mut usage = LoanUsage::default();
+        for partition in self.context.sealed_rows() {
+            let log = partition.log.lock();
+            let own = log.segments_in(log.log_start..log.end()).iter().filter(|segment| segment.row.home.is_none());
+            let bytes: u64 = own.map(|segment| segment.row.bytes).sum();
+            usage = LoanUsage { loans: usage.loans + u64::from(bytes > 0), bytes: usage.bytes + bytes };
+        }
+        usage
+    }
+}
+
+/// Shrinks the shard's loans at intervals until it is closed.
+pub(crate) async fn run_loans(shard: Arc<ShardContext>, stop: CancellationToken) {
+    let mut answers = LoanAnswers::default();
+    let shrinking = async {
+        loop {
+            tokio::time::sleep(shard.settings.garbage_interval).await;
+            if let Err(error) = answers.round(&shard, Instant::now()).await {
+                // Expected while another shard changes its owner.
+                tracing::debug!(shard = shard.moves.number, %error, "loans not checked");
+            }
+        }
+    };
+    stop.run_until_cancelled(shrinking).await;
+}
+
+/// The answers that wait for `garbage_age`, because reads in progress may still need the old start. A new owner asks again.
+#[derive(Default)]
+pub(crate) struct LoanAnswers(HashMap<PartitionNumber, LoanAnswer>);
+
+struct LoanAnswer {
+    partition: Arc<BucketPartition>,
+    needed_from: Offset,
+    received: Instant,
+}
+
+impl LoanAnswers {
+    /// Applies the answers that are old enough at `now`, and asks for new ones. A failure affects only its own loans.
+    pub(crate) async fn round(&mut self, shard: &ShardContext, now: Instant) -> Result<(), StoreError> {
+        let is_due = |answer: &LoanAnswer| now.saturating_duration_since(answer.received) >= shard.settings.garbage_age;
+        let due: Vec<_> = self.0.extract_if(|_, answer| is_due(answer)).map(|(_, answer)| answer).collect();
+        let mut results = Vec::new();
+        for due in due.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
+            results.extend(join_all(due.iter().map(|due| shard.shrink_loan(&due.partition, due.needed_from))).await);
+        }
+        let (mut questions, mut obsolete) = (BTreeMap::<u32, Vec<_>>::new(), Vec::new());
+        let Some(store) = shard.moves.store() else { return Ok(()) };
+        for partition in shard.sealed_rows().into_iter().filter(|partition| partition.check_undamaged().is_ok()) {
+            let (moves, is_empty) = {
+                let log = partition.log.lock();
+                (log.moves, log.log_start >= log.end())
+            };
+            let Some(seal) = moves.seal else { continue };
+            let is_finished = is_empty && seal.is_imported;
+            if is_obsolete(moves, is_empty, &shard.registry.read().moves_of(partition.id)) {
+                obsolete.push((partition, moves));
+            } else if !is_finished
+                && !self.0.contains_key(&partition.number)
+                && let Some(current) = store.placement.shard_of(partition.id)
+            {
+                questions.entry(current).or_default().push((partition, seal));
+            }
+        }
+        drop(store);
+        for obsolete in obsolete.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
+            results.extend(join_all(obsolete.iter().map(|(row, moves)| shard.delete_row(row, *moves))).await);
+        }
+        let mut asking = Vec::new();
+        for (current, loans) in &questions {
+            asking.extend(loans.chunks(MAX_SHARD_REQUEST_PARTITIONS).map(|loans| shard.ask_loans(*current, loans)));
+        }
+        for answers in join_all(asking).await {
+            results
+                .push(answers.map(|answers| self.0.extend(answers.into_iter().map(|one| (one.partition.number, one)))));
+        }
+        results.into_iter().collect()
+    }
+}
+
+impl ShardContext {
+    fn sealed_rows(&self) -> Vec<Arc<BucketPartition>> {
+        self.registry.read().sealed.values().cloned().collect()
+    }
+
+    async fn ask_loans(
+        &self,
+        current: u32,
+        rows: &[(Arc<BucketPartition>, Seal)],
+    ) -> Result<Vec<LoanAnswer>, StoreError> {
+        let loan = |(partition, seal): &(Arc<BucketPartition>, Seal)| Loan {
+            id: partition.id,
+            home: SegmentHome { shard: self.moves.number, number: partition.number },
+            sealed_by: seal.number,
+        };
+        let needed = match self.call(current, Request::Loans(rows.iter().map(loan).collect())).await? {
+            Response::Loans(needed) if needed.len() == rows.len() => needed,
+            _ => return Err(invalid_response()),
+        };
+        let received = Instant::now();
+        let answered =
+            rows.iter().zip(needed).filter_map(|((partition, _), needed)| Some((partition.clone(), needed?)));
+        Ok(answered.map(|(partition, needed_from)| LoanAnswer { partition, needed_from, received }).collect())
+    }
+
+    /// From which offset this shard needs each loan. An answer stays true, even from a former owner: needs only shrink.
+    pub(super) async fn answer_loans(&self, loans: &[Loan]) -> Result<Vec<Option<Offset>>, StoreError> {
+        let answer = |loan: &Loan| {
+            let partition = self.registry.read().by_id.get(&loan.id).cloned()?;
+            partition.check_undamaged().ok()?;
+            let log = partition.log.lock();
+            needed_from(log.moves, log.log_start, &log.segments, loan.home, loan.sealed_by)
+        };
+        let answers = loans.iter().map(answer).collect();
+        // Imports, trims and replacements are in memory before the bucket has them.
+        self.wait_durable().await?;
+        Ok(answers)
+    }
+
+    /// Also deletes the state, because an answer shows that the move's import is durable.
+    async fn shrink_loan(&self, partition: &BucketPartition, needed_from: Offset) -> Result<(), StoreError> {
+        let number = partition.number;
+        let is_imported = partition.log.lock().moves.seal.is_some_and(|seal| seal.is_imported);
+        let state = if is_imported { Vec::new() } else { self.read_state(number, &[], usize::MAX).await?.0 };
+        let (start, removed, stored) = {
+            let partitions = self.registry.read();
+            let mut log = partition.log.lock();
+            let start = needed_from.min(log.end()).max(log.log_start);
+            // Its topic may have been deleted since the answer.
+            if !partitions.sealed.contains_key(&(partition.id, number)) || (is_imported && start == log.log_start) {
+                return Ok(());
+            }
+            log.log_start = start;
+            log.moves.seal = log.moves.seal.map(|seal| Seal { is_imported: true, ..seal });
+            log.tail.remove_below(start);
+            let removed = log.closed_below(start);
+            let mut ops = vec![partition.put_op(&log, false)];
+            ops.extend(removed.iter().map(|start| WriteOp::Delete(keys::segment(number, *start))));
+            ops.extend(state.iter().map(|(key, _)| WriteOp::Delete(keys::state(number, key))));
+            (start, removed, self.write_durably(ops, WriteRoute::Withheld)?)
+        };
+        stored.await?;
+        partition.finish_trim(start, &removed);
+        Ok(())
+    }
+}

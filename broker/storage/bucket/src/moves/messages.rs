@@ -1,0 +1,451 @@
+//! What shards ask each other, and its encoding.
+//!
+//! Numbers are big-endian. A message begins with its kind. Lists and byte strings begin with their length (4), and an optional
+//! value with 0 or 1. A new kind or field needs a feature that all brokers have.
+
+use std::ops::Range;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use lockgate_log::store::{Offset, PartitionId};
+use uuid::Uuid;
+
+use super::super::keys::{PREFIX_LEN, PartitionNumber, SegmentPrefix};
+use super::super::partition::BucketSegment;
+use super::super::rows::{SEGMENT_ROW_LEN, SegmentHome, SegmentRow, StateRow};
+use super::MoveNumber;
+use crate::limits::MAX_SHARD_REQUEST_PARTITIONS;
+
+const EXPORT: u8 = 1;
+const READ: u8 = 2;
+const LOANS: u8 = 3;
+const DAMAGE: u8 = 4;
+/// Bytes of a lent row beside its value.
+pub(super) const ROW_OVERHEAD_BYTES: usize = 12;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Request {
+    Export(Vec<ExportRequest>),
+    Read(LoanRead),
+    /// From which offset the shard needs these loans.
+    Loans(Vec<Loan>),
+    /// Which of these partitions could not be exported. Release 0.2.0 refuses it.
+    Damage(Vec<PartitionId>),
+}
+
+/// Lists have the order of the request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Response {
+    Export(Vec<Result<ExportPage, String>>),
+    Read(LentRows),
+    Loans(Vec<Option<Offset>>),
+    /// Only the damaged ones, with the reason.
+    Damage(Vec<(PartitionId, Bytes)>),
+}
+
+/// Asks for the next page of a sealed partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ExportRequest {
+    pub(super) id: PartitionId,
+    pub(super) number: MoveNumber,
+    pub(super) target: u32,
+    pub(super) segments_from: Offset,
+    /// The least key of the state.
+    pub(super) state_from: Bytes,
+}
+
+/// State follows only after the last segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ExportPage {
+    pub(super) log_start: Offset,
+    pub(super) end: Offset,
+    pub(super) segments: Vec<BucketSegment>,
+    pub(super) state: Vec<(Bytes, StateRow)>,
+    pub(super) is_last: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct LoanRead {
+    pub(super) id: PartitionId,
+    /// Of the sealed row.
+    pub(super) number: PartitionNumber,
+    pub(super) prefix: SegmentPrefix,
+    /// The last offsets of the batches.
+    pub(super) offsets: Range<Offset>,
+    /// Of the batches, also those in data objects. The first one may be larger.
+    pub(super) max_bytes: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct LentRows {
+    /// The last offset of each batch, and the batch or a pointer to it.
+    pub(super) rows: Vec<(Offset, Bytes)>,
+    /// Bytes of the next batch; 0 if the range has no more.
+    pub(super) next_len: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Loan {
+    pub(super) id: PartitionId,
+    pub(super) home: SegmentHome,
+    pub(super) sealed_by: MoveNumber,
+}
+
+impl Request {
+    pub(super) fn encode(&self) -> Bytes {
+        match self {
+            Self::Export(requests) => encode(EXPORT, requests),
+            Self::Read(read) => encode(READ, read),
+            Self::Loans(loans) => encode(LOANS, loans),
+            Self::Damage(ids) => encode(DAMAGE, ids),
+        }
+    }
+
+    /// `None` if it is invalid, or names too many partitions.
+    pub(super) fn decode(mut input: Bytes) -> Option<Self> {
+        let request = match input.try_get_u8().ok()? {
+            EXPORT => Self::Export(Field::read(&mut input)?),
+            READ => Self::Read(Field::read(&mut input)?),
+            LOANS => Self::Loans(Field::read(&mut input)?),
+            DAMAGE => Self::Damage(Field::read(&mut input)?),
+            _ => return None,
+        };
+        let partitions = match &request {
+            Self::Export(requests) => requests.len(),
+            Self::Read(_) => 1,
+            Self::Loans(loans) => loans.len(),
+            Self::Damage(ids) => ids.len(),
+        };
+        (input.is_empty() && partitions <= MAX_SHARD_REQUEST_PARTITIONS).then_some(request)
+    }
+}
+
+impl Response {
+    pub(super) fn encode(&self) -> Bytes {
+        match self {
+            Self::Export(pages) => encode(EXPORT, pages),
+            Self::Read(rows) => encode(READ, rows),
+            Self::Loans(needed) => encode(LOANS, needed),
+            Self::Damage(damaged) => encode(DAMAGE, damaged),
+        }
+    }
+
+    /// `None` if it is invalid.
+    pub(super) fn decode(mut input: Bytes) -> Option<Self> {
+        let response = match input.try_get_u8().ok()? {
+            EXPORT => Self::Export(Field::read(&mut input)?),
+            READ => Self::Read(Field::read(&mut input)?),
+            LOANS => Self::Loans(Field::read(&mut input)?),
+            DAMAGE => Self::Damage(Field::read(&mut input)?),
+            _ => return None,
+        };
+        input.is_empty().then_some(response)
+    }
+}
+
+fn encode(kind: u8, body: &impl Field) -> Bytes {
+    let mut output = BytesMut::new();
+    output.put_u8(kind);
+    body.write(&mut output);
+    output.freeze()
+}
+
+/// Any bytes are refused, or are exactly the encoding of a message.
+pub fn fuzz_shard_messages(input: &[u8]) {
+    let input = Bytes::copy_from_slice(input);
+    if let Some(request) = Request::decode(input.clone()) {
+        assert_eq!(request.encode(), input);
+    }
+    if let Some(response) = Response::decode(input.clone()) {
+        assert_eq!(response.encode(), input);
+    }
+}
+
+/// A part of a message.
+trait Field: Sized {
+    fn write(&self, output: &mut BytesMut);
+    fn read(input: &mut Bytes) -> Option<Self>;
+}
+
+/// Encodes a struct as its fields, in this order.
+macro_rules! fields {
+    ($($name:ty { $($field:ident),+ })+) => {$(
+        impl Field for $name {
+            fn write(&self, output: &mut BytesMut) {
+                $(self.$field.write(output);)+
+            }
+
+            fn read(input: &mut Bytes) -> Option<Self> {
+                Some(Self { $($field: Field::read(input)?),+ })
+            }
+        }
+    )+};
+}
+
+fields! {
+    ExportRequest { id, number, target, segments_from, state_from }
+    ExportPage { log_start, end, segments, state, is_last }
+    LoanRead { id, number, prefix, offsets, max_bytes }
+    LentRows { rows, next_len }
+    Loan { id, home, sealed_by }
+    SegmentHome { shard, number }
+    BucketSegment { start, row }
+    StateRow { end, value }
+    Range<Offset> { start, end }
+}
+
+fn take_bytes(input: &mut Bytes, len: usize) -> Option<Bytes> {
+    (len <= input.len()).then(|| input.split_to(len))
+}
+
+impl Field for bool {
+    fn write(&self, output: &mut BytesMut) {
+        output.put_u8((*self).into());
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        input.try_get_u8().ok().filter(|byte| *byte <= 1).map(|byte| byte == 1)
+    }
+}
+
+impl Field for u32 {
+    fn write(&self, output: &mut BytesMut) {
+        output.put_u32(*self);
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        input.try_get_u32().ok()
+    }
+}
+
+impl Field for Offset {
+    fn write(&self, output: &mut BytesMut) {
+        output.put_i64(*self);
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        input.try_get_i64().ok().filter(|offset| *offset >= 0)
+    }
+}
+
+impl Field for Bytes {
+    fn write(&self, output: &mut BytesMut) {
+        output.put_u32(self.len() as u32);
+        output.put_slice(self);
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        let len = u32::read(input)?;
+        take_bytes(input, len as usize)
+    }
+}
+
+impl Field for PartitionId {
+    fn write(&self, output: &mut BytesMut) {
+        output.put_u128(self.topic.as_u128());
+        output.put_i32(self.index);
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        Some(Self { topic: Uuid::from_u128(input.try_get_u128().ok()?), index: input.try_get_i32().ok()? })
+    }
+}
+
+impl Field for SegmentPrefix {
+    fn write(&self, output: &mut BytesMut) {
+        output.put_slice(&self.to_bytes());
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        Self::parse(&take_bytes(input, PREFIX_LEN)?)
+    }
+}
+
+impl Field for SegmentRow {
+    fn write(&self, output: &mut BytesMut) {
+        output.put_slice(&self.encode_version_2());
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        Self::decode(&take_bytes(input, SEGMENT_ROW_LEN)?)
+    }
+}
+
+impl<A: Field, B: Field> Field for (A, B) {
+    fn write(&self, output: &mut BytesMut) {
+        self.0.write(output);
+        self.1.write(output);
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        Some((A::read(input)?, B::read(input)?))
+    }
+}
+
+impl<T: Field> Field for Vec<T> {
+    fn write(&self, output: &mut BytesMut) {
+        output.put_u32(self.len() as u32);
+        self.iter().for_each(|item| item.write(output));
+    }
+
+    /// Memory grows with the items that are there, not with the length that the input claims.
+    fn read(input: &mut Bytes) -> Option<Self> {
+        let mut items = Vec::new();
+        for _ in 0..u32::read(input)? {
+            items.push(T::read(input)?);
+        }
+        Some(items)
+    }
+}
+
+impl<T: Field> Field for Option<T> {
+    fn write(&self, output: &mut BytesMut) {
+        self.is_some().write(output);
+        self.iter().for_each(|value| value.write(output));
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        if bool::read(input)? { T::read(input).map(Some) } else { Some(None) }
+    }
+}
+
+impl<T: Field> Field for Result<T, String> {
+    fn write(&self, output: &mut BytesMut) {
+        self.is_ok().write(output);
+        match self {
+            Ok(value) => value.write(output),
+            Err(reason) => Bytes::from(reason.clone()).write(output),
+        }
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        match bool::read(input)? {
+            true => T::read(input).map(Ok),
+            false => String::from_utf8(Bytes::read(input)?.into()).ok().map(Err),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::Rng as _;
+    use rand::rngs::StdRng;
+
+    use super::super::super::keys::RetentionClass;
+    use super::super::super::rows::Compacted;
+    use super::*;
+
+    struct Any(StdRng);
+
+    impl Any {
+        fn list<T>(&mut self, item: impl Fn(&mut Self) -> T) -> Vec<T> {
+            (0..self.0.random_range(0..4)).map(|_| item(self)).collect()
+        }
+
+        fn bytes(&mut self) -> Bytes {
+            self.list(|any| any.0.random::<u8>()).into()
+        }
+
+        fn offset(&mut self) -> Offset {
+            self.0.random_range(0..=Offset::MAX)
+        }
+
+        fn id(&mut self) -> PartitionId {
+            PartitionId { topic: Uuid::from_u128(self.0.random()), index: self.0.random() }
+        }
+
+        fn home(&mut self) -> SegmentHome {
+            SegmentHome { shard: self.0.random(), number: self.0.random() }
+        }
+
+        fn prefix(&mut self) -> SegmentPrefix {
+            let class = RetentionClass::from_byte(self.0.random_range(1..=13)).expect("a class");
+            SegmentPrefix { class, time_span: self.0.random() }
+        }
+
+        fn segment(&mut self) -> BucketSegment {
+            let row = SegmentRow {
+                prefix: self.prefix(),
+                end: self.offset(),
+                bytes: self.0.random(),
+                max_timestamp: self.0.random(),
+                first_append_ms: self.0.random(),
+                compacted: [Compacted::Unknown, Compacted::Never, Compacted::Yes][self.0.random_range(0..3)],
+                home: self.list(Self::home).pop(),
+            };
+            BucketSegment { start: self.offset(), row }
+        }
+
+        fn page(&mut self) -> Result<ExportPage, String> {
+            let page = ExportPage {
+                log_start: self.offset(),
+                end: self.offset(),
+                segments: self.list(Self::segment),
+                state: self.list(|any| (any.bytes(), StateRow { end: any.offset(), value: any.bytes() })),
+                is_last: self.0.random(),
+            };
+            if self.0.random_bool(0.8) { Ok(page) } else { Err(format!("reason {}", page.end)) }
+        }
+
+        fn request(&mut self) -> Request {
+            match self.0.random_range(0..4) {
+                0 => Request::Export(self.list(|any| ExportRequest {
+                    id: any.id(),
+                    number: any.0.random(),
+                    target: any.0.random(),
+                    segments_from: any.offset(),
+                    state_from: any.bytes(),
+                })),
+                1 => Request::Read(LoanRead {
+                    id: self.id(),
+                    number: self.0.random(),
+                    prefix: self.prefix(),
+                    offsets: self.offset()..self.offset(),
+                    max_bytes: self.0.random(),
+                }),
+                2 => Request::Damage(self.list(Self::id)),
+                _ => {
+                    Request::Loans(self.list(|any| Loan { id: any.id(), home: any.home(), sealed_by: any.0.random() }))
+                }
+            }
+        }
+
+        fn response(&mut self) -> Response {
+            match self.0.random_range(0..4) {
+                0 => Response::Export(self.list(Self::page)),
+                1 => Response::Read(LentRows {
+                    rows: self.list(|any| (any.offset(), any.bytes())),
+                    next_len: self.0.random(),
+                }),
+                2 => Response::Damage(self.list(|any| (any.id(), any.bytes()))),
+                _ => Response::Loans(self.list(|any| any.list(Self::offset).pop())),
+            }
+        }
+    }
+
+    #[test]
+    fn messages_round_trip_and_damaged_ones_are_refused() {
+        let mut any = Any(lockgate_seed::rng(1));
+        for _ in 0..2_000 {
+            let (request, response) = (any.request(), any.response());
+            let encoded = [request.encode(), response.encode()];
+            assert_eq!(Request::decode(encoded[0].clone()), Some(request));
+            assert_eq!(Response::decode(encoded[1].clone()), Some(response));
+            let mut cut = |message: &Bytes| message.slice(..any.0.random_range(0..message.len()));
+            assert_eq!((Request::decode(cut(&encoded[0])), Response::decode(cut(&encoded[1]))), (None, None));
+            for message in encoded {
+                let (mut changed, at) = (message.to_vec(), any.0.random_range(0..message.len()));
+                changed[at] ^= 1 << any.0.random_range(0..8);
+                fuzz_shard_messages(&changed);
+                fuzz_shard_messages(&[&message[..], b"x"].concat());
+            }
+        }
+    }
+
+    #[test]
+    fn request_with_too_many_partitions_is_refused() {
+        let mut any = Any(lockgate_seed::rng(1));
+        let loan = Loan { id: any.id(), home: any.home(), sealed_by: 1 };
+        let decodes = |count| Request::decode(Request::Loans(vec![loan; count]).encode()).is_some();
+        assert!(decodes(MAX_SHARD_REQUEST_PARTITIONS) && !decodes(MAX_SHARD_REQUEST_PARTITIONS + 1));
+    }
+}

@@ -1,0 +1,220 @@
+//! Moves of partitions between shards. A move copies the rows of a partition, its segments and its state, but no batch.
+//!
+//! | step | shard | where |
+//! | --- | --- | --- |
+//! | damaged partitions are refused | source | [`admission`] |
+//! | the catalog stores the intent | | |
+//! | the partition's row is sealed: it takes no more writes | source | [`seal`] |
+//! | the rows are fetched in pages, and written under a new partition number | target | [`export`], [`import`] |
+//! | the catalog stores the new shard, which opens the partition | | |
+//! | old segments are read from their *home*, which keeps the batches as a *loan* | | [`read`] |
+//! | the home asks what is still needed, and deletes the rest | home | [`loans`] |
+//!
+//! A segment names its home directly, however often its partition has moved since. [`rules`] has the decisions, without I/O.
+//!
+//! Invariants:
+//!
+//! 1. At most one shard has an unsealed row of a partition. Only the target of a seal gets the rows, and only when the bucket has
+//!    the seal: a journal may be lost.
+//! 2. A move seals only a row that an earlier move has made, and is imported only into a shard without a row of it or a later one.
+//! 3. The newest sealed row of a partition stays until its topic is deleted. It refuses creations and stale imports.
+//! 4. A loan shrinks only by an answer from a durable, unsealed row that its move or a later one has made, `garbage_age` later.
+//! 5. A read below the start of a loan fails.
+//! 6. No shard deletes data of another.
+
+mod admission;
+mod export;
+mod import;
+pub(super) mod loans;
+pub(super) mod messages;
+mod read;
+pub(super) mod rules;
+mod seal;
+#[cfg(test)]
+mod simulation;
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use lockgate_bucket::Bucket;
+pub use lockgate_log::store::{MoveNumber, PartitionMove, PartitionPlacement};
+
+use lockgate_log::store::StoreError;
+
+use self::messages::{Request, Response};
+use super::context::ShardContext;
+use super::partition::BucketPartition;
+use super::rows::FORMAT_ROW;
+use super::writer::{WriteOp, WriteRoute};
+use super::{BucketStore, Shard, keys, rejected};
+
+/// The shards of other brokers.
+pub trait RemoteShards: Send + Sync + 'static {
+    /// Sends a request to the owner of a shard, which checks its lease before and after [`Shard::serve`].
+    fn call(&self, shard: u32, request: Bytes) -> BoxFuture<'_, Result<Bytes, StoreError>>;
+
+    /// Whether this broker has the lease of a shard, which then answers without a call.
+    fn has_lease(&self, shard: u32) -> bool;
+}
+
+/// How an open shard reaches others.
+pub(super) struct ShardMoves {
+    /// Has the data objects of all shards.
+    pub(super) bucket: Bucket,
+    pub(super) number: u32,
+    store: OnceLock<Weak<BucketStore>>,
+}
+
+impl ShardMoves {
+    pub(super) fn new(bucket: Bucket, number: u32) -> Self {
+        Self { bucket, number, store: OnceLock::new() }
+    }
+
+    /// Only the first store counts.
+    pub(super) fn attach(&self, store: Weak<BucketStore>) {
+        _ = self.store.set(store);
+    }
+
+    fn store(&self) -> Option<Arc<BucketStore>> {
+        self.store.get()?.upgrade()
+    }
+}
+
+impl Shard {
+    /// Answers a request that another shard has sent with [`RemoteShards::call`].
+    pub fn serve(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, StoreError>> {
+        Box::pin(async move {
+            let request = Request::decode(request).ok_or_else(|| rejected("the request of a shard is invalid"))?;
+            Ok(self.context.with_call_timeout(self.context.answer(request)).await?.encode())
+        })
+    }
+
+    /// Switches the shard to format 6 for good, which earlier releases refuse to open. A seal or an import does this by itself.
+    pub async fn enable_format_6(&self) -> Result<(), StoreError> {
+        if !self.has_format_6() {
+            self.context.write_durably(vec![format_6_op()], WriteRoute::Journal)?.await?;
+            self.context.registry.write().has_format_6 = true;
+        }
+        Ok(())
+    }
+
+    /// Switches the catalog's shard to format 7 for good, which earlier releases refuse to open.
+    pub async fn enable_format_7(&self) -> Result<(), StoreError> {
+        if !self.context.registry.read().has_format_7 {
+            self.context.write_durably(vec![WriteOp::Put(keys::format_7(), FORMAT_ROW)], WriteRoute::Journal)?.await?;
+            self.context.registry.write().has_format_7 = true;
+        }
+        Ok(())
+    }
+
+    /// The same for format 8.
+    pub async fn enable_format_8(&self) -> Result<(), StoreError> {
+        if !self.context.registry.read().has_format_8 {
+            self.context.write_durably(vec![WriteOp::Put(keys::format_8(), FORMAT_ROW)], WriteRoute::Journal)?.await?;
+            self.context.registry.write().has_format_8 = true;
+        }
+        Ok(())
+    }
+
+    pub fn has_format_6(&self) -> bool {
+        self.context.registry.read().has_format_6
+    }
+}
+
+fn format_6_op() -> WriteOp {
+    WriteOp::Put(keys::format_6(), FORMAT_ROW)
+}
+
+/// A row, and the move that has made or sealed it.
+type MovedRow = (Arc<BucketPartition>, MoveNumber);
+
+impl BucketStore {
+    async fn call(&self, shard: u32, request: Request) -> Result<Response, StoreError> {
+        let remote = self.remote.get();
+        let has_lease = || remote.is_none_or(|remote| remote.has_lease(shard));
+        if let Some(local) = self.shard(shard).filter(|_| has_lease()).map(|local| local.context.clone()) {
+            let response = local.answer(request).await?;
+            return if has_lease() { Ok(response) } else { Err(rejected("its lease has expired")) };
+        }
+        let remote = remote.ok_or_else(|| rejected("it is not open here"))?;
+        let response = remote.call(shard, request.encode()).await?;
+        Response::decode(response).ok_or_else(invalid_response)
+    }
+}
+
+impl ShardContext {
+    /// Asks a shard, which may be this one. Every error is `Rejected`: it says nothing about the caller's own shard.
+    async fn call(&self, shard: u32, request: Request) -> Result<Response, StoreError> {
+        let calling = async {
+            let store = self.moves.store().ok_or_else(|| rejected("this broker is not serving"))?;
+            store.call(shard, request).await
+        };
+        self.with_call_timeout(calling).await.map_err(|error| match error {
+            StoreError::Rejected(reason) => rejected(format_args!("request to shard {shard} failed: {reason}")),
+            error => rejected(format_args!("request to shard {shard} failed: {error}")),
+        })
+    }
+
+    async fn with_call_timeout<T>(&self, call: impl Future<Output = Result<T, StoreError>>) -> Result<T, StoreError> {
+        let timeout = self.settings.read_timeout;
+        let timed_out = |_| rejected(format_args!("timed out after {} s", timeout.as_secs()));
+        tokio::time::timeout(timeout, call).await.map_err(timed_out)?
+    }
+
+    fn answer(&self, request: Request) -> BoxFuture<'_, Result<Response, StoreError>> {
+        Box::pin(async move {
+            self.check_usable()?;
+            let response = match request {
+                Request::Export(requests) => Response::Export(self.export(&requests).await),
+                Request::Read(read) => Response::Read(self.read_lent_rows(&read).await?),
+                Request::Damage(ids) => Response::Damage(self.answer_damage(ids).await),
+                Request::Loans(loans) => Response::Loans(self.answer_loans(&loans).await?),
+            };
+            self.check_usable().map(|()| response)
+        })
+    }
+
+    /// Sends the rows of seals or imports as one write. The caller holds the registry's lock, so that the write is on its way
+    /// when others see these rows in memory.
+    fn send_moved_rows(
+        &self,
+        mut ops: Vec<WriteOp>,
+    ) -> Option<Result<impl Future<Output = Result<(), StoreError>> + Send + '_, StoreError>> {
+        if ops.is_empty() {
+            return None;
+        }
+        ops.push(format_6_op());
+        // The journal may lack earlier writes of these partitions.
+        Some(self.write_durably(ops, WriteRoute::Withheld))
+    }
+
+    /// Waits until the bucket has these rows. `sent`: the write of those that are new; an earlier call may have sent others.
+    async fn confirm_moved_rows(
+        &self,
+        sent: Option<Result<impl Future<Output = Result<(), StoreError>>, StoreError>>,
+        rows: &[MovedRow],
+    ) -> Result<(), StoreError> {
+        match sent {
+            Some(written) => written?.await?,
+            None if rows.iter().all(|(partition, number)| partition.is_move_durable(*number)) => return Ok(()),
+            None => self.wait_durable().await?,
+        }
+        rows.iter().for_each(|(partition, number)| partition.advance_durable_move(*number));
+        self.registry.write().has_format_6 = true;
+        Ok(())
+    }
+
+    /// Waits until the bucket has a row that an earlier call has sent.
+    async fn confirm_moved_row(&self, partition: &BucketPartition, number: MoveNumber) -> Result<(), StoreError> {
+        if !partition.is_move_durable(number) {
+            self.wait_durable().await?;
+            partition.advance_durable_move(number);
+        }
+        Ok(())
+    }
+}
+
+fn invalid_response() -> StoreError {
+    rejected("the response of a shard is invalid")
+}

@@ -1,0 +1,88 @@
+//! Reads of foreign segments. Their home scans its database, and answers with the rows: small batches, and pointers into its data
+//! objects, which the reader gets from the bucket itself.
+
+use std::ops::Range;
+
+use lockgate_log::store::{Offset, StoreError};
+
+use super::super::cold::scan::StoredRows;
+use super::super::context::ShardContext;
+use super::super::keys::SegmentPrefix;
+use super::super::objects::read::BatchRow;
+use super::super::partition_handle::BucketPartitionHandle;
+use super::super::rejected;
+use super::super::rows::SegmentHome;
+use super::invalid_response;
+use super::messages::{LentRows, LoanRead, ROW_OVERHEAD_BYTES, Request, Response};
+use crate::limits::MAX_SHARD_RESPONSE_BYTES;
+
+impl BucketPartitionHandle {
+    /// The first rows with last offsets in a range, at least one if there is any, and the size of the next batch in the range.
+    pub(crate) async fn read_loan(
+        &self,
+        home: SegmentHome,
+        prefix: SegmentPrefix,
+        offsets: Range<Offset>,
+        max_bytes: usize,
+    ) -> Result<(Vec<BatchRow>, Option<usize>), StoreError> {
+        let max_bytes = u32::try_from(max_bytes).unwrap_or(u32::MAX);
+        let read = LoanRead { id: self.partition.id, number: home.number, prefix, offsets: offsets.clone(), max_bytes };
+        let Response::Read(LentRows { rows, next_len }) = self.shard.call(home.shard, Request::Read(read)).await?
+        else {
+            return Err(invalid_response());
+        };
+        let is_ordered = rows.is_sorted_by(|(one, _), (two, _)| one < two);
+        let is_in_range = rows.iter().all(|(last_offset, _)| offsets.contains(last_offset));
+        if !is_ordered || !is_in_range || (rows.is_empty() && next_len > 0) {
+            return Err(invalid_response());
+        }
+        let rows = rows.into_iter().map(|(last, value)| BatchRow::decode(Some(home.shard), prefix, last, value));
+        Ok((rows.collect::<Result<_, _>>()?, (next_len > 0).then_some(next_len as usize)))
+    }
+}
+
+impl ShardContext {
+    pub(super) async fn read_lent_rows(&self, read: &LoanRead) -> Result<LentRows, StoreError> {
+        let lent = self.scan_lent_rows(read).await;
+        match &lent {
+            Ok(lent) => self.health.read_succeeded(read.number, read.offsets.start, &lent.rows),
+            Err(error) => self.health.read_failed(read.number, read.offsets.start, error),
+        }
+        lent
+    }
+
+    async fn scan_lent_rows(&self, read: &LoanRead) -> Result<LentRows, StoreError> {
+        self.check_lent(read)?;
+        let max_bytes = read.max_bytes as usize;
+        let scanned_bytes = max_bytes.min(MAX_SHARD_RESPONSE_BYTES);
+        let mut stored = StoredRows::scan(self, read.prefix, read.number, read.offsets.clone(), scanned_bytes).await?;
+        let (mut lent, mut batch_bytes, mut response_bytes) = (LentRows { rows: Vec::new(), next_len: 0 }, 0, 0);
+        while let Some((last_offset, value)) = stored.next().await? {
+            let len = BatchRow::decode(None, read.prefix, last_offset, value.clone())?.len();
+            batch_bytes += len;
+            response_bytes += value.len() + ROW_OVERHEAD_BYTES;
+            if !lent.rows.is_empty() && (batch_bytes > max_bytes || response_bytes > MAX_SHARD_RESPONSE_BYTES) {
+                lent.next_len = u32::try_from(len).unwrap_or(u32::MAX).max(1);
+                break;
+            }
+            lent.rows.push((last_offset, value));
+        }
+        // The loan may have shrunk during the scan.
+        self.check_lent(read).map(|()| lent)
+    }
+
+    /// Unlike the read of a log, this one must not begin later than it was asked to: the reader would take that for compaction.
+    fn check_lent(&self, read: &LoanRead) -> Result<(), StoreError> {
+        let partition = self.registry.read().sealed.get(&(read.id, read.number)).cloned();
+        let partition = partition.ok_or_else(|| rejected("it has no loan of the partition"))?;
+        partition.check_undamaged()?;
+        let (log, offsets) = (partition.log.lock(), &read.offsets);
+        let mut segments = log.segments_in(offsets.clone()).iter();
+        let is_lent = log.log_start <= offsets.start
+            && offsets.start < offsets.end
+            && offsets.end <= log.end()
+            && segments.all(|segment| segment.row.home.is_none() && segment.row.prefix == read.prefix);
+        let refused = || rejected(format_args!("its loan of {}..{} lacks {offsets:?}", log.log_start, log.end()));
+        is_lent.then_some(()).ok_or_else(refused)
+    }
+}

@@ -1,0 +1,83 @@
+//! The decisions of moves and loans, as functions of rows.
+
+use lockgate_log::store::{Offset, StoreError};
+
+use super::super::keys::{RetentionClass, SegmentPrefix};
+use super::super::partition::BucketSegment;
+use super::super::rejected;
+use super::super::rows::{RowMoves, SegmentHome, SegmentRow};
+use super::{MoveNumber, PartitionMove};
+
+/// Whether a step of a move has to be written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Write,
+    IsWritten,
+}
+
+/// `rows`: all that the source has of the partition.
+pub(super) fn decide_seal(rows: &[RowMoves], wanted: &PartitionMove) -> Result<Step, StoreError> {
+    let PartitionMove { number, target, .. } = *wanted;
+    if rows.iter().filter_map(|row| row.seal).any(|seal| (seal.number, seal.target) == (number, target)) {
+        return Ok(Step::IsWritten);
+    }
+    match rows.iter().find(|row| row.seal.is_none()) {
+        Some(row) if row.made_by < number => Ok(Step::Write),
+        _ => match rows.iter().map(|row| row.last()).max() {
+            Some(last) => Err(rejected(format_args!("move {number} cannot seal the partition after move {last}"))),
+            None => Err(StoreError::NotFound),
+        },
+    }
+}
+
+/// Whether a row is the one that `target` may import for a move.
+pub(super) fn is_exportable(row: RowMoves, number: MoveNumber, target: u32) -> bool {
+    row.seal.is_some_and(|seal| (seal.number, seal.target) == (number, target) && !seal.is_imported)
+}
+
+/// `rows`: all that the target has of the partition.
+pub(super) fn decide_import(rows: &[RowMoves], number: MoveNumber) -> Result<Step, StoreError> {
+    if rows.iter().any(|row| row.made_by >= number) {
+        return Ok(Step::IsWritten);
+    }
+    match rows.iter().all(|row| row.seal.is_some_and(|seal| seal.number < number)) {
+        true => Ok(Step::Write),
+        false => Err(rejected(format_args!("the target of move {number} already has the partition"))),
+    }
+}
+
+/// The segments with offsets from the log start on, as another shard sees them. `own`: the sealed row.
+pub(crate) fn exported_segments(
+    segments: &[BucketSegment],
+    log_start: Offset,
+    own: SegmentHome,
+) -> impl Iterator<Item = BucketSegment> {
+    segments.iter().filter(move |segment| segment.row.end > segment.start.max(log_start)).map(move |segment| {
+        let home = (segment.row.bytes > 0).then(|| segment.row.home.unwrap_or(own));
+        BucketSegment { start: segment.start, row: SegmentRow { home, ..segment.row } }
+    })
+}
+
+/// The open segment of an imported partition. Its first append sets the prefix.
+pub(crate) fn first_own_segment(end: Offset) -> BucketSegment {
+    BucketSegment::empty(end, SegmentPrefix { class: RetentionClass::COMPACTED, time_span: 0 })
+}
+
+/// The first offset of a loan that a row needs; `Offset::MAX` if it needs none. `None` if the row cannot know: the partition has
+/// left it, or it is older than the loan.
+pub(super) fn needed_from(
+    row: RowMoves,
+    log_start: Offset,
+    segments: &[BucketSegment],
+    home: SegmentHome,
+    sealed_by: MoveNumber,
+) -> Option<Offset> {
+    let first = segments.iter().find(|segment| segment.row.home == Some(home) && segment.row.end > log_start);
+    let needed = first.map_or(Offset::MAX, |segment| segment.start.max(log_start));
+    (row.seal.is_none() && row.made_by >= sealed_by).then_some(needed)
+}
+
+/// Whether a sealed row can be removed: its loan is empty, and a newer row of the partition takes over its refusals.
+pub(super) fn is_obsolete(row: RowMoves, is_empty: bool, rows: &[RowMoves]) -> bool {
+    is_empty && row.seal.is_some_and(|seal| seal.is_imported && rows.iter().any(|other| other.made_by > seal.number))
+}

@@ -1,0 +1,61 @@
+//! The source's step of a move: the partition takes no more writes, and its batches become a loan.
+
+use std::sync::Arc;
+
+use lockgate_log::store::StoreError;
+
+use super::super::registry::ShardPartitions;
+use super::super::rows::Seal;
+use super::super::writer::WriteOp;
+use super::super::{Shard, rejected};
+use super::rules::{Step, decide_seal};
+use super::{MovedRow, PartitionMove};
+
+impl Shard {
+    /// Returns a result for each move, when the bucket has the seals. Appends that were accepted before are acknowledged.
+    ///
+    /// `release`: called for each sealed partition, before the wait for the bucket.
+    pub(crate) async fn seal(
+        &self,
+        moves: &[PartitionMove],
+        release: impl Fn(&PartitionMove),
+    ) -> Vec<Result<(), StoreError>> {
+        let (mut ops, mut rows) = (Vec::new(), Vec::new());
+        let (results, sent) = {
+            let mut partitions = self.context.registry.write();
+            let seal = |wanted| self.seal_in_memory(&mut partitions, wanted, &mut ops).map(|row| rows.extend(row));
+            let results: Vec<_> = moves.iter().map(seal).collect();
+            (results, self.context.send_moved_rows(ops))
+        };
+        moves.iter().zip(&results).filter(|(_, result)| result.is_ok()).for_each(|(sealed, _)| release(sealed));
+        let stored = self.context.confirm_moved_rows(sent, &rows).await;
+        let reason: Arc<str> = Arc::from("the partition has moved to another shard");
+        rows.iter().for_each(|(partition, _)| partition.fail(&reason));
+        results.into_iter().map(|result| result.and_then(|()| stored.clone())).collect()
+    }
+
+    fn seal_in_memory(
+        &self,
+        partitions: &mut ShardPartitions,
+        wanted: &PartitionMove,
+        ops: &mut Vec<WriteOp>,
+    ) -> Result<Option<MovedRow>, StoreError> {
+        let PartitionMove { id, number, source, target } = *wanted;
+        self.context.check_usable()?;
+        if source != self.number() || target == source {
+            return Err(rejected(format_args!("shard {} cannot seal a move from {source} to {target}", self.number())));
+        }
+        if decide_seal(&partitions.moves_of(id), wanted)? == Step::Write {
+            let partition = partitions.by_id.get(&id).cloned().ok_or(StoreError::NotFound)?;
+            partition.check_undamaged()?;
+            let mut log = partition.log.lock();
+            log.seal(Seal { number, target, is_imported: false });
+            ops.push(partition.put_op(&log, false));
+            // It stays in `by_number`, so merges and the sweep keep its batches.
+            partitions.remove_id(id, partition.number);
+            partitions.sealed.insert((id, partition.number), partition.clone());
+        }
+        let sealed = partitions.rows_of(id).find(|partition| partition.log.lock().moves.last() == number);
+        Ok(sealed.map(|partition| (partition.clone(), number)))
+    }
+}

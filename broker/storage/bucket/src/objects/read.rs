@@ -1,0 +1,141 @@
+//! Reads the batches that pointers refer to. SlateDB's checksums do not cover them, so each batch is checked here.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use lockgate_log::store::header::{StoredBatchHeader, crc_matches};
+use lockgate_log::store::{Offset, StoreError};
+
+use super::super::context::ShardContext;
+use super::super::keys::SegmentPrefix;
+use super::super::shard::shard_path;
+use super::super::{corrupt, rejected};
+use super::layout::{BatchPointer, ObjectName};
+use super::objects_folder;
+
+/// Requests of one read at the same time.
+const PARALLEL_REQUESTS: usize = 64;
+const REMEDY: &str =
+    "restore it from a backup or an earlier version, or accept the loss with `lockgate cluster repair`";
+
+/// The row of a batch in SlateDB.
+pub(crate) struct BatchRow {
+    pub last_offset: Offset,
+    value: BatchValue,
+}
+
+enum BatchValue {
+    Inline(Bytes),
+    /// `home`: the shard that has the object, for a foreign segment.
+    Pointer {
+        home: Option<u32>,
+        object: ObjectName,
+        range: Range<u64>,
+    },
+}
+
+impl BatchRow {
+    pub(crate) fn decode(
+        home: Option<u32>,
+        prefix: SegmentPrefix,
+        last_offset: Offset,
+        value: Bytes,
+    ) -> Result<Self, StoreError> {
+        if !BatchPointer::is_pointer(&value) {
+            return Ok(Self { last_offset, value: BatchValue::Inline(value) });
+        }
+        let pointer = BatchPointer::decode(&value)
+            .ok_or_else(|| corrupt(format_args!("the pointer to the batch at offset {last_offset} is invalid")))?;
+        let object = ObjectName { prefix, id: pointer.object };
+        Ok(Self { last_offset, value: BatchValue::Pointer { home, object, range: pointer.range() } })
+    }
+
+    /// Bytes of the batch.
+    pub(crate) fn len(&self) -> usize {
+        match &self.value {
+            BatchValue::Inline(batch) => batch.len(),
+            BatchValue::Pointer { range, .. } => (range.end - range.start) as usize,
+        }
+    }
+
+    pub(crate) fn is_inline(&self) -> bool {
+        matches!(self.value, BatchValue::Inline(_))
+    }
+
+    /// Whether one request reads this batch and the next one, or neither needs a request.
+    fn is_followed_by(&self, next: &Self) -> bool {
+        match (&self.value, &next.value) {
+            (BatchValue::Inline(_), BatchValue::Inline(_)) => true,
+            (
+                BatchValue::Pointer { home, object, range },
+                BatchValue::Pointer { home: other_home, object: other, range: next },
+            ) => (home, object) == (other_home, other) && range.end == next.start,
+            _ => false,
+        }
+    }
+}
+
+/// A batch with its last offset.
+pub(crate) type LoadedBatch = (Offset, Bytes);
+
+/// The batches of the rows, up to the first one that cannot be read. An error if that is the first row: consumers get all
+/// records before the damage, and none after it.
+pub(crate) async fn load_batches(shard: &ShardContext, rows: &[BatchRow]) -> Result<Vec<LoadedBatch>, StoreError> {
+    let loads: Vec<_> = rows.chunk_by(BatchRow::is_followed_by).map(|run| load_run(shard, run)).collect();
+    let mut runs = stream::iter(loads).buffered(PARALLEL_REQUESTS);
+    let mut batches = Vec::with_capacity(rows.len());
+    while let Some(run) = runs.next().await {
+        for batch in run {
+            match batch {
+                Ok(batch) => batches.push(batch),
+                Err(error) if batches.is_empty() => return Err(error),
+                Err(_) => return Ok(batches),
+            }
+        }
+    }
+    Ok(batches)
+}
+
+async fn load_run(shard: &ShardContext, run: &[BatchRow]) -> Vec<Result<LoadedBatch, StoreError>> {
+    let Some(BatchValue::Pointer { home, object, range }) = run.first().map(|row| &row.value) else {
+        let inline = |row: &BatchRow| match &row.value {
+            BatchValue::Inline(batch) => Some(Ok((row.last_offset, batch.clone()))),
+            BatchValue::Pointer { .. } => None,
+        };
+        return run.iter().filter_map(inline).collect();
+    };
+    let path = match home {
+        Some(home) => object.path(&objects_folder(&shard_path(&shard.moves.bucket, *home))),
+        None => shard.objects.path(*object),
+    };
+    let range = range.start..range.start + run.iter().map(|row| row.len() as u64).sum::<u64>();
+    let mut rest = match shard.reads.queue.get(path.clone(), range).await {
+        Ok(response) => response.bytes,
+        Err(object_store::Error::NotFound { .. }) => {
+            return vec![Err(corrupt(format_args!("data object {path} is missing; {REMEDY}")))];
+        }
+        Err(error) => return vec![Err(rejected(format_args!("reading data object {path} failed: {error}")))],
+    };
+    let check = |row: &BatchRow| {
+        let batch = rest.split_to(row.len().min(rest.len()));
+        match find_damage(row, &batch) {
+            None => Ok((row.last_offset, batch)),
+            Some(damage) => Err(corrupt(format_args!(
+                "data object {path} is damaged: the batch that ends at offset {} {damage}; {REMEDY}",
+                row.last_offset
+            ))),
+        }
+    };
+    run.iter().map(check).collect()
+}
+
+fn find_damage(row: &BatchRow, batch: &[u8]) -> Option<&'static str> {
+    match StoredBatchHeader::parse(batch) {
+        _ if batch.len() < row.len() => Some("is incomplete"),
+        None => Some("has an invalid header"),
+        Some(header) if header.size != batch.len() as u64 => Some("has the wrong length"),
+        Some(header) if header.last_offset != row.last_offset => Some("has the wrong offset"),
+        Some(_) => (!crc_matches(batch)).then_some("does not match its CRC"),
+    }
+}

@@ -1,0 +1,189 @@
+//! The live data objects of a shard, in memory.
+//!
+//! Their rows would need too much memory, so objects with adjacent names form a *block*, which keeps only a summary of their runs.
+//! That tells without a request whether one of the runs has died.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use lockgate_log::store::Offset;
+
+use super::super::layout::{ObjectId, ObjectName, ObjectRun};
+use super::DataObjectUsage;
+use crate::keys::PartitionNumber;
+
+/// Counters of one block.
+pub(super) const BLOCK_LEN: u32 = 1_024;
+/// Blocks that one scan reads, and whose rows are in memory together.
+const MAX_SCANNED_BLOCKS: usize = 8;
+
+/// One range of offsets for each partition, which covers all that were added.
+#[derive(Debug, Default)]
+pub(super) struct OffsetRanges(BTreeMap<PartitionNumber, RangeInclusive<Offset>>);
+
+impl OffsetRanges {
+    pub(super) fn add(&mut self, partition: PartitionNumber, offsets: RangeInclusive<Offset>) {
+        let known = self.0.entry(partition).or_insert_with(|| offsets.clone());
+        *known = *known.start().min(offsets.start())..=*known.end().max(offsets.end());
+    }
+
+    pub(super) fn extend(&mut self, other: Self) {
+        other.into_ranges().for_each(|(partition, offsets)| self.add(partition, offsets));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn overlaps_run(&self, run: &ObjectRun) -> bool {
+        self.overlaps(run.partition, &run.offsets())
+    }
+
+    fn overlaps(&self, partition: PartitionNumber, offsets: &RangeInclusive<Offset>) -> bool {
+        self.0.get(&partition).is_some_and(|known| known.start().max(offsets.start()) <= known.end().min(offsets.end()))
+    }
+
+    pub(super) fn into_ranges(self) -> impl Iterator<Item = (PartitionNumber, RangeInclusive<Offset>)> {
+        self.0.into_iter()
+    }
+}
+
+/// The live runs of one partition in a block.
+struct LiveRuns {
+    offsets: RangeInclusive<Offset>,
+    /// Last offset of the run that a trim deletes first.
+    first_end: Offset,
+}
+
+#[derive(Default)]
+struct Block {
+    /// Bytes of each object, by its counter.
+    objects: BTreeMap<u32, u32>,
+    /// It has objects whose rows were not read yet.
+    has_new_objects: bool,
+    live: BTreeMap<PartitionNumber, LiveRuns>,
+    dead_bytes: u64,
+}
+
+#[derive(Default)]
+pub(super) struct ObjectIndex {
+    /// By the first name that each can have.
+    blocks: BTreeMap<ObjectName, Block>,
+}
+
+fn with_counter(name: ObjectName, counter: u32) -> ObjectName {
+    ObjectName { id: ObjectId { counter, ..name.id }, ..name }
+}
+
+fn block_start(name: ObjectName) -> ObjectName {
+    with_counter(name, name.id.counter - name.id.counter % BLOCK_LEN)
+}
+
+impl ObjectIndex {
+    pub(super) fn insert(&mut self, name: ObjectName, bytes: u32) {
+        let block = self.blocks.entry(block_start(name)).or_default();
+        block.has_new_objects |= block.objects.insert(name.id.counter, bytes).is_none();
+    }
+
+    /// Returns the object's bytes.
+    pub(super) fn remove(&mut self, name: ObjectName) -> Option<u32> {
+        let block = self.blocks.get_mut(&block_start(name))?;
+        let bytes = block.objects.remove(&name.id.counter);
+        if block.objects.is_empty() {
+            self.blocks.remove(&block_start(name));
+        }
+        bytes
+    }
+
+    /// The blocks that may have a dead object, as ranges of whole blocks with the same prefix.
+    pub(super) fn changed(
+        &self,
+        replaced: &OffsetRanges,
+        is_deleted: impl Fn(PartitionNumber, Offset) -> bool,
+    ) -> Vec<RangeInclusive<ObjectName>> {
+        let has_changed = |block: &Block| {
+            block.has_new_objects
+                || block.live.iter().any(|(partition, runs)| {
+                    is_deleted(*partition, runs.first_end) || replaced.overlaps(*partition, &runs.offsets)
+                })
+        };
+        let blocks: Vec<_> = self.blocks.iter().map(|(start, block)| (*start, has_changed(block))).collect();
+        let adjacent = blocks.chunk_by(|one, two| one.0.prefix == two.0.prefix && one.1 == two.1);
+        let names = |blocks: &[(ObjectName, bool)]| {
+            let ((first, has_changed), (last, _)) = (blocks.first()?, blocks.last()?);
+            has_changed.then(|| *first..=with_counter(*last, last.id.counter + (BLOCK_LEN - 1)))
+        };
+        adjacent.flat_map(|blocks| blocks.chunks(MAX_SCANNED_BLOCKS)).filter_map(names).collect()
+    }
+
+    /// All objects of a range of whole blocks.
+    pub(super) fn names(&self, blocks: &RangeInclusive<ObjectName>) -> Vec<ObjectName> {
+        let blocks = self.blocks.range(blocks.clone());
+        blocks.flat_map(|(start, block)| block.objects.keys().map(|counter| with_counter(*start, *counter))).collect()
+    }
+
+    /// Takes the live runs of all objects in a range of whole blocks.
+    pub(super) fn set_live_runs(
+        &mut self,
+        blocks: &RangeInclusive<ObjectName>,
+        objects: Vec<(ObjectName, Vec<ObjectRun>)>,
+    ) {
+        for (_, block) in self.blocks.range_mut(blocks.clone()) {
+            *block = Block { objects: std::mem::take(&mut block.objects), ..Block::default() };
+        }
+        for (name, runs) in objects {
+            let Some(block) = self.blocks.get_mut(&block_start(name)) else { continue };
+            let bytes = block.objects.get(&name.id.counter).map_or(0, |bytes| u64::from(*bytes));
+            block.dead_bytes += bytes.saturating_sub(runs.iter().map(|run| u64::from(run.bytes)).sum());
+            for run in runs {
+                let first = LiveRuns { offsets: run.offsets(), first_end: run.last_offset };
+                let live = block.live.entry(run.partition).or_insert(first);
+                live.offsets = run.first_offset.min(*live.offsets.start())..=run.last_offset.max(*live.offsets.end());
+                live.first_end = live.first_end.min(run.last_offset);
+            }
+        }
+    }
+
+    pub(super) fn usage(&self) -> DataObjectUsage {
+        let mut usage = DataObjectUsage::default();
+        for block in self.blocks.values() {
+            usage.objects += block.objects.len() as u64;
+            usage.bytes += block.objects.values().map(|bytes| u64::from(*bytes)).sum::<u64>();
+            usage.dead_bytes += block.dead_bytes;
+        }
+        usage
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keys::{RetentionClass, SegmentPrefix};
+
+    #[test]
+    fn only_the_blocks_that_a_change_concerns_are_read_again() {
+        let prefix = SegmentPrefix { class: RetentionClass::from_byte(8).expect("a class"), time_span: 1 };
+        let name = |counter| ObjectName { prefix, id: ObjectId { epoch: 1, counter } };
+        let mut index = ObjectIndex::default();
+        (0..20 * BLOCK_LEN).for_each(|counter| index.insert(name(counter), 10));
+        let nothing = OffsetRanges::default();
+        let scans = index.changed(&nothing, |_, _| false);
+        assert_eq!(scans.len(), 20_usize.div_ceil(MAX_SCANNED_BLOCKS));
+        for blocks in scans {
+            let runs = |name: ObjectName| {
+                let offset = Offset::from(name.id.counter);
+                (name, vec![ObjectRun { partition: 7, first_offset: offset, last_offset: offset, bytes: 6 }])
+            };
+            index.set_live_runs(&blocks, index.names(&blocks).into_iter().map(runs).collect());
+        }
+        let objects = u64::from(20 * BLOCK_LEN);
+        assert_eq!(index.usage(), DataObjectUsage { objects, bytes: 10 * objects, dead_bytes: 4 * objects });
+        index.insert(name(5), 10);
+        assert_eq!(index.changed(&nothing, |_, _| false), [], "a listing has found a known object");
+        let block = |number: u32| name(number * BLOCK_LEN)..=name((number + 1) * BLOCK_LEN - 1);
+        let mut replaced = OffsetRanges::default();
+        replaced.add(7, Offset::from(9 * BLOCK_LEN)..=Offset::from(9 * BLOCK_LEN + 5));
+        replaced.add(8, 0..=Offset::MAX);
+        assert_eq!(index.changed(&replaced, |_, offset| offset < 1), [block(0), block(9)]);
+    }
+}

@@ -1,0 +1,285 @@
+//! The sweep: finds the dead data objects of a shard, and deletes them. [`task`] connects it to the shard.
+//!
+//! An object is dead if it has no row, or if no run in its row has a batch above the durable log start of an existing partition.
+//! It has no row if its owner ended between upload and rows, if its segment prefix was drained, or if a sweep removed the row.
+//!
+//! A round does this:
+//!
+//! 1. It deletes the objects that have been dead for `garbage_age`.
+//! 2. It learns of objects: from the shard's uploads, and in a few rounds from a listing.
+//! 3. It reads the shard's last durable object, and ignores all later ones. Their rows may be on their way, or belong to a later
+//!    owner. Fencing does not stop a deletion, so this bound is all that protects them.
+//! 4. It reads the rows of the [blocks](index) in which something has changed.
+//! 5. It removes the rows of dead objects. They count as dead when that write is durable, and with it all that the round has seen.
+
+mod index;
+#[cfg(test)]
+mod simulation;
+pub(crate) mod task;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use lockgate_log::store::{Offset, StoreError};
+
+use self::index::{ObjectIndex, OffsetRanges};
+use super::super::keys::{PartitionNumber, SegmentPrefix};
+use super::layout::{ObjectId, ObjectName, ObjectRow, ObjectRun};
+
+/// Listings happen in the rounds 1, 4, 16 and so on: a paused owner can upload an object at any time, but ever less likely.
+const LISTING_BACKOFF: u64 = 4;
+const CONCURRENT_DELETIONS: usize = 32;
+/// A round stops deleting when this many deletions in a row have failed.
+const MAX_FAILED_DELETIONS: usize = 256;
+
+/// The data objects of a shard, as of its last sweep.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DataObjectUsage {
+    pub objects: u64,
+    pub bytes: u64,
+    /// Bytes of deleted records whose objects also have other records, or are not deleted yet.
+    pub dead_bytes: u64,
+}
+
+/// A data object with its size (bytes).
+type SizedObject = (ObjectName, u32);
+
+/// What the sweep needs of its shard. A read that is incomplete has to return an error.
+trait SweptShard {
+    /// Monotonic time.
+    fn now(&self) -> Duration;
+
+    /// The rows of all objects up to this one are durable, or will never be.
+    fn last_durable(&self) -> ObjectId;
+
+    /// The objects whose upload has begun since the last call.
+    fn take_uploaded(&self) -> Vec<SizedObject>;
+
+    /// The offsets that Kafka's compaction may have replaced since the last call.
+    fn take_replaced(&self) -> OffsetRanges;
+
+    fn has_damaged_partition(&self) -> bool;
+
+    /// Whether a batch is below a durable log start, or its partition is durably deleted.
+    fn is_deleted(&self, partition: PartitionNumber, last_offset: Offset) -> bool;
+
+    async fn list(&self) -> Result<Vec<SizedObject>, StoreError>;
+
+    /// `names`: all of one prefix.
+    async fn rows(&self, names: RangeInclusive<ObjectName>) -> Result<BTreeMap<ObjectName, ObjectRow>, StoreError>;
+
+    /// The objects that the batches with these last offsets point to.
+    async fn pointers(
+        &self,
+        prefix: SegmentPrefix,
+        partition: PartitionNumber,
+        offsets: RangeInclusive<Offset>,
+    ) -> Result<BTreeMap<Offset, ObjectId>, StoreError>;
+
+    /// Replaces or removes rows, and waits until the bucket has them and all earlier writes.
+    async fn write_rows(&self, rows: Vec<(ObjectName, Option<ObjectRow>)>) -> Result<(), StoreError>;
+
+    /// Succeeds for a missing object.
+    async fn delete(&self, name: ObjectName) -> Result<(), StoreError>;
+}
+
+/// What went wrong in a round. The next one tries again.
+#[derive(Debug, Default)]
+struct RoundErrors {
+    deleting: Option<StoreError>,
+    searching: Option<StoreError>,
+}
+
+struct DeadObject {
+    since: Duration,
+    bytes: u32,
+}
+
+struct Sweeper {
+    garbage_age: Duration,
+    /// The shard may have data objects, so a listing may find some.
+    may_have_objects: bool,
+    round: u64,
+    next_listing: u64,
+    /// Uploads after the last durable object.
+    uploaded: Vec<SizedObject>,
+    /// Replacements that not all blocks were checked for.
+    replaced: OffsetRanges,
+    index: ObjectIndex,
+    dead: BTreeMap<ObjectName, DeadObject>,
+}
+
+impl Sweeper {
+    /// `may_have_objects`: of earlier owners.
+    fn new(garbage_age: Duration, may_have_objects: bool) -> Self {
+        Self {
+            garbage_age,
+            may_have_objects,
+            round: 0,
+            next_listing: 1,
+            uploaded: Vec::new(),
+            replaced: OffsetRanges::default(),
+            index: ObjectIndex::default(),
+            dead: BTreeMap::new(),
+        }
+    }
+
+    async fn sweep(&mut self, shard: &impl SweptShard) -> RoundErrors {
+        self.round += 1;
+        RoundErrors { deleting: self.delete_dead(shard).await.err(), searching: self.find_dead(shard).await.err() }
+    }
+
+    fn usage(&self) -> DataObjectUsage {
+        let (live, dead_bytes) =
+            (self.index.usage(), self.dead.values().map(|dead| u64::from(dead.bytes)).sum::<u64>());
+        DataObjectUsage {
+            objects: live.objects + self.dead.len() as u64,
+            bytes: live.bytes + dead_bytes,
+            dead_bytes: live.dead_bytes + dead_bytes,
+        }
+    }
+
+    async fn delete_dead(&mut self, shard: &impl SweptShard) -> Result<(), StoreError> {
+        let now = shard.now();
+        let due = self.dead.iter().filter(|(_, dead)| dead.since + self.garbage_age <= now);
+        let due: Vec<ObjectName> = due.map(|(name, _)| *name).collect();
+        let deletions = stream::iter(due).map(|name| async move { (name, shard.delete(name).await) });
+        let (mut deletions, mut outcome, mut failures) = (deletions.buffered(CONCURRENT_DELETIONS), Ok(()), 0);
+        while failures < MAX_FAILED_DELETIONS
+            && let Some((name, deleted)) = deletions.next().await
+        {
+            failures = if deleted.is_ok() { 0 } else { failures + 1 };
+            if deleted.is_ok() {
+                self.dead.remove(&name);
+            }
+            outcome = outcome.and(deleted);
+        }
+        outcome
+    }
+
+    async fn find_dead(&mut self, shard: &impl SweptShard) -> Result<(), StoreError> {
+        // In this order, so that the objects of all replaced batches are known.
+        self.replaced.extend(shard.take_replaced());
+        self.uploaded.extend(shard.take_uploaded());
+        self.may_have_objects |= !self.uploaded.is_empty();
+        if !self.may_have_objects {
+            self.replaced = OffsetRanges::default();
+            return Ok(());
+        }
+        let (listed, mut outcome) = match self.list_if_due(shard).await {
+            Ok(listed) => (listed, Ok(())),
+            Err(error) => (Vec::new(), Err(error)),
+        };
+        if !self.replaced.is_empty() {
+            shard.write_rows(Vec::new()).await?;
+        }
+        // Before any row is read: a row that is missing then will never be written.
+        let bound = shard.last_durable();
+        let uploaded = self.uploaded.extract_if(.., |(name, _)| name.id <= bound);
+        for (name, bytes) in uploaded.chain(listed.into_iter().filter(|(name, _)| name.id <= bound)) {
+            if !self.dead.contains_key(&name) {
+                self.index.insert(name, bytes);
+            }
+        }
+        // Repairing a damaged partition may need any object.
+        if shard.has_damaged_partition() {
+            return outcome;
+        }
+        for names in self.index.changed(&self.replaced, |partition, offset| shard.is_deleted(partition, offset)) {
+            // A damaged row must not keep the objects of other blocks.
+            let examined = self.examine(shard, names).await;
+            outcome = outcome.and(examined);
+        }
+        if outcome.is_ok() {
+            self.replaced = OffsetRanges::default();
+        }
+        outcome
+    }
+
+    async fn list_if_due(&mut self, shard: &impl SweptShard) -> Result<Vec<SizedObject>, StoreError> {
+        if self.round < self.next_listing {
+            return Ok(Vec::new());
+        }
+        let listed = shard.list().await?;
+        self.next_listing = self.round.saturating_mul(LISTING_BACKOFF);
+        Ok(listed)
+    }
+
+    /// Decides about the known objects of adjacent blocks.
+    async fn examine(&mut self, shard: &impl SweptShard, names: RangeInclusive<ObjectName>) -> Result<(), StoreError> {
+        let mut stored = shard.rows(names.clone()).await?;
+        let (mut rows, mut dead) = (Vec::new(), Vec::new());
+        for name in self.index.names(&names) {
+            match stored.remove(&name) {
+                Some(row) => rows.push((name, row)),
+                None => dead.push(name),
+            }
+        }
+        let pointers = self.remaining_pointers(shard, names.start().prefix, &rows).await?;
+        let (mut live, mut writes) = (Vec::new(), Vec::new());
+        for (name, stored) in rows {
+            let mut row = stored.clone();
+            for run in row.runs.iter_mut().filter(|run| self.replaced.overlaps_run(run)) {
+                if let Some(pointers) = pointers.get(&run.partition) {
+                    shrink_run(run, name.id, pointers);
+                }
+            }
+            let runs: Vec<_> = row.runs.iter().copied().filter(|run| is_live(shard, run)).collect();
+            if runs.is_empty() {
+                writes.push((name, None));
+                dead.push(name);
+            } else {
+                writes.extend((row != stored).then_some((name, Some(row))));
+                live.push((name, runs));
+            }
+        }
+        if !writes.is_empty() || !dead.is_empty() {
+            // Scans also see replacements that a crash would undo.
+            shard.write_rows(writes).await?;
+        }
+        let since = shard.now();
+        for name in dead {
+            self.dead.extend(self.index.remove(name).map(|bytes| (name, DeadObject { since, bytes })));
+        }
+        self.index.set_live_runs(&names, live);
+        Ok(())
+    }
+
+    /// The pointers of the live runs that compaction may have changed, by partition.
+    async fn remaining_pointers(
+        &self,
+        shard: &impl SweptShard,
+        prefix: SegmentPrefix,
+        rows: &[(ObjectName, ObjectRow)],
+    ) -> Result<BTreeMap<PartitionNumber, BTreeMap<Offset, ObjectId>>, StoreError> {
+        let mut ranges = OffsetRanges::default();
+        for run in rows.iter().flat_map(|(_, row)| &row.runs) {
+            // A run that is not live now never becomes live, so its pointers do not matter.
+            if self.replaced.overlaps_run(run) && is_live(shard, run) {
+                ranges.add(run.partition, run.offsets());
+            }
+        }
+        let mut pointers = BTreeMap::new();
+        for (partition, offsets) in ranges.into_ranges() {
+            pointers.insert(partition, shard.pointers(prefix, partition, offsets).await?);
+        }
+        Ok(pointers)
+    }
+}
+
+fn is_live(shard: &impl SweptShard, run: &ObjectRun) -> bool {
+    !run.offsets().is_empty() && !shard.is_deleted(run.partition, run.last_offset)
+}
+
+/// Limits a run that is not empty to the batches that still point to its object.
+fn shrink_run(run: &mut ObjectRun, object: ObjectId, pointers: &BTreeMap<Offset, ObjectId>) {
+    let mut offsets = pointers.range(run.offsets()).filter(|(_, id)| **id == object).map(|(offset, _)| *offset);
+    (run.first_offset, run.last_offset) = match offsets.next() {
+        Some(first) => (first, offsets.next_back().unwrap_or(first)),
+        None => (run.last_offset + 1, run.last_offset),
+    };
+}

@@ -1,0 +1,197 @@
+//! The task of a shard that sweeps its data objects, and what the sweep reads and writes there.
+
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use lockgate_log::store::{Offset, StoreError};
+use object_store::ObjectStoreExt;
+use parking_lot::Mutex;
+use slatedb::config::ScanOptions;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::super::layout::{BatchPointer, ObjectId, ObjectName, ObjectRow};
+use super::super::select::NewObject;
+use super::index::OffsetRanges;
+use super::{DataObjectUsage, SizedObject, Sweeper, SweptShard};
+use crate::context::ShardContext;
+use crate::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
+use crate::shard::Shard;
+use crate::writer::{WriteOp, WriteRoute};
+use crate::{corrupt, rejected};
+
+/// A scan reads this much ahead in every file that it touches (bytes).
+const READ_AHEAD_BYTES: usize = 256 << 10;
+/// Least time between two warnings of a shard's sweep.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What a shard and its sweep tell each other.
+#[derive(Default)]
+pub(crate) struct SweepState {
+    uploaded: Mutex<Vec<SizedObject>>,
+    replaced: Mutex<OffsetRanges>,
+    usage: Mutex<DataObjectUsage>,
+}
+
+impl SweepState {
+    pub(crate) fn add_upload(&self, object: &NewObject) {
+        self.uploaded.lock().push((object.name, object.batches.iter().map(Bytes::len).sum::<usize>() as u32));
+    }
+
+    /// Pointers of these offsets may have been replaced, by a write that was sent before.
+    pub(crate) fn add_replacement(&self, partition: PartitionNumber, offsets: Range<Offset>) {
+        self.replaced.lock().add(partition, offsets.start..=offsets.end.saturating_sub(1));
+    }
+}
+
+impl Shard {
+    /// Zero until the first sweep, `garbage_interval` after the opening.
+    pub fn data_object_usage(&self) -> DataObjectUsage {
+        *self.context.objects.sweep.usage.lock()
+    }
+}
+
+/// Sweeps at intervals until the shard is closed.
+pub(crate) async fn run_sweep(shard: Arc<ShardContext>, stop: CancellationToken) {
+    let mut sweeper = Sweeper::new(shard.settings.garbage_age, shard.registry.read().has_format_5);
+    let (swept, mut last_warning) = (OpenShard::new(shard.clone()), None::<Instant>);
+    let sweeping = async {
+        loop {
+            tokio::time::sleep(shard.settings.garbage_interval).await;
+            let errors = sweeper.sweep(&swept).await;
+            *shard.objects.sweep.usage.lock() = sweeper.usage();
+            if shard.is_ending() || last_warning.is_some_and(|last| last.elapsed() < WARNING_INTERVAL) {
+                continue;
+            }
+            let folder = &shard.objects.folder;
+            if let Some(error) = errors.deleting {
+                tracing::warn!(%folder, %error, waiting = sweeper.dead.len(), "data objects not deleted");
+                last_warning = Some(Instant::now());
+            }
+            if let Some(error) = errors.searching {
+                tracing::warn!(%folder, %error, "data objects not checked for deletion");
+                last_warning = Some(Instant::now());
+            }
+        }
+    };
+    stop.run_until_cancelled(sweeping).await;
+}
+
+pub(super) struct OpenShard {
+    shard: Arc<ShardContext>,
+    opened: Instant,
+}
+
+impl OpenShard {
+    pub(super) fn new(shard: Arc<ShardContext>) -> Self {
+        Self { shard, opened: Instant::now() }
+    }
+
+    /// `take` returns `None` for a damaged row.
+    async fn scan(
+        &self,
+        range: RangeInclusive<Bytes>,
+        mut take: impl FnMut(ShardKey, &[u8]) -> Option<()>,
+    ) -> Result<(), StoreError> {
+        let failed = |error: slatedb::Error| rejected(format_args!("reading rows failed: {error}"));
+        let options = ScanOptions::default().with_read_ahead_bytes(READ_AHEAD_BYTES).with_cache_blocks(false);
+        let mut rows = self.shard.db.scan_with_options(range, &options).await.map_err(failed)?;
+        while let Some(row) = rows.next().await.map_err(failed)? {
+            let taken = ShardKey::parse(&row.key).and_then(|key| take(key, &row.value));
+            taken.ok_or_else(|| corrupt(format_args!("the row {:02x?} is damaged", &row.key[..])))?;
+        }
+        self.shard.check_usable()
+    }
+}
+
+impl SweptShard for OpenShard {
+    fn now(&self) -> Duration {
+        self.opened.elapsed()
+    }
+
+    fn last_durable(&self) -> ObjectId {
+        self.shard.objects.last_durable()
+    }
+
+    fn take_uploaded(&self) -> Vec<SizedObject> {
+        std::mem::take(&mut *self.shard.objects.sweep.uploaded.lock())
+    }
+
+    fn take_replaced(&self) -> OffsetRanges {
+        std::mem::take(&mut *self.shard.objects.sweep.replaced.lock())
+    }
+
+    fn has_damaged_partition(&self) -> bool {
+        self.shard.registry.read().by_number.values().any(|partition| partition.check_undamaged().is_err())
+    }
+
+    fn is_deleted(&self, partition: PartitionNumber, last_offset: Offset) -> bool {
+        self.shard.registry.read().is_deleted(partition, last_offset)
+    }
+
+    async fn list(&self) -> Result<Vec<SizedObject>, StoreError> {
+        let folder = &self.shard.objects.folder;
+        let failed = |error: object_store::Error| rejected(format_args!("listing {folder} failed: {error}"));
+        let (mut listing, mut objects) = (self.shard.objects.store.list(Some(folder)), Vec::new());
+        while let Some(object) = listing.try_next().await.map_err(failed)? {
+            let bytes = u32::try_from(object.size).unwrap_or(u32::MAX);
+            objects.extend(ObjectName::parse(folder, &object.location).map(|name| (name, bytes)));
+        }
+        Ok(objects)
+    }
+
+    async fn rows(&self, names: RangeInclusive<ObjectName>) -> Result<BTreeMap<ObjectName, ObjectRow>, StoreError> {
+        let mut rows = BTreeMap::new();
+        let take = |key: ShardKey, value: &[u8]| {
+            let ShardKey::Object(name) = key else { return None };
+            rows.insert(name, ObjectRow::decode(value)?);
+            Some(())
+        };
+        self.scan(keys::object(*names.start())..=keys::object(*names.end()), take).await?;
+        Ok(rows)
+    }
+
+    async fn pointers(
+        &self,
+        prefix: SegmentPrefix,
+        partition: PartitionNumber,
+        offsets: RangeInclusive<Offset>,
+    ) -> Result<BTreeMap<Offset, ObjectId>, StoreError> {
+        let mut pointers = BTreeMap::new();
+        let take = |key: ShardKey, value: &[u8]| {
+            let ShardKey::Batch(_, _, last_offset) = key else { return None };
+            if BatchPointer::is_pointer(value) {
+                pointers.insert(last_offset, BatchPointer::decode(value)?.object);
+            }
+            Some(())
+        };
+        let range = keys::batch(prefix, partition, *offsets.start())..=keys::batch(prefix, partition, *offsets.end());
+        self.scan(range, take).await?;
+        Ok(pointers)
+    }
+
+    async fn write_rows(&self, rows: Vec<(ObjectName, Option<ObjectRow>)>) -> Result<(), StoreError> {
+        // Not through the journal, which may lack the replacements that these rows depend on.
+        self.shard.write_durably(row_ops(rows), WriteRoute::Bucket)?.await
+    }
+
+    async fn delete(&self, name: ObjectName) -> Result<(), StoreError> {
+        let path = self.shard.objects.path(name);
+        match self.shard.objects.store.delete(&path).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(rejected(format_args!("deleting {path} failed: {error}"))),
+        }
+    }
+}
+
+pub(super) fn row_ops(rows: Vec<(ObjectName, Option<ObjectRow>)>) -> Vec<WriteOp> {
+    let op = |(name, row): (ObjectName, Option<ObjectRow>)| match row {
+        Some(row) => WriteOp::Put(keys::object(name), row.encode()),
+        None => WriteOp::Delete(keys::object(name)),
+    };
+    rows.into_iter().map(op).collect()
+}

@@ -1,0 +1,445 @@
+//! A partition of an open shard, in memory: its log segments, its newest batches, and which handle may append.
+//!
+//! Owner: the shard's [`super::registry::PartitionRegistry`]. A [`BucketPartition`] outlives the handles to it.
+//!
+//! Invariant: only the handle with the current generation works. Opening the partition again invalidates earlier handles, and
+//! the shard's single writer task keeps the order of all their appends.
+
+use std::collections::{HashMap, HashSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
+
+use bytes::Bytes;
+use lockgate_log::store::{
+    DurableEnd, LogSegment, NewBatch, Offset, PartitionId, PartitionOptions, StateEntry, StoreError,
+};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::keys::{self, PartitionNumber, RetentionClass, SegmentPrefix};
+use super::merges::failures::FailingMerges;
+use super::moves::MoveNumber;
+use super::rows::{PartitionRow, RowMoves, Seal, SegmentRow, StateRow};
+use super::tail::LogTail;
+use super::writer::{WriteOp, WriteRoute};
+use super::{rejected, unknown};
+
+/// Segments are closed at this size, whatever `segment.bytes` says (bytes): compaction holds a replaced segment in memory and
+/// writes it at once, and a lookup by time reads from the start of a segment.
+pub(super) const MAX_SEGMENT_BYTES: u64 = 32 << 20;
+/// Largest batch that is stored (bytes).
+const MAX_BATCH_BYTES: usize = 256 << 20;
+
+pub(super) struct BucketPartition {
+    pub(super) number: PartitionNumber,
+    pub(super) id: PartitionId,
+    pub(super) log: Mutex<PartitionLog>,
+    /// Compaction may drop the records below.
+    durable_log_start: AtomicI64,
+    /// The bucket has the import or the seal of this move.
+    durable_move: AtomicU32,
+    /// Why the partition stays offline.
+    damage: Option<Arc<str>>,
+}
+
+/// A contiguous part of the log, all of it under one segment prefix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct BucketSegment {
+    pub(super) start: Offset,
+    pub(super) row: SegmentRow,
+}
+
+impl BucketSegment {
+    pub(super) fn empty(start: Offset, prefix: SegmentPrefix) -> Self {
+        Self { start, row: SegmentRow::empty(prefix, start) }
+    }
+
+    /// `moves`: of its partition.
+    pub(super) fn put_op(&self, number: PartitionNumber, moves: RowMoves) -> WriteOp {
+        let row = if moves.made_by > 0 { self.row.encode_version_2() } else { self.row.encode() };
+        WriteOp::Put(keys::segment(number, self.start), row)
+    }
+}
+
+/// What appends read and change.
+pub(super) struct PartitionLog {
+    /// Generation of the current handle.
+    generation: u64,
+    /// Why no handle works now.
+    failure: Option<Arc<str>>,
+    options: PartitionOptions,
+    pub(super) log_start: Offset,
+    pub(super) moves: RowMoves,
+    /// Oldest first; never empty, and the last one is open.
+    pub(super) segments: Vec<BucketSegment>,
+    pub(super) tail: LogTail,
+    pub(super) durable: watch::Sender<DurableEnd>,
+    /// During a checkpoint: keys of the state entries that appends have changed since it began.
+    changed_keys: Option<HashSet<Bytes>>,
+    /// State entries of the last append. Equal entries of the next one are not written again.
+    last_delta: Vec<StateEntry>,
+    /// The last write was not given to the journal.
+    is_left_out: bool,
+    /// A write was sent since the shard was opened.
+    has_writes: bool,
+    /// Replacements of foreign segments whose batches SlateDB may still lack. Scans have to wait for them.
+    pub(super) unwritten_replacements: usize,
+    /// Whether the segments with these starts have all their bytes, see [`super::gaps`].
+    pub(super) counted_segments: HashMap<Offset, bool>,
+}
+
+/// The writes of an append, and the memory that it needs.
+pub(super) struct AppendOps {
+    pub(super) ops: Vec<WriteOp>,
+    pub(super) end: Offset,
+    pub(super) bytes: usize,
+}
+
+impl BucketPartition {
+    /// A partition with its stored rows. It has to be opened before it is used.
+    pub(super) fn new(
+        number: PartitionNumber,
+        row: PartitionRow,
+        segments: Vec<BucketSegment>,
+        damage: Option<Arc<str>>,
+    ) -> Self {
+        let end = segments.last().map_or(0, |segment| segment.row.end);
+        let log = PartitionLog {
+            generation: 0,
+            failure: Some(Arc::from("the partition is not open")),
+            options: PartitionOptions {
+                segment_bytes: MAX_SEGMENT_BYTES,
+                segment_ms: i64::MAX,
+                retention_ms: -1,
+                compacted: false,
+                may_be_compacted: false,
+                internal: false,
+                // Right for every partition that has no write yet.
+                journaled: true,
+            },
+            log_start: row.log_start,
+            moves: row.moves,
+            segments,
+            tail: LogTail::new(end),
+            durable: watch::Sender::new(DurableEnd { end, failed: None }),
+            changed_keys: None,
+            last_delta: Vec::new(),
+            is_left_out: false,
+            has_writes: false,
+            unwritten_replacements: 0,
+            counted_segments: HashMap::new(),
+        };
+        let (durable_log_start, durable_move) = (AtomicI64::new(row.log_start), AtomicU32::new(row.moves.last()));
+        Self { number, id: row.id, log: Mutex::new(log), durable_log_start, durable_move, damage }
+    }
+
+    /// A partition whose rows are on their way to the bucket.
+    pub(super) fn imported(number: PartitionNumber, row: PartitionRow, segments: Vec<BucketSegment>) -> Self {
+        Self { durable_move: AtomicU32::new(0), ..Self::new(number, row, segments, None) }
+    }
+
+    /// An empty partition, and the writes that create it.
+    pub(super) fn create(
+        number: PartitionNumber,
+        id: PartitionId,
+        options: &PartitionOptions,
+        now_ms: i64,
+    ) -> (Self, [WriteOp; 2]) {
+        let class = RetentionClass::of(options);
+        let segment = BucketSegment::empty(0, SegmentPrefix { class, time_span: class.time_span(now_ms) });
+        let row = PartitionRow { id, aside: false, log_start: 0, moves: RowMoves::default() };
+        let ops = [WriteOp::Put(keys::partition(number), row.encode()), segment.put_op(number, row.moves)];
+        let mut partition = Self::new(number, row, vec![segment], None);
+        partition.log.get_mut().has_writes = true;
+        (partition, ops)
+    }
+
+    pub(super) fn check_undamaged(&self) -> Result<(), StoreError> {
+        match &self.damage {
+            Some(damage) => Err(StoreError::Corrupt(damage.clone())),
+            None => Ok(()),
+        }
+    }
+
+    /// `log`: its own, which the caller has locked.
+    pub(super) fn put_op(&self, log: &PartitionLog, aside: bool) -> WriteOp {
+        let row = PartitionRow { id: self.id, aside, log_start: log.log_start, moves: log.moves };
+        WriteOp::Put(keys::partition(self.number), row.encode())
+    }
+
+    pub(super) fn is_move_durable(&self, number: MoveNumber) -> bool {
+        self.durable_move.load(Ordering::Acquire) >= number
+    }
+
+    pub(super) fn advance_durable_move(&self, number: MoveNumber) {
+        self.durable_move.fetch_max(number, Ordering::AcqRel);
+    }
+
+    /// Ends the current handle.
+    pub(super) fn fail(&self, reason: &Arc<str>) {
+        self.log.lock().fail(reason);
+    }
+
+    pub(super) fn advance_durable_end(&self, end: Offset) {
+        let log = self.log.lock();
+        debug_assert!(end <= log.end(), "the durable end is not above the log end");
+        log.durable.send_if_modified(|durable| {
+            let advances = durable.failed.is_none() && durable.end < end;
+            if advances {
+                durable.end = end;
+            }
+            advances
+        });
+    }
+
+    pub(super) fn durable_log_start(&self) -> Offset {
+        self.durable_log_start.load(Ordering::Acquire)
+    }
+
+    pub(super) fn advance_durable_log_start(&self, log_start: Offset) {
+        self.durable_log_start.fetch_max(log_start, Ordering::AcqRel);
+    }
+}
+
+impl PartitionLog {
+    /// Invalidates the earlier handle. The new one works after [`PartitionLog::finish_opening`].
+    pub(super) fn start_opening(&mut self, options: PartitionOptions) -> Result<u64, StoreError> {
+        self.check_unsealed()?;
+        self.options = options;
+        self.changed_keys = None;
+        self.counted_segments.clear();
+        Ok(self.invalidate_handle("the partition was reopened"))
+    }
+
+    pub(super) fn check_unsealed(&self) -> Result<(), StoreError> {
+        match self.moves.seal {
+            Some(seal) => Err(StoreError::NotOwner(format!("it has moved to shard {}", seal.target).into())),
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses appends and openings for good. Earlier appends still become durable.
+    pub(super) fn seal(&mut self, seal: Seal) {
+        self.moves.seal = Some(seal);
+        self.failure.get_or_insert_with(|| Arc::from("the partition is moving to another shard"));
+    }
+
+    /// Returns the generation that follows the invalidated handle's.
+    pub(super) fn invalidate_handle(&mut self, reason: &str) -> u64 {
+        self.fail(&Arc::from(reason));
+        self.generation += 1;
+        self.generation
+    }
+
+    /// Called when all appends of earlier handles are durable.
+    pub(super) fn finish_opening(&mut self, generation: u64) -> Result<(), StoreError> {
+        self.check_unsealed()?;
+        if generation != self.generation {
+            return Err(unknown("the partition was reopened concurrently"));
+        }
+        debug_assert!(
+            self.durable.borrow().end <= self.end(),
+            "the durable end never goes back within a shard's epoch"
+        );
+        self.durable = watch::Sender::new(DurableEnd { end: self.end(), failed: None });
+        self.failure = None;
+        Ok(())
+    }
+
+    pub(super) fn fail(&mut self, reason: &Arc<str>) {
+        self.failure = Some(reason.clone());
+        self.durable.send_if_modified(|durable| {
+            let first = durable.failed.is_none();
+            durable.failed.get_or_insert_with(|| reason.clone());
+            first
+        });
+    }
+
+    /// Refuses appends from now on. Earlier appends still become durable.
+    pub(super) fn refuse_appends(&mut self) {
+        self.failure.get_or_insert_with(|| Arc::from("the shard is being released"));
+    }
+
+    /// Refuses appends from now on, because this handle is being closed. Earlier appends still become durable.
+    pub(super) fn start_closing(&mut self, generation: u64) -> Result<(), StoreError> {
+        self.check_usable(generation)?;
+        self.failure = Some(Arc::from("the partition is being closed"));
+        Ok(())
+    }
+
+    pub(super) fn check_usable(&self, generation: u64) -> Result<(), StoreError> {
+        match &self.failure {
+            _ if generation != self.generation => Err(unknown("the partition was reopened")),
+            Some(reason) => Err(StoreError::Unknown(reason.clone())),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn set_options(&mut self, generation: u64, options: PartitionOptions) {
+        if generation == self.generation {
+            self.options = options;
+        }
+    }
+
+    pub(super) fn is_current(&self, generation: u64) -> bool {
+        generation == self.generation
+    }
+
+    pub(super) fn is_internal(&self) -> bool {
+        self.options.internal
+    }
+
+    pub(super) fn may_be_compacted(&self) -> bool {
+        self.options.may_be_compacted
+    }
+
+    /// Kafka's compaction would leave objects that are mostly dead.
+    pub(super) fn may_use_objects(&self) -> bool {
+        !self.options.internal && !self.options.may_be_compacted
+    }
+
+    /// The route of the partition's next write, which the caller sends before it releases the lock.
+    pub(super) fn next_route(&mut self) -> WriteRoute {
+        self.has_writes = true;
+        match (self.options.journaled, std::mem::replace(&mut self.is_left_out, !self.options.journaled)) {
+            (false, _) => WriteRoute::Bucket,
+            (true, true) => WriteRoute::Withheld,
+            (true, false) => WriteRoute::Journal,
+        }
+    }
+
+    pub(super) fn has_writes(&self) -> bool {
+        self.has_writes
+    }
+
+    pub(super) fn end(&self) -> Offset {
+        self.segments.last().map_or(0, |segment| segment.row.end)
+    }
+
+    pub(super) fn check_batch(&self, batch: &NewBatch<'_>, size: usize) -> Result<(), StoreError> {
+        let end = self.end();
+        if batch.base_offset != end || batch.last_offset < end || batch.last_offset == i64::MAX {
+            return Err(rejected(format_args!(
+                "a batch at {}..={} cannot follow the log end {end}",
+                batch.base_offset, batch.last_offset
+            )));
+        }
+        match size <= MAX_BATCH_BYTES {
+            true => Ok(()),
+            false => Err(rejected(format_args!("a batch of {size} bytes is too large to be stored"))),
+        }
+    }
+
+    /// Appends a checked batch in memory. The caller sends the returned writes before anything else for this partition.
+    pub(super) fn append(
+        &mut self,
+        number: PartitionNumber,
+        batch: &NewBatch<'_>,
+        bytes: Bytes,
+        now_ms: i64,
+        prefix: SegmentPrefix,
+    ) -> AppendOps {
+        if self.must_roll(bytes.len() as u64, batch.last_offset, prefix, now_ms) {
+            self.segments.push(BucketSegment::empty(batch.base_offset, prefix));
+        }
+        let segment = self.open_segment(prefix);
+        segment.row.prefix = if segment.row.bytes == 0 { prefix } else { segment.row.prefix };
+        segment.row.end = batch.last_offset + 1;
+        segment.row.bytes += bytes.len() as u64;
+        segment.row.max_timestamp = segment.row.max_timestamp.max(batch.max_timestamp);
+        if segment.row.first_append_ms < 0 {
+            segment.row.first_append_ms = now_ms;
+        }
+        let segment = *segment;
+        let key = keys::batch(segment.row.prefix, number, batch.last_offset);
+        let mut ops = vec![WriteOp::Put(key, bytes.clone()), segment.put_op(number, self.moves)];
+        self.push_state_ops(number, (batch.delta)(), segment.row.end, &mut ops);
+        let append = AppendOps { ops, end: segment.row.end, bytes: bytes.len() };
+        self.tail.push(batch.last_offset, bytes);
+        append
+    }
+
+    fn open_segment(&mut self, prefix: SegmentPrefix) -> &mut BucketSegment {
+        if self.segments.is_empty() {
+            self.segments.push(BucketSegment::empty(0, prefix));
+        }
+        let last = self.segments.len() - 1;
+        &mut self.segments[last]
+    }
+
+    /// The prefix for a batch that is appended now. Its time span is never earlier than that of the records before, so that the
+    /// order of offsets is also the order of time spans.
+    pub(super) fn prefix_at(&self, now_ms: i64, has_format_5: bool, merges: &FailingMerges) -> SegmentPrefix {
+        let class = RetentionClass::of(&self.options);
+        let class = if has_format_5 { class.with_short_time_spans() } else { class };
+        let latest = self.segments.iter().rev().map(|segment| segment.row.prefix).find(|prefix| prefix.class == class);
+        let time_span = class.time_span(now_ms).max(latest.map_or(0, |prefix| prefix.time_span));
+        let mut prefix = SegmentPrefix { class, time_span };
+        while merges.blocks(prefix) && prefix.time_span < u32::MAX {
+            prefix.time_span += 1;
+        }
+        prefix
+    }
+
+    fn must_roll(&self, size: u64, last_offset: Offset, prefix: SegmentPrefix, now_ms: i64) -> bool {
+        let Some(open) = self.segments.last().filter(|segment| segment.row.bytes > 0) else { return false };
+        let limit = self.options.segment_bytes.min(MAX_SEGMENT_BYTES);
+        let is_old = now_ms.saturating_sub(open.row.first_append_ms) >= self.options.segment_ms;
+        // Scans estimate their ends by a segment's bytes per offset, so a wide gap gets its own.
+        let is_wide = last_offset - open.start > i64::from(i32::MAX);
+        open.row.bytes + size > limit || open.row.prefix != prefix || is_old || is_wide
+    }
+
+    fn push_state_ops(&mut self, number: PartitionNumber, delta: Vec<StateEntry>, end: Offset, ops: &mut Vec<WriteOp>) {
+        for entry in &delta {
+            if self.last_delta.contains(entry) {
+                continue;
+            }
+            // A removed entry keeps an empty row until the next checkpoint, so that an earlier state cannot restore it.
+            let row = StateRow { end, value: entry.value.clone() };
+            ops.push(WriteOp::Put(keys::state(number, &entry.key), row.encode()));
+            if let Some(changed) = &mut self.changed_keys {
+                changed.insert(entry.key.clone());
+            }
+        }
+        self.last_delta = delta;
+    }
+
+    /// Closes the open segment, unless it is empty. Returns the write that makes this durable.
+    pub(super) fn roll(&mut self, number: PartitionNumber) -> Option<WriteOp> {
+        let open = self.segments.last().filter(|open| open.row.bytes > 0)?;
+        let segment = BucketSegment::empty(open.row.end, open.row.prefix);
+        self.segments.push(segment);
+        Some(segment.put_op(number, self.moves))
+    }
+
+    pub(super) fn begin_checkpoint(&mut self) {
+        self.changed_keys = Some(HashSet::new());
+        // The next append writes all its entries: the checkpoint may delete rows that equal those of the last append.
+        self.last_delta.clear();
+    }
+
+    /// Returns the keys of the state entries that appends have changed since the checkpoint began.
+    pub(super) fn end_checkpoint(&mut self) -> HashSet<Bytes> {
+        self.changed_keys.take().unwrap_or_default()
+    }
+
+    /// The segments that have any of these offsets.
+    pub(super) fn segments_in(&self, offsets: Range<Offset>) -> &[BucketSegment] {
+        let first = self.segments.partition_point(|segment| segment.row.end <= offsets.start);
+        let count = self.segments[first..].partition_point(|segment| segment.start.max(offsets.start) < offsets.end);
+        &self.segments[first..first + count]
+    }
+
+    pub(super) fn log_segments(&self) -> Vec<LogSegment> {
+        let last = self.segments.len().saturating_sub(1);
+        let describe = |(index, segment): (usize, &BucketSegment)| LogSegment {
+            offsets: segment.start..segment.row.end,
+            bytes: segment.row.bytes,
+            max_timestamp: segment.row.max_timestamp,
+            closed: index < last,
+        };
+        self.segments.iter().enumerate().map(describe).collect()
+    }
+}

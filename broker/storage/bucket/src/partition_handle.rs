@@ -1,0 +1,201 @@
+//! The handle of an open partition, which the log uses to append and read.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use lockgate_log::store::{
+    BatchSlice, BufferedRead, DurableEnd, FlushTiming, LogSegment, NewBatch, Offset, PartitionOptions, PartitionStore,
+    ReadRange, StateEntry, StoreError,
+};
+use tokio::sync::{Notify, watch};
+
+use super::cold::read_ahead::ReadAhead;
+use super::context::ShardContext;
+use super::partition::{AppendOps, BucketPartition, MAX_SEGMENT_BYTES};
+use super::writer::{AppendedBatch, WriteCallback};
+use super::{rejected, unknown};
+
+#[derive(Clone)]
+pub(super) struct BucketPartitionHandle {
+    pub(super) shard: Arc<ShardContext>,
+    pub(super) partition: Arc<BucketPartition>,
+    /// The handle works as long as the partition has the same generation.
+    pub(super) generation: u64,
+    pub(super) read_ahead: Arc<ReadAhead>,
+}
+
+impl BucketPartitionHandle {
+    pub(super) fn new(shard: Arc<ShardContext>, partition: Arc<BucketPartition>, generation: u64) -> Self {
+        Self { shard, partition, generation, read_ahead: Arc::default() }
+    }
+
+    /// Waits until all records below `end` are durable.
+    pub(super) async fn wait_durable(&self, end: Offset) -> Result<(), StoreError> {
+        let mut durable = {
+            let log = self.partition.log.lock();
+            log.check_usable(self.generation)?;
+            log.durable.subscribe()
+        };
+        wait_for_durable_end(&mut durable, end).await
+    }
+
+    fn append_bytes(&self, batch: &NewBatch<'_>, bytes: Bytes) -> Result<(), StoreError> {
+        let mut log = self.partition.log.lock();
+        log.check_usable(self.generation)?;
+        log.check_batch(batch, bytes.len())?;
+        let is_internal = log.is_internal();
+        if !self.shard.memory.reserve(bytes.len(), is_internal) {
+            return Err(rejected(format_args!(
+                "the bucket is too slow: {} bytes are waiting to become durable",
+                self.shard.memory.undurable_bytes()
+            )));
+        }
+        let (now_ms, has_format_5) = (self.shard.clock.now_ms(), self.shard.objects.are_enabled());
+        let prefix = log.prefix_at(now_ms, has_format_5, &self.shard.registry.failing_merges);
+        let AppendOps { ops, end, bytes } = log.append(self.partition.number, batch, bytes, now_ms, prefix);
+        let (partition, may_use_objects) = (self.partition.clone(), log.may_use_objects());
+        let callback = WriteCallback::Appended(AppendedBatch { partition, end, bytes, is_internal, may_use_objects });
+        // Sent under the lock, so that the writer task receives the appends of a partition in order.
+        let sent = self.shard.send(ops, log.next_route(), callback);
+        if let Err(StoreError::Unknown(reason)) = &sent {
+            log.fail(reason);
+        }
+        sent
+    }
+
+    async fn close_handle(&self) -> Result<(), StoreError> {
+        let (mut durable, end) = {
+            let mut log = self.partition.log.lock();
+            log.start_closing(self.generation)?;
+            (log.durable.subscribe(), log.end())
+        };
+        wait_for_durable_end(&mut durable, end).await?;
+        let mut log = self.partition.log.lock();
+        if log.is_current(self.generation) {
+            log.fail(&Arc::from("the partition was closed"));
+        }
+        Ok(())
+    }
+}
+
+async fn wait_for_durable_end(durable: &mut watch::Receiver<DurableEnd>, end: Offset) -> Result<(), StoreError> {
+    match durable.wait_for(|durable| durable.end >= end || durable.failed.is_some()).await {
+        Ok(durable) if durable.end >= end => Ok(()),
+        Ok(durable) => {
+            Err(StoreError::Unknown(durable.failed.clone().unwrap_or_else(|| Arc::from("the handle failed"))))
+        }
+        Err(_) => Err(unknown("the partition was reopened")),
+    }
+}
+
+impl PartitionStore for BucketPartitionHandle {
+    fn append(&self, batch: NewBatch<'_>, _flush: FlushTiming) -> Result<(), StoreError> {
+        let [head, rest] = batch.parts;
+        let mut bytes = BytesMut::with_capacity(head.len() + rest.len());
+        bytes.put_slice(head);
+        bytes.put_slice(rest);
+        self.append_bytes(&batch, bytes.freeze())
+    }
+
+    fn throttle(&self, bytes: usize) -> Option<BoxFuture<'static, ()>> {
+        self.shard.throttle_request(bytes)
+    }
+
+    /// Does nothing: every append already requests a flush within the linger time, and an earlier one would not be shared.
+    fn flush(&self) {}
+
+    fn durable_end(&self) -> watch::Receiver<DurableEnd> {
+        let log = self.partition.log.lock();
+        match log.is_current(self.generation) {
+            true => log.durable.subscribe(),
+            false => {
+                let failed = Some(Arc::from("the partition was reopened"));
+                watch::Sender::new(DurableEnd { end: 0, failed }).subscribe()
+            }
+        }
+    }
+
+    fn read(&self, read: ReadRange) -> BoxFuture<'_, Result<BatchSlice, StoreError>> {
+        self.read_slice(read).boxed()
+    }
+
+    fn read_buffered(&self, read: ReadRange, loaded: &Arc<Notify>) -> Option<Result<BufferedRead, StoreError>> {
+        Some(self.read_loaded(read, loaded))
+    }
+
+    fn read_ahead(&self, from: Offset, max_bytes: usize, loaded: &Arc<Notify>) -> usize {
+        self.start_load(from, max_bytes, loaded)
+    }
+
+    fn seek_time(&self, timestamp: i64) -> BoxFuture<'_, Result<Option<Offset>, StoreError>> {
+        let log = self.partition.log.lock();
+        let found = log.check_usable(self.generation).map(|()| {
+            let mut readable =
+                log.segments.iter().filter(|segment| segment.row.bytes > 0 && segment.row.end > log.log_start);
+            let segment = readable.find(|segment| segment.row.max_timestamp >= timestamp);
+            segment.map(|segment| segment.start.max(log.log_start))
+        });
+        futures_util::future::ready(found).boxed()
+    }
+
+    fn segments(&self) -> Vec<LogSegment> {
+        self.partition.log.lock().log_segments()
+    }
+
+    fn is_foreign(&self, offsets: Range<Offset>) -> bool {
+        self.partition.log.lock().segments_in(offsets).iter().any(|segment| segment.row.home.is_some())
+    }
+
+    fn max_segment_bytes(&self) -> u64 {
+        MAX_SEGMENT_BYTES
+    }
+
+    fn roll(&self) -> Result<(), StoreError> {
+        let mut log = self.partition.log.lock();
+        log.check_usable(self.generation)?;
+        match log.roll(self.partition.number) {
+            Some(op) => self.shard.send(vec![op], log.next_route(), WriteCallback::None),
+            None => Ok(()),
+        }
+    }
+
+    fn persist(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async {
+            match self.shard.journal() {
+                Some(_) => self.shard.wait_durable().await,
+                None => Ok(()),
+            }
+        })
+    }
+
+    fn trim(&self, log_start: Offset) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.advance_log_start(log_start).boxed()
+    }
+
+    fn replace(
+        &self,
+        offsets: Range<Offset>,
+        batches: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            let replaced = self.replace_segments(offsets.clone(), batches).await;
+            self.shard.objects.sweep.add_replacement(self.partition.number, offsets);
+            replaced
+        })
+    }
+
+    fn checkpoint(&self, end: Offset, state: Vec<StateEntry>) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.store_state(end, state).boxed()
+    }
+
+    fn set_options(&self, options: PartitionOptions) {
+        self.partition.log.lock().set_options(self.generation, options);
+    }
+
+    fn close(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.close_handle().boxed()
+    }
+}

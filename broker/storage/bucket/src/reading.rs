@@ -1,0 +1,128 @@
+//! Reading a partition: the end of the log from memory, older records from the bucket.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_log::store::{BatchSlice, ByteSource, Offset, ReadRange, StoreError};
+
+use super::cold::scan::RowScan;
+use super::cold::scan_options;
+use super::context::ShardContext;
+use super::keys::{self, PartitionNumber};
+use super::partition_handle::BucketPartitionHandle;
+use super::rows::StateRow;
+use super::{corrupt, rejected, unknown};
+
+/// Least size of a scan (bytes). Below it, another round trip costs more than the bytes.
+const MIN_SCAN_BYTES: usize = 16 << 10;
+
+impl BucketPartitionHandle {
+    /// A read that waits for the bucket. It is not read ahead, and does not wait for the memory of consumers.
+    pub(super) async fn read_slice(&self, read: ReadRange) -> Result<BatchSlice, StoreError> {
+        let mut slice = BatchSlice { pieces: Vec::new(), next_offset: read.from };
+        let (from, tail_start) = {
+            let log = self.partition.log.lock();
+            log.check_usable(self.generation)?;
+            let from = read.from.max(log.log_start);
+            if from >= log.tail.start() {
+                log.tail.read(from, &read, &mut slice);
+                return Ok(slice);
+            }
+            (from, log.tail.start())
+        };
+        let stored = ReadRange { from, until: read.until.min(tail_start), ..read };
+        let is_complete = self.with_read_timeout(from, self.read_stored(stored, tail_start, &mut slice)).await?;
+        let log = self.partition.log.lock();
+        // Batches that were removed from the tail meanwhile are found by the next read.
+        if is_complete && log.tail.start() == tail_start {
+            log.tail.read(tail_start, &read, &mut slice);
+        }
+        Ok(slice)
+    }
+
+    /// Returns whether the slice got all batches of the range.
+    async fn read_stored(
+        &self,
+        read: ReadRange,
+        tail_start: Offset,
+        slice: &mut BatchSlice,
+    ) -> Result<bool, StoreError> {
+        let mut scan = RowScan::new(self, read, 1);
+        while !scan.is_done() {
+            // Only the batch after the last one shows that the slice is full.
+            let left = read.max_bytes.saturating_sub(scan.bytes);
+            scan.advance(left.saturating_add(left / 16).max(MIN_SCAN_BYTES), Offset::MAX).await?;
+            scan.is_full |= scan.bytes >= read.max_bytes.max(1);
+        }
+        // Elsewhere, `until` may be within a batch.
+        let end = match read.until == tail_start {
+            true => Some(tail_start),
+            false => {
+                let log = self.partition.log.lock();
+                let mut ends = log.segments_in(read.from..read.until).iter().map(|segment| segment.row.end);
+                ends.rfind(|end| *end <= read.until)
+            }
+        };
+        let (batches, has_all) = self.load_without_gaps(read.from, &scan.rows, end.filter(|_| !scan.is_full)).await?;
+        let is_complete = !scan.is_full && has_all;
+        for (last_offset, batch) in batches {
+            slice.pieces.push(ByteSource::Memory(batch));
+            slice.next_offset = last_offset + 1;
+        }
+        Ok(is_complete)
+    }
+
+    /// Limits the time of a read from the bucket at `offset`, and logs its error.
+    pub(super) async fn with_read_timeout<T>(
+        &self,
+        offset: Offset,
+        read: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let timeout = self.shard.settings.read_timeout;
+        let result = match tokio::time::timeout(timeout, read).await {
+            Ok(result) => result,
+            Err(_) => Err(rejected(format_args!("reading timed out after {} s", timeout.as_secs()))),
+        };
+        result.inspect_err(|error| {
+            self.shard.health.read_failed(self.partition.number, offset, error);
+            self.shard.reads.broker.warn(self.partition.id, offset, error);
+        })
+    }
+
+    /// The whole stored state, by the callers' keys.
+    pub(super) async fn read_state(&self) -> Result<Vec<(Bytes, StateRow)>, StoreError> {
+        Ok(self.shard.read_state(self.partition.number, &[], usize::MAX).await?.0)
+    }
+}
+
+impl ShardContext {
+    /// The state of a partition from the key `from` on, until it has `max_bytes`. Returns whether that is all of it.
+    pub(super) async fn read_state(
+        &self,
+        number: PartitionNumber,
+        from: &[u8],
+        max_bytes: usize,
+    ) -> Result<(Vec<(Bytes, StateRow)>, bool), StoreError> {
+        let range = keys::state(number, from)..keys::state_range(number).end;
+        let mut rows = self.db.scan_with_options(range, &scan_options(0)).await.map_err(read_error)?;
+        let (mut state, mut bytes) = (Vec::new(), 0);
+        while let Some(row) = rows.next().await.map_err(read_error)? {
+            if bytes >= max_bytes {
+                return Ok((state, false));
+            }
+            bytes += row.key.len() + row.value.len();
+            let entry = StateRow::decode(&row.value).ok_or_else(|| corrupt("an entry of the state is damaged"))?;
+            state.push((row.key.slice(keys::STATE_PREFIX_LEN..), entry));
+        }
+        Ok((state, true))
+    }
+}
+
+/// A failed read does not end the shard: if another broker took it over, the acknowledger task learns that.
+pub(super) fn read_error(error: slatedb::Error) -> StoreError {
+    match error.kind() {
+        slatedb::ErrorKind::Closed(_) => unknown(format_args!("the shard is closed: {error}")),
+        slatedb::ErrorKind::Data => corrupt(format_args!("a file is missing or corrupt: {error}")),
+        _ => StoreError::Rejected(Arc::from(format!("reading from the bucket failed: {error}"))),
+    }
+}

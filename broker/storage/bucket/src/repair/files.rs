@@ -1,0 +1,86 @@
+//! Writes rows to new files of a shard, without opening it. A database in memory builds each file.
+
+use std::sync::Arc;
+
+use lockgate_common::clock::Clock;
+use lockgate_log::store::StoreError;
+use object_store::ObjectStoreExt;
+use object_store::memory::InMemory;
+use slatedb::config::{FlushOptions, FlushType, WriteOptions};
+use slatedb::manifest::SsTableView;
+use slatedb::{Db, Settings};
+
+use super::super::check::snapshot::{Snapshot, file_path};
+use super::super::clock::ClusterClock;
+use super::super::cold::filter::filter_policies;
+use super::super::journal::batch;
+use super::super::writer::WriteOp;
+use super::super::{BucketSettings, unknown};
+
+/// Size of a file (bytes). It is in memory three times.
+const FILE_BYTES: usize = 32 << 20;
+
+pub(super) struct FileWriter<'a> {
+    shard: &'a Snapshot,
+    /// All rows get the number and time of the shard's last write. So its journal can still follow, and the clock of the
+    /// machine that repairs has no effect.
+    last_write: u64,
+    last_write_ms: i64,
+    /// For the name of the next file.
+    seed: u64,
+    ops: Vec<WriteOp>,
+    bytes: usize,
+    files: Vec<SsTableView>,
+}
+
+struct FixedClock(i64);
+
+impl Clock for FixedClock {
+    fn now_ms(&self) -> i64 {
+        self.0
+    }
+}
+
+impl<'a> FileWriter<'a> {
+    pub(super) fn new(shard: &'a Snapshot, epoch: u64, last_write: u64, last_write_ms: i64) -> Self {
+        Self { shard, last_write, last_write_ms, seed: epoch << 32, ops: Vec::new(), bytes: 0, files: Vec::new() }
+    }
+
+    /// Keys have to ascend until [`Self::finish`].
+    pub(super) async fn add(&mut self, op: WriteOp) -> Result<(), StoreError> {
+        self.bytes += op.len();
+        self.ops.push(op);
+        if self.bytes >= FILE_BYTES { Box::pin(self.write_file()).await } else { Ok(()) }
+    }
+
+    /// The files since the last call.
+    pub(super) async fn finish(&mut self) -> Result<Vec<SsTableView>, StoreError> {
+        if !self.ops.is_empty() {
+            Box::pin(self.write_file()).await?;
+        }
+        Ok(std::mem::take(&mut self.files))
+    }
+
+    async fn write_file(&mut self) -> Result<(), StoreError> {
+        (self.bytes, self.seed) = (0, self.seed + 1);
+        let memory = Arc::new(InMemory::new());
+        let builder = Db::builder(self.shard.path.clone(), memory.clone())
+            .with_settings(Settings { garbage_collector_options: None, ..BucketSettings::default().slatedb(false) })
+            .with_system_clock(ClusterClock::new(Arc::new(FixedClock(self.last_write_ms))))
+            .with_filter_policies(filter_policies())
+            .with_db_cache_disabled()
+            .with_seed(self.seed);
+        let db = builder.build().await.map_err(unknown)?;
+        let options = WriteOptions { seqnum: self.last_write };
+        db.write_with_options(batch(std::mem::take(&mut self.ops)), &options).await.map_err(unknown)?;
+        db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable }).await.map_err(unknown)?;
+        db.close().await.map_err(unknown)?;
+        let files = db.manifest().l0().clone();
+        assert_eq!(files.len(), 1, "one write becomes one file");
+        let path = file_path(&self.shard.path, files[0].sst.id);
+        let copy = async { self.shard.bucket.store.put(&path, memory.get(&path).await?.bytes().await?.into()).await };
+        copy.await.map_err(unknown)?;
+        self.files.extend(files);
+        Ok(())
+    }
+}

@@ -1,0 +1,172 @@
+//! Makes a damaged shard readable again, and accepts the loss.
+//!
+//! 1. A manifest with a higher epoch fences the owner. It names another format of keys, so no release opens the shard.
+//! 2. An empty object at the end of the write-ahead log stops the owner's last writes.
+//! 3. What can be read of the damaged segment prefixes is written to new files, see [`rewrite`].
+//! 4. What garbage collection would now delete is copied to `set-aside/<shard>/<epoch>/`.
+//! 5. The next manifest names the new files, and ends the repair.
+//!
+//! Invariant: nothing is deleted, and no row changes before the last step. An interrupted repair can be repeated, and of two
+//! concurrent ones the earlier fails.
+
+mod files;
+mod manifest;
+mod rewrite;
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use lockgate_bucket::Bucket;
+use lockgate_log::store::StoreError;
+use object_store::buffered::BufWriter;
+use object_store::path::Path;
+use object_store::{Error, ObjectStoreExt, PutMode};
+use slatedb::PrefixExtractor;
+use tokio::io::AsyncWriteExt;
+
+use self::manifest::Manifest;
+use super::check::segments::ShardScan;
+use super::check::snapshot::{Snapshot, get, list, stem};
+use super::check::{Fault, ShardReport, check_shard, read_moved_rows, retry};
+use super::create_if_absent::create_if_absent;
+use super::floor::{Floor, write_floor};
+use super::keys::SegmentPrefixExtractor;
+use super::{rejected, unknown};
+
+/// In place of the format of the keys while a repair runs.
+pub(super) const LOCKED: &str = "lockgate-repair";
+/// The same if the list of files was lost.
+pub(super) const LOCKED_WITHOUT_FILES: &str = "lockgate-repair-without-files";
+/// Epochs that are skipped when the last one is not known. Clients ignore a leader with an epoch below one that they have seen.
+const EPOCH_MARGIN: u64 = 1_000;
+const PARALLEL_COPIES: usize = 4;
+
+pub struct RepairedShard {
+    /// The damage after the owner was fenced.
+    pub report: ShardReport,
+    /// Below the cluster's URL.
+    pub set_aside: String,
+    /// A check afterwards has found nothing.
+    pub is_complete: bool,
+}
+
+/// Repairs a shard that [`check`](super::check()) has found damaged. `None` if it no longer is.
+pub fn repair<'a>(
+    bucket: &'a Bucket,
+    found: &'a ShardReport,
+    checksums: bool,
+) -> BoxFuture<'a, Result<Option<RepairedShard>, StoreError>> {
+    Box::pin(async move {
+        let (number, only) = (found.shard, Some(&found.prefixes));
+        let moved = read_moved_rows(bucket).await?;
+        let before = check_shard(bucket, number, &moved, checksums, only).await?;
+        if !before.is_damaged() {
+            return Ok(None);
+        }
+        let (mut manifest, lock) = retry(|| fence(bucket, number)).await?;
+        let moved = read_moved_rows(bucket).await?;
+        let scan = retry(|| ShardScan::new(bucket, number, &moved, checksums)).await?;
+        let (shard, mut report) = (&scan.shard, ShardReport { shard: number, ..ShardReport::default() });
+        if shard.last_manifest != lock {
+            return Err(rejected(format_args!("shard {number} was changed meanwhile; repeat the repair")));
+        }
+        scan.examine(only, &mut Bytes::new(), &mut report).await?;
+        // The fence hides damaged manifests and lists of compactions.
+        report.objects.remove(&shard.numbered("manifest", lock));
+        report.objects.extend(before.objects);
+
+        let orphans = rewrite::rewrite(&scan, &report.prefixes, &mut manifest).await?;
+        let mut kept: BTreeSet<_> = orphans.into_iter().map(|name| name.path(&shard.folder("records"))).collect();
+        kept.extend(report.objects.iter().filter(|(_, fault)| **fault == Fault::Corrupt).map(|(path, _)| path.clone()));
+        if !shard.is_manifest_lost && report.objects.keys().any(|path| path.prefix_matches(&shard.folder("compacted")))
+        {
+            // The sources of a lost merge may be among them.
+            kept.extend(shard.other_files.iter().cloned());
+        }
+        let set_aside = format!("set-aside/{number}/{}", manifest.writer_epoch);
+        let copies: Vec<_> = kept.into_iter().map(|path| copy(shard, path, bucket.path(&set_aside))).collect();
+        stream::iter(copies).buffer_unordered(PARALLEL_COPIES).try_collect::<()>().await.map_err(unknown)?;
+
+        (manifest.replay_after, manifest.last_wal) = (shard.last_wal, shard.last_wal);
+        write_floor(bucket, number, Floor { epoch: manifest.writer_epoch, wal_id: shard.last_wal }).await?;
+        if !create(bucket, &shard.numbered("manifest", lock + 1), manifest.encode(SegmentPrefixExtractor.name()))
+            .await?
+        {
+            return Err(rejected(format_args!("another repair of shard {number} has begun")));
+        }
+        let moved = read_moved_rows(bucket).await?;
+        let after = check_shard(bucket, number, &moved, checksums, Some(&report.prefixes)).await?;
+        Ok(Some(RepairedShard { report, set_aside, is_complete: !after.is_damaged() }))
+    })
+}
+
+/// Returns the manifest that keeps brokers out, and its number.
+async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreError> {
+    let mut shard = Snapshot::read(bucket, number).await?;
+    let (mut epoch, is_lost) = (shard.floor.epoch, shard.is_manifest_lost);
+    let manifests = shard.folder("manifest");
+    let is_epoch_lost = is_lost || shard.damaged.get_mut().keys().any(|path| path.prefix_matches(&manifests));
+    if is_epoch_lost && number == 0 {
+        epoch = list(&*bucket.store, &bucket.path("controller")).await?.keys().filter_map(stem).fold(epoch, u64::max);
+    }
+    let step = if is_epoch_lost { EPOCH_MARGIN } else { 1 };
+    let manifest = loop {
+        let mut manifest = shard.manifest.as_ref().map(Manifest::of).unwrap_or_default();
+        manifest.writer_epoch = manifest.writer_epoch.max(epoch) + step;
+        manifest.compactor_epoch = manifest.writer_epoch.max(manifest.compactor_epoch + step);
+        manifest.trees.retain(|_, _| !is_lost);
+        let encoded = manifest.encode(if is_lost { LOCKED_WITHOUT_FILES } else { LOCKED });
+        let path = shard.numbered("manifest", shard.last_manifest + 1);
+        // Not `create`: another repair would write the same bytes.
+        match bucket.store.put_opts(&path, encoded.into(), PutMode::Create.into()).await {
+            Err(Error::AlreadyExists { .. }) if !is_lost => shard.read_manifest().await?,
+            created => break created.map(|_| manifest).map_err(unknown)?,
+        }
+    };
+    let ends =
+        [("wal", shard.last_wal, Bytes::new()), ("compactions", shard.last_compactions, manifest.encode_compactions())];
+    for (folder, mut last, content) in ends {
+        // The owner may have gone on, and garbage collection behind it.
+        let newer = bucket.store.list_with_offset(Some(&shard.folder(folder)), &shard.numbered(folder, last));
+        let newer: Vec<_> = newer.map_ok(|meta| stem(&meta.location)).try_collect().await.map_err(unknown)?;
+        last = newer.into_iter().flatten().fold(last, u64::max);
+        while !create(bucket, &shard.numbered(folder, last + 1), content.clone()).await? {
+            last += 1;
+        }
+    }
+    let boundaries = shard.folder("gc");
+    for path in shard.damaged.into_inner().into_keys() {
+        if path.prefix_matches(&boundaries) {
+            bucket.store.put(&path, "0".into()).await.map_err(unknown)?;
+        }
+    }
+    Ok((manifest, shard.last_manifest + 1))
+}
+
+/// False if the object exists with another content.
+async fn create(bucket: &Bucket, path: &Path, content: Bytes) -> Result<bool, StoreError> {
+    let put = || bucket.store.put_opts(path, content.clone().into(), PutMode::Create.into());
+    match create_if_absent(&*bucket.store, path, put).await {
+        // The fence of an owner is empty too, but that owner writes on behind it.
+        Err(Error::AlreadyExists { .. }) => Ok(!content.is_empty() && get(bucket, path).await? == Some(content)),
+        created => created.map(|_| true).map_err(|error| unknown(format_args!("writing {path} failed: {error}"))),
+    }
+}
+
+async fn copy(shard: &Snapshot, path: Path, folder: Path) -> std::io::Result<()> {
+    let Some(target) = path.prefix_match(&shard.path).map(|parts| parts.fold(folder, Path::join)) else {
+        return Ok(());
+    };
+    let mut pieces = match shard.bucket.store.get(&path).await {
+        // Garbage that the last owner was deleting.
+        Err(Error::NotFound { .. }) => return Ok(()),
+        found => found?.into_stream(),
+    };
+    let mut writer = BufWriter::new(shard.bucket.store.clone(), target).with_max_concurrency(1);
+    while let Some(piece) = pieces.try_next().await? {
+        writer.put(piece).await?;
+    }
+    writer.shutdown().await
+}

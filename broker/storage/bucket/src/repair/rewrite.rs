@@ -1,0 +1,160 @@
+//! The rows of a repaired shard: those that can be read, empty batches for the others, and headers that match them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use lockgate_log::lost_batches::{aborted_producers, lost_batches};
+use lockgate_log::store::{Offset, StateEntry, StoreError};
+use slatedb::ValueDeletable;
+
+use super::super::check::cursor::{Cursor, key_range};
+use super::super::check::segments::{SegmentContent, ShardScan, batch_len};
+use super::super::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
+use super::super::objects::layout::{BatchPointer, ObjectId, ObjectName, ObjectRow, ObjectRun};
+use super::super::rows::{ShardRow, StateRow};
+use super::super::writer::WriteOp;
+use super::files::FileWriter;
+use super::manifest::{Manifest, Tree};
+
+struct Rewrite<'a> {
+    scan: &'a ShardScan,
+    files: FileWriter<'a>,
+    /// Of the segments that were written, by their starts.
+    sizes: BTreeMap<(PartitionNumber, Offset), u64>,
+    /// Data objects with batches that no row points to any more.
+    orphans: BTreeSet<ObjectName>,
+}
+
+/// Replaces the files of the headers and of the `damaged` prefixes, and adds files for the write-ahead log. Returns the data
+/// objects that the sweep would delete although they may have lost records.
+pub(super) async fn rewrite(
+    scan: &ShardScan,
+    damaged: &BTreeSet<SegmentPrefix>,
+    manifest: &mut Manifest,
+) -> Result<BTreeSet<ObjectName>, StoreError> {
+    let logged = scan.shard.wal.values().map(|row| row.seq);
+    manifest.last_write = logged.fold(manifest.last_write.max(scan.headers.last_write).max(1), u64::max);
+    let files = FileWriter::new(&scan.shard, manifest.writer_epoch, manifest.last_write, scan.headers.last_write_ms);
+    let mut rewrite = Rewrite { scan, files, sizes: BTreeMap::new(), orphans: BTreeSet::new() };
+    let mut run = manifest.trees.values().flat_map(|tree| &tree.runs).map(|(id, _)| *id).max().unwrap_or(0);
+    let mut prefixes = &scan.prefixes() | damaged;
+    prefixes.extend(scan.objects.keys().map(|name| name.prefix).chain([SegmentPrefix::META]));
+    // The headers come last, because they have the new sizes.
+    for prefix in prefixes.into_iter().rev() {
+        let tree = manifest.trees.entry(prefix.to_bytes()).or_default();
+        if prefix == SegmentPrefix::META {
+            rewrite.write_headers().await?;
+        } else if scan.shard.is_manifest_lost || damaged.contains(&prefix) {
+            rewrite.write_records(prefix).await?;
+        } else {
+            rewrite.write_wal(prefix).await?;
+            let files = rewrite.files.finish().await?;
+            tree.l0.splice(..0, files);
+            continue;
+        }
+        let files = rewrite.files.finish().await?;
+        run += 1;
+        *tree = Tree { l0: Vec::new(), runs: Vec::from_iter((!files.is_empty()).then_some((run, files))) };
+    }
+    Ok(rewrite.orphans)
+}
+
+impl Rewrite<'_> {
+    async fn write_wal(&mut self, prefix: SegmentPrefix) -> Result<(), StoreError> {
+        for (key, row) in self.scan.shard.wal.range(key_range(prefix)) {
+            let op = match &row.value {
+                ValueDeletable::Value(value) => WriteOp::Put(key.clone(), value.clone()),
+                _ => WriteOp::Delete(key.clone()),
+            };
+            self.files.add(op).await?;
+        }
+        if self.scan.lacks_headers {
+            self.object_rows(prefix).await?;
+        }
+        Ok(())
+    }
+
+    /// The rows of the data objects that exist. Those without one are orphans.
+    async fn object_rows(&mut self, prefix: SegmentPrefix) -> Result<BTreeMap<ObjectName, ObjectRow>, StoreError> {
+        let first = ObjectName { prefix, id: ObjectId::from_bits(0) };
+        let (keys, mut found) = (keys::object(first)..key_range(prefix).end, BTreeMap::new());
+        let mut rows = Cursor::new(&self.scan.shard, prefix, keys.start.clone());
+        while let Some((key, value)) = rows.next(&keys).await? {
+            let Some(ShardKey::Object(name)) = ShardKey::parse(&key) else { continue };
+            found.extend(
+                ObjectRow::decode(&value).filter(|_| self.scan.objects.contains_key(&name)).map(|row| (name, row)),
+            );
+        }
+        let stored = self.scan.objects.range(first..).map(|(name, _)| *name).take_while(|name| name.prefix == prefix);
+        self.orphans.extend(stored.filter(|name| !found.contains_key(name)));
+        Ok(found)
+    }
+
+    async fn write_records(&mut self, prefix: SegmentPrefix) -> Result<(), StoreError> {
+        let mut cursor = Cursor::new(&self.scan.shard, prefix, Bytes::new());
+        let (mut runs, mut gap_ends) = (BTreeMap::<_, Vec<ObjectRun>>::new(), BTreeMap::new());
+        for (number, segment) in self.scan.segments(prefix) {
+            let SegmentContent { mut rows, gaps } = self.scan.read_segment(&mut cursor, number, segment).await?;
+            let aborted = if gaps.is_empty() { BTreeMap::new() } else { aborted_producers(self.state(number)) };
+            for gap in gaps {
+                gap_ends.insert((number, gap.start), gap.end);
+                rows.extend(lost_batches(gap, &aborted, segment.row.max_timestamp));
+            }
+            rows.sort_by_key(|(last, _)| *last);
+            self.sizes.insert((number, segment.start), rows.iter().map(|(_, value)| batch_len(value)).sum());
+            for (last, value) in rows {
+                if let Some(BatchPointer { object, len, .. }) = BatchPointer::decode(&value) {
+                    let runs = runs.entry(ObjectName { prefix, id: object }).or_default();
+                    match runs.last_mut().filter(|run| run.partition == number) {
+                        Some(run) => (run.last_offset, run.bytes) = (last, run.bytes + len),
+                        None => runs.push(ObjectRun {
+                            partition: number,
+                            first_offset: last,
+                            last_offset: last,
+                            bytes: len,
+                        }),
+                    }
+                }
+                self.files.add(WriteOp::Put(keys::batch(prefix, number, last), value)).await?;
+            }
+        }
+        let has_gap = |run: &ObjectRun| {
+            let before = gap_ends.range(..=(run.partition, run.last_offset)).next_back();
+            before.is_some_and(|((number, _), end)| *number == run.partition && run.first_offset < *end)
+        };
+        let objects = self.object_rows(prefix).await?;
+        self.orphans.extend(objects.iter().filter(|(_, row)| row.runs.iter().any(has_gap)).map(|(name, _)| *name));
+        for (name, runs) in runs {
+            self.files.add(WriteOp::Put(keys::object(name), ObjectRow { runs }.encode())).await?;
+        }
+        Ok(())
+    }
+
+    fn state(&self, number: PartitionNumber) -> impl Iterator<Item = StateEntry> {
+        self.scan.headers.others.range(keys::state_range(number)).filter_map(|(key, row)| {
+            Some(StateEntry { key: key.slice(keys::STATE_PREFIX_LEN..), value: StateRow::decode(row)?.value })
+        })
+    }
+
+    async fn write_headers(&mut self) -> Result<(), StoreError> {
+        let headers = &self.scan.headers;
+        let mut rows = headers.others.clone();
+        rows.insert(keys::shard(), ShardRow { next_number: headers.next_number }.encode());
+        for (number, partition) in &headers.partitions {
+            rows.insert(keys::partition(*number), partition.row.encode());
+            for segment in &partition.segments {
+                let mut row = segment.row;
+                row.bytes = self.sizes.get(&(*number, segment.start)).copied().unwrap_or(row.bytes);
+                let has_moved = partition.row.moves.made_by > 0 || row.home.is_some();
+                rows.insert(
+                    keys::segment(*number, segment.start),
+                    if has_moved { row.encode_version_2() } else { row.encode() },
+                );
+            }
+        }
+        for (key, value) in rows {
+            self.files.add(WriteOp::Put(key, value)).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,159 @@
+//! Replacing closed segments by compacted ones.
+//!
+//! Invariant: a batch keeps its key, so it stays under the segment prefix that it was appended with. Adjacent segments with
+//! the same prefix become one; others stay separate. The batches of foreign segments are all written, under the partition's
+//! own number, so the new segments have no other home.
+
+use std::collections::HashMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use lockgate_log::store::header::StoredBatchHeader;
+use lockgate_log::store::{Offset, StoreError};
+
+use super::cold::scan_once_options;
+use super::keys::{self, ShardKey};
+use super::partition::{BucketSegment, MAX_SEGMENT_BYTES};
+use super::partition_handle::BucketPartitionHandle;
+use super::reading::read_error;
+use super::rejected;
+use super::rows::{Compacted, SegmentRow};
+use super::writer::WriteOp;
+
+/// Limit for the batches of one replacement (bytes): they are held in memory and written at once.
+const MAX_REPLACEMENT_BYTES: u64 = 4 * MAX_SEGMENT_BYTES;
+
+impl BucketPartitionHandle {
+    pub(super) async fn replace_segments(
+        &self,
+        offsets: Range<Offset>,
+        batches: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
+    ) -> Result<(), StoreError> {
+        let old = self.closed_segments(&offsets)?;
+        let moves = self.partition.log.lock().moves;
+        self.wait_durable(offsets.end).await?;
+        self.shard.wait_readable().await?;
+        let collecting = tokio::task::spawn_blocking(move || collect_batches(batches, &offsets));
+        let batches =
+            collecting.await.map_err(|error| rejected(format_args!("collecting the batches failed: {error}")))??;
+        let mut batches = batches.into_iter().peekable();
+        let (mut ops, mut new) = (Vec::new(), Vec::new());
+        for group in old.chunk_by(|one, two| one.row.prefix == two.row.prefix) {
+            let (Some(first), Some(last)) = (group.first(), group.last()) else { continue };
+            let in_group: Vec<_> =
+                std::iter::from_fn(|| batches.next_if(|(header, _)| header.last_offset < last.row.end)).collect();
+            if in_group.first().is_some_and(|(header, _)| header.base_offset < first.start) {
+                return Err(rejected("a batch spans segments with different prefixes"));
+            }
+            self.push_batch_ops(group, &in_group, &mut ops).await?;
+            let segment = BucketSegment {
+                start: first.start,
+                row: SegmentRow {
+                    prefix: first.row.prefix,
+                    end: last.row.end,
+                    bytes: in_group.iter().map(|(_, bytes)| bytes.len() as u64).sum(),
+                    max_timestamp: in_group.iter().map(|(header, _)| header.max_timestamp).max().unwrap_or(-1),
+                    first_append_ms: first.row.first_append_ms,
+                    compacted: Compacted::Yes,
+                    home: None,
+                },
+            };
+            let merged = group[1..].iter();
+            ops.extend(merged.map(|merged| WriteOp::Delete(keys::segment(self.partition.number, merged.start))));
+            ops.push(segment.put_op(self.partition.number, moves));
+            new.push(segment);
+        }
+        self.commit_replacement(&old, new, ops).await
+    }
+
+    /// The closed segments that cover a range exactly.
+    fn closed_segments(&self, offsets: &Range<Offset>) -> Result<Vec<BucketSegment>, StoreError> {
+        let log = self.partition.log.lock();
+        log.check_usable(self.generation)?;
+        let closed = &log.segments[..log.segments.len().saturating_sub(1)];
+        let first = closed.iter().position(|segment| segment.start == offsets.start);
+        let last = closed.iter().position(|segment| segment.row.end == offsets.end);
+        match (first, last) {
+            (Some(first), Some(last)) if first <= last => Ok(closed[first..=last].to_vec()),
+            _ => Err(rejected("only whole closed segments can be replaced")),
+        }
+    }
+
+    /// Adds the writes that turn the stored batches of adjacent segments into `batches`. Unchanged batches are not written,
+    /// except those of foreign segments: the scan does not find them.
+    async fn push_batch_ops(
+        &self,
+        segments: &[BucketSegment],
+        batches: &[(StoredBatchHeader, Bytes)],
+        ops: &mut Vec<WriteOp>,
+    ) -> Result<(), StoreError> {
+        let (Some(first), Some(last)) = (segments.first(), segments.last()) else { return Ok(()) };
+        let (prefix, number) = (first.row.prefix, self.partition.number);
+        let mut missing: HashMap<Offset, &Bytes> =
+            batches.iter().map(|(header, bytes)| (header.last_offset, bytes)).collect();
+        let range = keys::batch_range(prefix, number, first.start..last.row.end);
+        let mut rows = self.shard.db.scan_with_options(range, &scan_once_options()).await.map_err(read_error)?;
+        while let Some(row) = rows.next().await.map_err(read_error)? {
+            let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&row.key) else { continue };
+            match missing.remove(&last_offset) {
+                // A pointer never equals a batch: the batch moves into SlateDB, and its data object can be deleted.
+                Some(bytes) if *bytes == row.value => {}
+                Some(bytes) => ops.push(WriteOp::Put(row.key, bytes.clone())),
+                None => ops.push(WriteOp::Delete(row.key)),
+            }
+        }
+        let new = missing.into_iter();
+        ops.extend(new.map(|(last, bytes)| WriteOp::Put(keys::batch(prefix, number, last), bytes.clone())));
+        Ok(())
+    }
+
+    async fn commit_replacement(
+        &self,
+        old: &[BucketSegment],
+        new: Vec<BucketSegment>,
+        ops: Vec<WriteOp>,
+    ) -> Result<(), StoreError> {
+        let Some((first, last)) = old.first().zip(old.last()) else { return Ok(()) };
+        let has_foreign = usize::from(old.iter().any(|segment| segment.row.home.is_some()));
+        let stored = {
+            let mut log = self.partition.log.lock();
+            log.check_usable(self.generation)?;
+            let at = log.segments.iter().position(|segment| segment.start == first.start);
+            let at = at.filter(|at| log.segments.get(*at..*at + old.len()) == Some(old));
+            let at = at.ok_or_else(|| rejected("the segments were changed concurrently"))?;
+            log.segments.splice(at..at + old.len(), new);
+            log.tail.remove_below(last.row.end);
+            log.unwritten_replacements += has_foreign;
+            self.shard.write_durably(ops, log.next_route())?
+        };
+        stored.await?;
+        self.partition.log.lock().unwritten_replacements -= has_foreign;
+        // Loads that ran before SlateDB had the write found the old batches.
+        self.read_ahead.clear();
+        Ok(())
+    }
+}
+
+/// Reads the batches of a replacement into memory, and checks that they are in order and within `offsets`.
+fn collect_batches(
+    batches: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
+    offsets: &Range<Offset>,
+) -> Result<Vec<(StoredBatchHeader, Bytes)>, StoreError> {
+    let mut collected: Vec<(StoredBatchHeader, Bytes)> = Vec::new();
+    let (mut next, mut total) = (offsets.start, 0);
+    for bytes in batches {
+        let bytes = bytes?;
+        let header = StoredBatchHeader::parse(&bytes).filter(|header| header.size == bytes.len() as u64);
+        let header = header.ok_or_else(|| rejected("a replacement is not a valid record batch"))?;
+        total += header.size;
+        if header.base_offset < next || header.last_offset >= offsets.end || total > MAX_REPLACEMENT_BYTES {
+            return Err(rejected(format_args!(
+                "a batch of {} bytes at {}..={} is not in order, or not within {offsets:?}",
+                header.size, header.base_offset, header.last_offset
+            )));
+        }
+        next = header.last_offset + 1;
+        collected.push((header, bytes));
+    }
+    Ok(collected)
+}

@@ -1,0 +1,171 @@
+//! Retention on the bucket: the path from a trimmed record to a deleted object.
+//!
+//! 1. **The log start moves** ([`trim`]). [`lockgate_log`] decides which records expire. The partition's row with the new log
+//!    start is durable before any record below it may be dropped, so a crash never restores an old log start without its
+//!    records.
+//! 2. **Segment prefixes become empty.** Every batch is stored under a [`SegmentPrefix`]: the retention class of its topic and
+//!    the time span of its append. Records with the same prefix expire at about the same time. [`ShardRetention::live_bytes`]
+//!    tells which prefixes still have records above a log start.
+//! 3. **Empty prefixes are drained** ([`compaction_scheduler`]). SlateDB removes all their files from the manifest, without
+//!    reading or writing records.
+//! 4. **Compaction drops single records** ([`compaction_filter`]), where deleted and kept records share a prefix. The scheduler
+//!    compacts a prefix for this alone when most of its bytes are deleted records.
+//! 5. **A checkpoint keeps the files for a while**, because reads in progress may need them. SlateDB's compactor writes one
+//!    whenever it removes files from the manifest, also for merged files whose records all stay. The checkpoint keeps the part
+//!    of the write-ahead log that was not in data files yet, too. Its `checkpoint_lifetime` is set in `settings.rs`.
+//! 6. **SlateDB's garbage collector deletes the objects** ([`garbage_collector`]) that no manifest or checkpoint names.
+//! 7. **The sweep deletes data objects** ([`super::objects::sweep`]), of which steps 3 to 6 remove only the pointers. It needs
+//!    only step 1: an object is deleted `garbage_age` after a sweep has found all its batches deleted or replaced.
+//!
+//! Invariants: only the partitions' owner drops data, and only after it has read all headers. Steps 3, 4 and 7 depend on durable
+//! log starts and never on timestamps. They never decide what a compacted topic keeps, because SlateDB's compaction sees only
+//! a part of a log. Steps 3 and 7 stop while a partition is damaged, and a partition that was set aside keeps its records.
+//! For a partition that has moved away, step 1 is the shrinking of its [loan](super::moves).
+
+mod compaction_filter;
+mod compaction_scheduler;
+mod garbage_collector;
+mod trim;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+pub(super) use self::garbage_collector::garbage_collector_options;
+use lockgate_log::store::Offset;
+
+use super::clock::ClusterClock;
+use super::keys::{PartitionNumber, SegmentPrefix};
+use super::registry::PartitionRegistry;
+
+/// Which data of a shard its compaction may drop.
+#[derive(Clone)]
+pub(super) struct ShardRetention {
+    pub(super) registry: Arc<PartitionRegistry>,
+    pub(super) clock: Arc<ClusterClock>,
+}
+
+impl ShardRetention {
+    /// Whether the time span of a prefix has ended: it gets no more records.
+    fn is_time_span_over(&self, prefix: SegmentPrefix) -> bool {
+        prefix.class.has_time_spans() && prefix.time_span < prefix.class.time_span(self.clock.now_ms())
+    }
+
+    /// Bytes of the segments that have records above their partition's log start, by prefix. All other data under prefixes of
+    /// records can be dropped. `None` if this is not known for all partitions.
+    ///
+    /// `writer_epoch`: of the manifest that lists the files, which has to be read first. With another epoch than this shard's,
+    /// the files may contain records of another owner.
+    fn live_bytes(&self, writer_epoch: u64) -> Option<HashMap<SegmentPrefix, u64>> {
+        let partitions = {
+            let partitions = self.registry.read();
+            let is_current = partitions.loaded && partitions.writer_epoch == writer_epoch;
+            is_current.then(|| partitions.by_number.values().cloned().collect::<Vec<_>>())?
+        };
+        let mut live = HashMap::new();
+        for partition in partitions {
+            // Repairing a damaged partition may need all of its records.
+            partition.check_undamaged().ok()?;
+            let log_start = partition.durable_log_start();
+            let log = partition.log.lock();
+            let segments = log.segments.iter().filter(|segment| segment.row.bytes > 0 && segment.row.end > log_start);
+            let segments = segments.filter(|segment| segment.row.home.is_none());
+            segments.for_each(|segment| *live.entry(segment.row.prefix).or_default() += segment.row.bytes);
+        }
+        Some(live)
+    }
+
+    /// Whether a batch can be dropped: its partition was deleted, or its log starts after the batch.
+    fn is_deleted(&self, number: PartitionNumber, last_offset: Offset) -> bool {
+        self.registry.read().is_deleted(number, last_offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_common::clock::ManualClock;
+    use lockgate_log::store::PartitionId;
+    use uuid::Uuid;
+
+    use super::super::keys::RetentionClass;
+    use super::super::partition::{BucketPartition, BucketSegment};
+    use super::super::registry::ShardPartitions;
+    use super::super::rows::{PartitionRow, RowMoves, SegmentHome, SegmentRow};
+    use super::*;
+
+    const HOUR: i64 = 3_600_000;
+    const WRITER_EPOCH: u64 = 7;
+
+    /// Of a class with time spans of an hour.
+    pub(super) fn prefix(time_span: u32) -> SegmentPrefix {
+        SegmentPrefix { class: RetentionClass::from_byte(3).expect("a class"), time_span }
+    }
+
+    /// At hour 9, a shard that has used the numbers 0 and 1, with partition 0 that has a segment of ten offsets in each of
+    /// these hours.
+    pub(super) fn retention(
+        hours: &[u32],
+        loaded: bool,
+        damage: Option<Arc<str>>,
+    ) -> (ShardRetention, Arc<BucketPartition>) {
+        let segment = |(index, hour): (usize, &u32)| {
+            let start = index as i64 * 10;
+            let prefix = prefix(*hour);
+            let row = SegmentRow { bytes: 1, ..SegmentRow::empty(prefix, start + 10) };
+            BucketSegment { start, row }
+        };
+        let id = PartitionId { topic: Uuid::from_u128(1), index: 0 };
+        let row = PartitionRow { id, aside: false, log_start: 0, moves: RowMoves::default() };
+        let segments = hours.iter().enumerate().map(segment).collect();
+        let partition = Arc::new(BucketPartition::new(0, row, segments, damage));
+        let registry = Arc::new(PartitionRegistry::default());
+        let mut partitions =
+            ShardPartitions { next_number: 2, loaded, writer_epoch: WRITER_EPOCH, ..ShardPartitions::default() };
+        partitions.by_number.insert(0, partition.clone());
+        *registry.write() = partitions;
+        let clock = ClusterClock::new(Arc::new(ManualClock::at(9 * HOUR)));
+        (ShardRetention { registry, clock }, partition)
+    }
+
+    /// Time spans and bytes.
+    fn live_bytes(retention: &ShardRetention) -> Option<Vec<(u32, u64)>> {
+        let live = retention.live_bytes(WRITER_EPOCH)?;
+        let mut live: Vec<_> = live.into_iter().map(|(prefix, bytes)| (prefix.time_span, bytes)).collect();
+        live.sort();
+        Some(live)
+    }
+
+    #[test]
+    fn live_bytes_are_those_above_the_log_start() {
+        let (retention, partition) = retention(&[3, 5, 5, 9], true, None);
+        assert_eq!(live_bytes(&retention), Some(vec![(3, 1), (5, 2), (9, 1)]));
+        partition.advance_durable_log_start(25);
+        assert_eq!(live_bytes(&retention), Some(vec![(5, 1), (9, 1)]), "a partly deleted segment counts as a whole");
+        partition.advance_durable_log_start(40);
+        assert_eq!(live_bytes(&retention), Some(vec![]));
+    }
+
+    #[test]
+    fn foreign_segments_are_not_live_bytes() {
+        let (retention, partition) = retention(&[3, 5], true, None);
+        partition.log.lock().segments[0].row.home = Some(SegmentHome { shard: 2, number: 0 });
+        assert_eq!(live_bytes(&retention), Some(vec![(5, 1)]));
+    }
+
+    #[test]
+    fn time_spans_end_except_for_classes_without_them() {
+        let (retention, _) = retention(&[], true, None);
+        assert!([3, 8].iter().all(|hour| retention.is_time_span_over(prefix(*hour))));
+        assert!(!retention.is_time_span_over(prefix(9)));
+        for class in [RetentionClass::META, RetentionClass::COMPACTED] {
+            assert!(!retention.is_time_span_over(SegmentPrefix { class, time_span: 0 }));
+        }
+    }
+
+    #[test]
+    fn nothing_is_dropped_before_all_partitions_are_known() {
+        assert_eq!(live_bytes(&retention(&[], false, None).0), None);
+        assert_eq!(live_bytes(&retention(&[3], true, Some(Arc::from("damaged"))).0), None);
+        assert_eq!(retention(&[3], true, None).0.live_bytes(WRITER_EPOCH + 1), None, "another owner has written");
+        assert!(!retention(&[], false, None).0.is_deleted(1, 5));
+    }
+}

@@ -1,0 +1,58 @@
+//! Moves a partition's log start, which is how its oldest records are deleted.
+
+use lockgate_log::store::{Offset, StoreError};
+
+use super::super::keys;
+use super::super::partition::{BucketPartition, PartitionLog};
+use super::super::partition_handle::BucketPartitionHandle;
+use super::super::rejected;
+use super::super::writer::WriteOp;
+
+impl BucketPartitionHandle {
+    /// Moves the log start forward, durably. It never moves back.
+    pub(crate) async fn advance_log_start(&self, log_start: Offset) -> Result<(), StoreError> {
+        {
+            let log = self.partition.log.lock();
+            log.check_usable(self.generation)?;
+            let end = log.end();
+            if log_start > end {
+                return Err(rejected(format_args!("the log start cannot move to {log_start}, beyond the end {end}")));
+            }
+            if log_start <= log.log_start {
+                return Ok(());
+            }
+        }
+        self.wait_durable(log_start).await?;
+        let (removed, stored) = {
+            let mut log = self.partition.log.lock();
+            log.check_usable(self.generation)?;
+            debug_assert!(log_start <= log.durable.borrow().end, "the log start does not pass the durable end");
+            log.log_start = log.log_start.max(log_start);
+            log.tail.remove_below(log_start);
+            let removed = log.closed_below(log_start);
+            // A concurrent trim may have gone further, and its records may be dropped.
+            let mut ops = vec![self.partition.put_op(&log, false)];
+            ops.extend(removed.iter().map(|start| WriteOp::Delete(keys::segment(self.partition.number, *start))));
+            (removed, self.shard.write_durably(ops, log.next_route())?)
+        };
+        stored.await?;
+        self.partition.finish_trim(log_start, &removed);
+        Ok(())
+    }
+}
+
+impl PartitionLog {
+    /// The starts of the closed segments that end at or below an offset.
+    pub(crate) fn closed_below(&self, offset: Offset) -> Vec<Offset> {
+        let closed = &self.segments[..self.segments.len().saturating_sub(1)];
+        closed.iter().take_while(|segment| segment.row.end <= offset).map(|segment| segment.start).collect()
+    }
+}
+
+impl BucketPartition {
+    /// Only a durable log start allows compaction to drop records: otherwise a crash restores the old one without them.
+    pub(crate) fn finish_trim(&self, log_start: Offset, removed: &[Offset]) {
+        self.advance_durable_log_start(log_start);
+        self.log.lock().segments.retain(|segment| removed.binary_search(&segment.start).is_err());
+    }
+}

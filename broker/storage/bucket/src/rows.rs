@@ -1,0 +1,307 @@
+//! Values of a shard's keys other than batches. Each begins with the version of its format.
+//!
+//! Version 2 of a partition's and a segment's row adds fields to version 1. Only partitions that take part in a move have it.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use lockgate_log::store::{Offset, PartitionId};
+use uuid::Uuid;
+
+use super::keys::{PartitionNumber, RetentionClass, SegmentPrefix};
+use super::moves::MoveNumber;
+
+const VERSION: u8 = 1;
+const VERSION_2: u8 = 2;
+const ASIDE_FLAG: u8 = 1;
+const SEALED_FLAG: u8 = 2;
+const IMPORTED_FLAG: u8 = 4;
+/// Bytes of a segment's row in version 2.
+pub(super) const SEGMENT_ROW_LEN: usize = 48;
+/// Value of [`super::keys::format_5`] and [`super::keys::format_6`].
+pub(super) const FORMAT_ROW: Bytes = Bytes::from_static(&[VERSION]);
+
+/// Data of a whole shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ShardRow {
+    /// Number of the next partition; all smaller numbers were used.
+    pub(super) next_number: PartitionNumber,
+}
+
+/// A partition, until it is deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct PartitionRow {
+    pub(super) id: PartitionId,
+    /// Set aside because the catalog does not know it: the data is kept, but the id no longer leads to it.
+    pub(super) aside: bool,
+    /// Records below may already be deleted. In a sealed row, the start of the loan.
+    pub(super) log_start: Offset,
+    pub(super) moves: RowMoves,
+}
+
+/// The moves that began and ended a partition's stay in a shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct RowMoves {
+    /// The move that made the row; 0 if the partition was created here.
+    pub(super) made_by: MoveNumber,
+    pub(super) seal: Option<Seal>,
+}
+
+/// The partition has left the shard, which keeps its batches as a loan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Seal {
+    pub(super) number: MoveNumber,
+    /// The only shard that may import it.
+    pub(super) target: u32,
+    /// The target is known to have the rows, so they are no longer complete here.
+    pub(super) is_imported: bool,
+}
+
+impl RowMoves {
+    /// The last move that the row took part in; 0 if there was none.
+    pub(super) fn last(self) -> MoveNumber {
+        self.seal.map_or(self.made_by, |seal| seal.number)
+    }
+}
+
+/// The sealed row under whose partition number a segment's batches are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SegmentHome {
+    pub(super) shard: u32,
+    pub(super) number: PartitionNumber,
+}
+
+/// Whether Kafka's compaction has rewritten a segment. If not, its batches have all its offsets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Compacted {
+    /// Version 1 does not store it.
+    Unknown = 0,
+    Never = 1,
+    Yes = 2,
+}
+
+/// A log segment, all of it under one segment prefix. The last one of a partition is open: it is written again with every
+/// append, and its end is the end of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SegmentRow {
+    pub(super) prefix: SegmentPrefix,
+    pub(super) end: Offset,
+    pub(super) bytes: u64,
+    /// Largest record timestamp (ms since 1970); -1 without records.
+    pub(super) max_timestamp: i64,
+    /// Time of the first append, on the cluster clock (ms since 1970); -1 before it.
+    pub(super) first_append_ms: i64,
+    pub(super) compacted: Compacted,
+    /// `None` if the batches are stored under the partition's own number.
+    pub(super) home: Option<SegmentHome>,
+}
+
+/// An entry of a partition's state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct StateRow {
+    /// End of the log when the entry got this value. A checkpoint of an earlier end must not replace it.
+    pub(super) end: Offset,
+    /// The caller's value; empty for a removed entry.
+    pub(super) value: Bytes,
+}
+
+impl StateRow {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut row = BytesMut::with_capacity(9 + self.value.len());
+        row.put_u8(VERSION);
+        row.put_i64(self.end);
+        row.put_slice(&self.value);
+        row.freeze()
+    }
+
+    pub(super) fn decode(row: &Bytes) -> Option<Self> {
+        let (version, rest) = row.split_first()?;
+        let (end, _) = rest.split_first_chunk()?;
+        (*version == VERSION).then(|| Self { end: i64::from_be_bytes(*end), value: row.slice(9..) })
+    }
+}
+
+impl ShardRow {
+    pub(super) fn encode(self) -> Bytes {
+        let mut row = BytesMut::with_capacity(5);
+        row.put_u8(VERSION);
+        row.put_u32(self.next_number);
+        row.freeze()
+    }
+
+    pub(super) fn decode(row: &[u8]) -> Option<Self> {
+        let mut fields = check_version_and_len(row, 4)?;
+        Some(Self { next_number: fields.get_u32() })
+    }
+}
+
+impl PartitionRow {
+    pub(super) fn encode(self) -> Bytes {
+        let RowMoves { made_by, seal } = self.moves;
+        let has_moved = self.moves != RowMoves::default();
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        let mut row = BytesMut::with_capacity(42);
+        row.put_u8(if has_moved { VERSION_2 } else { VERSION });
+        row.put_u128(self.id.topic.as_u128());
+        row.put_i32(self.id.index);
+        row.put_u8(
+            flag(self.aside, ASIDE_FLAG)
+                | flag(seal.is_some(), SEALED_FLAG)
+                | flag(seal.is_some_and(|seal| seal.is_imported), IMPORTED_FLAG),
+        );
+        row.put_i64(self.log_start);
+        if has_moved {
+            row.put_u32(made_by);
+            row.put_u32(seal.map_or(0, |seal| seal.number));
+            row.put_u32(seal.map_or(0, |seal| seal.target));
+        }
+        row.freeze()
+    }
+
+    pub(super) fn decode(row: &[u8]) -> Option<Self> {
+        let mut fields = check_version_and_len(row, 29).or_else(|| check_version_2_and_len(row, 41))?;
+        let id = PartitionId { topic: Uuid::from_u128(fields.get_u128()), index: fields.get_i32() };
+        let (flags, log_start) = (fields.get_u8(), fields.get_i64());
+        let mut moves = RowMoves::default();
+        if fields.has_remaining() {
+            moves.made_by = fields.get_u32();
+            let seal =
+                Seal { number: fields.get_u32(), target: fields.get_u32(), is_imported: flags & IMPORTED_FLAG != 0 };
+            moves.seal = (flags & SEALED_FLAG != 0).then_some(seal);
+        }
+        Some(Self { id, aside: flags & ASIDE_FLAG != 0, log_start, moves })
+    }
+}
+
+impl SegmentRow {
+    /// A segment without batches.
+    pub(super) fn empty(prefix: SegmentPrefix, end: Offset) -> Self {
+        Self { prefix, end, bytes: 0, max_timestamp: -1, first_append_ms: -1, compacted: Compacted::Never, home: None }
+    }
+
+    /// Version 1, which earlier releases read.
+    pub(super) fn encode(self) -> Bytes {
+        assert!(self.home.is_none(), "only a partition that has moved has segments with another home");
+        self.common_fields(VERSION).freeze()
+    }
+
+    pub(super) fn encode_version_2(self) -> Bytes {
+        let mut row = self.common_fields(VERSION_2);
+        row.put_u8(self.compacted as u8);
+        row.put_u8(self.home.is_some().into());
+        row.put_u32(self.home.map_or(0, |home| home.shard));
+        row.put_u32(self.home.map_or(0, |home| home.number));
+        row.freeze()
+    }
+
+    fn common_fields(self, version: u8) -> BytesMut {
+        let mut row = BytesMut::with_capacity(SEGMENT_ROW_LEN);
+        row.put_u8(version);
+        row.put_u8(self.prefix.class.byte());
+        row.put_u32(self.prefix.time_span);
+        row.put_i64(self.end);
+        row.put_u64(self.bytes);
+        row.put_i64(self.max_timestamp);
+        row.put_i64(self.first_append_ms);
+        row
+    }
+
+    pub(super) fn decode(row: &[u8]) -> Option<Self> {
+        let mut fields =
+            check_version_and_len(row, 37).or_else(|| check_version_2_and_len(row, SEGMENT_ROW_LEN - 1))?;
+        let mut segment = Self {
+            prefix: SegmentPrefix { class: RetentionClass::from_byte(fields.get_u8())?, time_span: fields.get_u32() },
+            end: fields.get_i64(),
+            bytes: fields.get_u64(),
+            max_timestamp: fields.get_i64(),
+            first_append_ms: fields.get_i64(),
+            compacted: Compacted::Unknown,
+            home: None,
+        };
+        if fields.has_remaining() {
+            segment.compacted = match fields.get_u8() {
+                0 => Compacted::Unknown,
+                1 => Compacted::Never,
+                2 => Compacted::Yes,
+                _ => return None,
+            };
+            segment.home = match (fields.get_u8(), fields.get_u32(), fields.get_u32()) {
+                (0, 0, 0) => None,
+                (1, shard, number) => Some(SegmentHome { shard, number }),
+                _ => return None,
+            };
+        }
+        Some(segment)
+    }
+}
+
+fn check_version_2_and_len(row: &[u8], len: usize) -> Option<&[u8]> {
+    row.strip_prefix(&[VERSION_2]).filter(|fields| fields.len() == len)
+}
+
+/// The bytes after the version, if version and length are as expected.
+fn check_version_and_len(row: &[u8], len: usize) -> Option<&[u8]> {
+    let (version, fields) = row.split_first()?;
+    (*version == VERSION && fields.len() == len).then_some(fields)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn row_round_trip_and_damaged_rows_are_refused() {
+        let shard = ShardRow { next_number: 7 };
+        assert_eq!(ShardRow::decode(&shard.encode()), Some(shard));
+        let id = PartitionId { topic: Uuid::from_u128(5), index: -3 };
+        for aside in [false, true] {
+            let partition = PartitionRow { id, aside, log_start: 1 << 40, moves: RowMoves::default() };
+            assert_eq!(PartitionRow::decode(&partition.encode()), Some(partition));
+        }
+        for value in ["", "value"] {
+            let state = StateRow { end: 9, value: Bytes::from_static(value.as_bytes()) };
+            assert_eq!(StateRow::decode(&state.encode()), Some(state));
+        }
+        assert_eq!(StateRow::decode(&Bytes::from_static(b"\x01\0\0\0\0\0\0\0")), None);
+        let prefix = SegmentPrefix { class: RetentionClass::COMPACTED, time_span: 9 };
+        let segment =
+            SegmentRow { bytes: 6, first_append_ms: 8, compacted: Compacted::Unknown, ..SegmentRow::empty(prefix, 5) };
+        let row = segment.encode();
+        assert_eq!(SegmentRow::decode(&row), Some(segment));
+        for wrong in [&row[..0], &row[..row.len() - 1], &[&row[..], b"x"].concat(), &[b"\x02", &row[1..]].concat()] {
+            assert_eq!(SegmentRow::decode(wrong), None);
+        }
+        let mut unknown_class = row.to_vec();
+        unknown_class[1] = 200;
+        assert_eq!(SegmentRow::decode(&unknown_class), None);
+    }
+
+    /// Buckets contain these bytes.
+    #[test]
+    fn version_2_adds_moves_and_homes() {
+        let hex = |row: &[u8]| row.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        let id = PartitionId { topic: Uuid::from_u128(5), index: 3 };
+        let partition =
+            |made_by, seal| PartitionRow { id, aside: false, log_start: 9, moves: RowMoves { made_by, seal } };
+        let seal = |is_imported| Some(Seal { number: 7, target: 2, is_imported });
+        for (row, version, rest) in [
+            (partition(0, None), 1, "000000000000000009"),
+            (partition(4, None), 2, "000000000000000009000000040000000000000000"),
+            (partition(0, seal(false)), 2, "020000000000000009000000000000000700000002"),
+            (partition(4, seal(true)), 2, "060000000000000009000000040000000700000002"),
+        ] {
+            let encoded = row.encode();
+            assert_eq!((encoded[0], &*hex(&encoded[21..])), (version, rest));
+            assert_eq!(PartitionRow::decode(&encoded), Some(row));
+        }
+        let empty = SegmentRow::empty(SegmentPrefix { class: RetentionClass::COMPACTED, time_span: 0 }, 5);
+        for (compacted, home, rest) in [
+            (Compacted::Unknown, None, "00000000000000000000"),
+            (Compacted::Never, Some(SegmentHome { shard: 0, number: 0 }), "01010000000000000000"),
+            (Compacted::Yes, Some(SegmentHome { shard: 2, number: 3 }), "02010000000200000003"),
+        ] {
+            let row = SegmentRow { compacted, home, ..empty };
+            let encoded = row.encode_version_2();
+            assert_eq!((encoded[0], &encoded[1..38], &*hex(&encoded[38..])), (2, &empty.encode()[1..], rest));
+            assert_eq!(SegmentRow::decode(&encoded), Some(row));
+        }
+    }
+}

@@ -1,0 +1,378 @@
+//! A shard: a SlateDB database with one owner.
+//!
+//! Invariant: opening a shard fences every earlier owner. The writer epoch of the opening is the leader epoch of all partitions
+//! in the shard.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Either, select};
+use lockgate_bucket::Bucket;
+use lockgate_log::store::StoreError;
+use object_store::path::Path;
+use slatedb::compactor::CompactorBuilder;
+use slatedb::config::{CloseOptions, FlushOptions, FlushType};
+use slatedb::{BlockCachePolicy, CacheTarget, CloseReason, Db, ErrorKind};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::acknowledger::run_acknowledger;
+use super::cold::filter::filter_policies;
+use super::cold::warm::warm_headers;
+use super::committer::run_committer;
+use super::context::ShardContext;
+use super::database_store::DatabaseStore;
+use super::floor::run_floor;
+use super::flusher::{run_flusher, run_memtable_flusher};
+use super::integrity::{check_complete, name_damage, read_manifest};
+use super::journal::recover;
+use super::keys::{self, SegmentPrefixExtractor};
+use super::load::load_partitions;
+use super::merges::ShardMerges;
+use super::merges::polls::MergePolls;
+use super::moves::ShardMoves;
+use super::moves::loans::run_loans;
+use super::objects::DataObjects;
+use super::objects::sweep::task::run_sweep;
+use super::preload::PreloadedState;
+use super::progress::Progress;
+use super::registry::{PartitionRegistry, ShardPartitions};
+use super::repair::LOCKED;
+use super::retention::ShardRetention;
+use super::rows::FORMAT_ROW;
+use super::settings::ShardEnvironment;
+use super::throttle::run_manifest_refresher;
+use super::writer::{ShardWriter, WriteOp, WriteRoute};
+use super::{corrupt, rejected, unknown};
+
+/// Longest interval between two flushes of the memtable. The next owner replays all writes since the last one, and reads one
+/// object for each flush of the write-ahead log, however small it is.
+const MAX_MEMTABLE_AGE: Duration = Duration::from_secs(60);
+
+/// An open shard, until [`Shard::close`] or [`Shard::abort`]. Dropping it is the same as aborting it.
+pub struct Shard {
+    number: u32,
+    pub(super) context: Arc<ShardContext>,
+    pub(super) preloaded: PreloadedState,
+    stop: CancellationToken,
+    /// Finished when the database is closed.
+    tasks: TaskTracker,
+}
+
+struct OpenDatabase {
+    db: Db,
+    registry: Arc<PartitionRegistry>,
+    wal_ids: watch::Receiver<u64>,
+}
+
+pub(super) fn shard_path(bucket: &Bucket, number: u32) -> Path {
+    bucket.path(&format!("shards/{number}"))
+}
+
+/// The writer epoch of a shard's last opening, successful or not; `None` if it was never opened. Does not open the shard.
+pub async fn stored_epoch(bucket: &Bucket, number: u32) -> Result<Option<u64>, StoreError> {
+    Ok(read_manifest(bucket, number).await?.map(|manifest| manifest.writer_epoch()))
+}
+
+impl Shard {
+    /// Opens a shard, and creates it if it has never existed.
+    ///
+    /// `expected_epoch`: result of [`stored_epoch`], or 0 for a shard that was never opened. Only one opening with the same
+    /// expected epoch succeeds. Without it, the shard is taken over from any owner. A failed opening may have used up an epoch.
+    /// Errors: `NotOwner` if the epoch has changed, `Corrupt`, and `Unknown` for everything that may be temporary.
+    pub async fn open(
+        bucket: &Bucket,
+        number: u32,
+        expected_epoch: Option<u64>,
+        environment: ShardEnvironment,
+    ) -> Result<Arc<Self>, StoreError> {
+        let timeout = environment.settings.open_timeout;
+        let progress = Progress::default();
+        let opening = open_database(bucket.clone(), number, expected_epoch, environment.clone(), progress.clone());
+        let opened = wait_for_opening(&progress, timeout, number, tokio::spawn(opening)).await?;
+        let db = opened.db.clone();
+        match Self::start(bucket, number, opened, environment, &progress).await {
+            Ok(shard) => Ok(shard),
+            Err(error) => {
+                close_database(db, timeout).await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn start(
+        bucket: &Bucket,
+        number: u32,
+        OpenDatabase { db, registry, wal_ids }: OpenDatabase,
+        environment: ShardEnvironment,
+        progress: &Progress,
+    ) -> Result<Arc<Self>, StoreError> {
+        let ShardEnvironment { settings, clock, journal, .. } = &environment;
+        let writer_epoch = db.manifest().writer_epoch();
+        let epoch = i32::try_from(writer_epoch)
+            .map_err(|_| rejected("the shard's writer epoch exceeds the largest leader epoch"))?;
+        let recovering = async {
+            warm_headers(&db).await;
+            recover(&db, number, clock, journal.as_deref(), settings.open_timeout).await
+        };
+        // Longer than the wait for journal members, so that the error names them and not the bucket.
+        progress.watch(number, 2 * settings.open_timeout, recovering).await??;
+        let (partitions, written_ms) = progress.watch(number, settings.open_timeout, load_partitions(&db)).await??;
+        clock.observe(written_ms).map_err(|error| unknown(format_args!("shard {number}: {error}")))?;
+        let objects =
+            DataObjects::new(bucket.store.clone(), &shard_path(bucket, number), epoch as u32, partitions.has_format_5);
+        *registry.write() = ShardPartitions { writer_epoch, ..partitions };
+        let (command_sender, commands) = mpsc::unbounded_channel();
+        let (pending_sender, pending) = mpsc::unbounded_channel();
+        let (group_sender, groups) = mpsc::unbounded_channel();
+        let stop = CancellationToken::new();
+        let close_timeout = settings.close_timeout;
+        let memtable_interval = settings.garbage_interval.min(MAX_MEMTABLE_AGE);
+        let moves = ShardMoves::new(bucket.clone(), number);
+        let context =
+            ShardContext::new(db.clone(), environment, registry, objects, moves, command_sender, stop.clone());
+        // All writes of earlier owners and of the recovery are durable.
+        let writer =
+            ShardWriter::new(context.clone(), db.subscribe().borrow().durable_seq, group_sender, pending_sender);
+        let tasks = TaskTracker::new();
+        tasks.spawn(run_acknowledger(context.clone(), db.subscribe(), pending));
+        tasks.spawn(fail_on_panic(context.clone(), writer.run(commands, stop.clone())));
+        tasks.spawn(fail_on_panic(context.clone(), run_committer(context.clone(), groups, stop.clone())));
+        tasks.spawn(run_flusher(context.clone(), stop.clone()));
+        tasks.spawn(run_memtable_flusher(context.clone(), memtable_interval, stop.clone()));
+        tasks.spawn(run_manifest_refresher(context.clone(), stop.clone()));
+        tasks.spawn(run_floor(context.clone(), wal_ids, stop.clone()));
+        tasks.spawn(run_sweep(context.clone(), stop.clone()));
+        tasks.spawn(run_loans(context.clone(), stop.clone()));
+        let stopped = stop.clone();
+        tasks.spawn(async move {
+            stopped.cancelled().await;
+            close_database(db, close_timeout).await;
+        });
+        tasks.close();
+        Ok(Arc::new(Self { number, context, preloaded: PreloadedState::default(), stop, tasks }))
+    }
+
+    pub fn number(&self) -> u32 {
+        self.number
+    }
+
+    /// The leader epoch of the partitions in this shard. Those that have moved add an offset.
+    pub fn epoch(&self) -> i32 {
+        self.context.epoch
+    }
+
+    /// Why the shard no longer works, as soon as another broker takes it over, its store fails, or it is closed.
+    pub fn failed(&self) -> watch::Receiver<Option<Arc<str>>> {
+        self.context.failed()
+    }
+
+    /// How long the oldest record that is not durable has been waiting. More than a few seconds mean that the store stalls.
+    pub fn undurable_age(&self) -> Option<Duration> {
+        self.context.memory.undurable_age()
+    }
+
+    /// Memory of records that are not durable yet (bytes).
+    pub fn undurable_bytes(&self) -> usize {
+        self.context.memory.undurable_bytes()
+    }
+
+    /// Switches the shard to format 5 for good: it writes data objects, and earlier releases refuse to open it.
+    pub async fn enable_data_objects(&self) -> Result<(), StoreError> {
+        if !self.context.objects.are_enabled() {
+            let header = WriteOp::Put(keys::format_5(), FORMAT_ROW);
+            self.context.write_durably(vec![header], WriteRoute::Journal)?.await?;
+            self.context.objects.enable();
+        }
+        Ok(())
+    }
+
+    /// Reads the manifest to check that no other broker has taken over the shard. Returns a time at which this broker was the
+    /// owner for certain, just before the read.
+    pub async fn prove_ownership(&self) -> Result<Instant, StoreError> {
+        let started = Instant::now();
+        self.context.check_usable()?;
+        let read = self.context.db.refresh_manifest().await;
+        read.map_err(|error| unknown(format_args!("the manifest of shard {}: {error}", self.number)))?;
+        self.check_writer_epoch(self.context.db.manifest().writer_epoch()).map(|()| started)
+    }
+
+    /// Flushes the memtable while writes continue, so that the next owner has less to replay.
+    pub async fn flush_memory(&self) -> Result<(), StoreError> {
+        self.context.wait_readable().await?;
+        let flush = self.context.db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable });
+        flush.await.map_err(|error| unknown(format_args!("flushing shard {}: {error}", self.number)))
+    }
+
+    /// Ends all partition handles, and waits until all accepted appends are durable. Another broker can then open the shard. It
+    /// does not have to wait for [`Shard::close`], which can take 4 to 15 s after heavy writes.
+    pub async fn stop_writes(&self) -> Result<(), StoreError> {
+        if self.context.are_writes_stopped() {
+            return self.context.check_usable();
+        }
+        let partitions = self.context.registry.all();
+        partitions.iter().for_each(|partition| partition.log.lock().refuse_appends());
+        let last = match self.context.journal() {
+            Some(journal) => {
+                journal.close();
+                vec![WriteOp::Delete(keys::journal_members())]
+            }
+            None => Vec::new(),
+        };
+        let durable = self.context.write_durably(last, WriteRoute::Journal)?;
+        self.context.stop_writes();
+        durable.await?;
+        let reason: Arc<str> = Arc::from("the shard is released");
+        partitions.iter().for_each(|partition| partition.fail(&reason));
+        Ok(())
+    }
+
+    /// Ends the shard at once. The outcome of pending writes is unknown to their callers. The database is closed in the
+    /// background.
+    pub fn abort(&self) {
+        self.context.fail("the shard was released");
+        self.stop.cancel();
+    }
+
+    /// Stops writes and closes the database, each within `close_timeout`.
+    pub fn close(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            let timeout = self.context.settings.close_timeout;
+            let stopped = match tokio::time::timeout(timeout, self.stop_writes()).await {
+                Ok(stopped) => stopped,
+                Err(_) => Err(unknown(format_args!("shard {} was closed before all writes were durable", self.number))),
+            };
+            self.context.fail("the shard was closed");
+            self.tasks.wait().await;
+            stopped
+        })
+    }
+}
+
+impl Drop for Shard {
+    fn drop(&mut self) {
+        self.abort();
+    }
+}
+
+/// Without this, the callers of a task that has panicked would wait forever.
+async fn fail_on_panic(shard: Arc<ShardContext>, task: impl Future<Output = ()>) {
+    if AssertUnwindSafe(task).catch_unwind().await.is_err() {
+        shard.fail("a task of the shard panicked");
+    }
+}
+
+async fn open_database(
+    bucket: Bucket,
+    number: u32,
+    expected_epoch: Option<u64>,
+    environment: ShardEnvironment,
+    progress: Progress,
+) -> Result<OpenDatabase, StoreError> {
+    let ShardEnvironment { settings, clock, cold_reads, merges, .. } = environment;
+    let path = shard_path(&bucket, number);
+    let registry = Arc::new(PartitionRegistry::default());
+    let polls = MergePolls::new(clock.clone(), &settings);
+    let store = DatabaseStore::new(&bucket, &path).with_progress(progress);
+    let store = Arc::new(store.with_merges(polls.clone(), merges.uploads.clone()));
+    let retention = ShardRetention { registry: registry.clone(), clock };
+    let merges =
+        Arc::new(ShardMerges { retention, broker: merges, polls: polls.clone(), l0_bytes: settings.l0_bytes as u64 });
+    let compactor = CompactorBuilder::new(path.clone(), store.clone())
+        .with_options(settings.compactor())
+        .with_scheduler_supplier(merges.clone())
+        .with_compaction_filter_supplier(merges);
+    let mut builder = Db::builder(path, cold_reads.queued_store(store.clone()))
+        .with_sst_block_size(settings.block_size())
+        .with_settings(settings.slatedb(bucket.local))
+        .with_segment_extractor(Arc::new(SegmentPrefixExtractor))
+        .with_compactor_builder(compactor)
+        .with_db_cache(cold_reads.cache.clone(), u64::from(number))
+        .with_system_clock(polls)
+        .with_filter_policies(filter_policies())
+        // New records are read from memory, see `tail`.
+        .with_block_cache_policy(
+            BlockCachePolicy::default().with_flush_targets(&[CacheTarget::Index, CacheTarget::Filters]),
+        );
+    if let Some(expected) = expected_epoch {
+        builder = builder.with_expected_epoch(expected);
+    }
+    // SlateDB reads during the check, so that a failover takes no longer. A failed check drops it before its first write.
+    let locked = store.write_lock.write().await;
+    let checking = async { check_complete(&bucket, number).await.map(|()| drop(locked)) };
+    let building = async {
+        // SlateDB's decoders panic at some damage.
+        let error = match AssertUnwindSafe(builder.build()).catch_unwind().await {
+            Ok(Ok(db)) => return Ok(db),
+            Ok(Err(error)) if is_temporary(&error) => return Err(open_error(number, &error)),
+            Ok(Err(error)) => open_error(number, &error),
+            Err(_) => unknown(format_args!("opening shard {number} panicked")),
+        };
+        Err(name_damage(&bucket, number).await.unwrap_or(error))
+    };
+    let db = match select(Box::pin(checking), Box::pin(building)).await {
+        Either::Left((checked, building)) => checked.map(|()| building)?.await?,
+        // The check has the better message.
+        Either::Right((built, checking)) => checking.await.and(built)?,
+    };
+    Ok(OpenDatabase { db, registry, wal_ids: store.wal_ids.subscribe() })
+}
+
+fn open_error(number: u32, error: &slatedb::Error) -> StoreError {
+    match error.kind() {
+        ErrorKind::Closed(CloseReason::Fenced) => {
+            StoreError::NotOwner(Arc::from(format!("shard {number} was opened by another broker")))
+        }
+        ErrorKind::Data if !is_lost_race(error) => corrupt(format_args!("shard {number}: {error}")),
+        ErrorKind::Invalid if error.to_string().contains(LOCKED) => corrupt(format_args!(
+            "shard {number} is being repaired; if that was interrupted, repeat `lockgate cluster repair`"
+        )),
+        _ => unknown(format_args!("shard {number} cannot be opened: {error}")),
+    }
+}
+
+fn is_temporary(error: &slatedb::Error) -> bool {
+    matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Closed(CloseReason::Fenced)) || is_lost_race(error)
+}
+
+/// Whether the next manifest already exists: written by another broker, or by an earlier attempt of the same request. SlateDB
+/// reports this as damaged data, and only the text tells the difference.
+fn is_lost_race(error: &slatedb::Error) -> bool {
+    error.to_string().contains("version already exists")
+}
+
+/// Waits for an opening. After the timeout the opening continues in the background, and its database is closed at once.
+async fn wait_for_opening(
+    progress: &Progress,
+    timeout: Duration,
+    number: u32,
+    mut opening: JoinHandle<Result<OpenDatabase, StoreError>>,
+) -> Result<OpenDatabase, StoreError> {
+    match progress.watch(number, timeout, &mut opening).await {
+        Ok(Ok(opened)) => opened,
+        Ok(Err(error)) => Err(unknown(format_args!("opening shard {number} failed: {error}"))),
+        Err(error) => {
+            tokio::spawn(async move {
+                if let Ok(Ok(OpenDatabase { db, .. })) = opening.await {
+                    close_database(db, timeout).await;
+                }
+            });
+            Err(error)
+        }
+    }
+}
+
+/// Closes a database without a last flush: acknowledged writes are durable, and the next owner replays the write-ahead log.
+async fn close_database(db: Db, timeout: Duration) {
+    let closing = db.close_with_options(CloseOptions::default().with_flush_type(None));
+    match tokio::time::timeout(timeout, closing).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::debug!(%error, "shard database closed with an error"),
+        Err(_) => tracing::warn!("shard database close timed out"),
+    }
+}

@@ -1,0 +1,168 @@
+//! Records that a journal has are acknowledged before the bucket has them, and the next owner has them, too.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, ready};
+use lockgate_log::store::conformance::gaps::gap;
+use lockgate_log::store::conformance::{append, batch, new_id, options, read_all, wait_durable};
+use lockgate_log::store::{FlushTiming, Store, StoreError};
+use parking_lot::Mutex;
+
+use super::super::testing::{ConditionalWrites, TestStore};
+use super::super::{BucketSettings, JournalReader, PartitionMove, Shard, ShardEnvironment, ShardJournal};
+use super::{bucket_on, environment, in_memory, manual_environment, open_with, settings, store_of};
+
+/// A single journal member, which acknowledges at once.
+struct TestJournal {
+    shard: Weak<Shard>,
+    writes: Mutex<Vec<(u64, Bytes)>>,
+}
+
+impl ShardJournal for TestJournal {
+    fn has_followers(&self) -> bool {
+        true
+    }
+
+    fn written(&self, sequence: u64, write: Option<Bytes>, names_members: bool) {
+        let Some(write) = write else { return };
+        if !names_members {
+            self.writes.lock().push((sequence, write));
+        }
+        if let Some(shard) = self.shard.upgrade() {
+            shard.acknowledge(sequence);
+        }
+    }
+
+    fn durable(&self, _: u64) {}
+
+    fn acknowledges(&self) -> bool {
+        true
+    }
+
+    fn close(&self) {}
+}
+
+impl JournalReader for TestJournal {
+    fn read(&self, _: u32, _: u64, members: Bytes, last: u64) -> BoxFuture<'_, Result<Vec<(u64, Bytes)>, StoreError>> {
+        assert_eq!(members, "the members");
+        let writes = self.writes.lock().iter().filter(|(sequence, _)| *sequence > last).cloned().collect();
+        ready(Ok(writes)).boxed()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_in_the_journal_are_acknowledged_and_recovered() {
+    const END: i64 = 1 << 62;
+    let test_store = TestStore::new(ConditionalWrites::Honored);
+    let bucket = bucket_on(test_store.clone());
+    let settings = BucketSettings { journal_flush_interval: Duration::from_secs(3_600), ..settings() };
+    let shard = open_with(&bucket, environment(settings.clone())).await;
+    let journal = Arc::new(TestJournal { shard: Arc::downgrade(&shard), writes: Mutex::default() });
+    shard.attach_journal(journal.clone());
+    shard.name_journal_members(Some(Bytes::from_static(b"the members"))).expect("written");
+    let (id, store) = (new_id(), store_of(shard.clone()));
+    // Returns when the bucket has the partition, and so also the members.
+    store.create(id, options(1 << 20)).await.expect("created");
+    let (handle, _) = store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+    let records: Vec<_> = (0..5).map(|offset| batch(offset, 1, 7, 20)).chain([gap(5..END)]).collect();
+    // The creation may have requested one more flush.
+    test_store.hold(true);
+    for record in &records {
+        append(&*handle, record, FlushTiming::Now).expect("appended");
+    }
+    wait_durable(&*handle, END).await;
+    assert!(shard.undurable_bytes() > 0, "the bucket has them, too");
+    shard.abort();
+    test_store.hold(false);
+
+    let without_reader = Shard::open(&bucket, 0, None, environment(settings.clone())).await.err();
+    assert!(without_reader.is_some_and(|error| error.to_string().contains("journal members")));
+    let next = ShardEnvironment { journal: Some(journal), ..environment(settings) };
+    let next = store_of(open_with(&bucket, next).await);
+    let (handle, loaded) = next.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+    assert_eq!(loaded.end, END);
+    assert!(read_all(&*handle, 0, END + 4, 1 << 20).await == records.concat());
+    // The members of the old owner are not asked again.
+    next.close().await.expect("closed");
+    open_with(&bucket, environment(BucketSettings::default())).await;
+}
+
+#[tokio::test]
+async fn owners_with_earlier_clocks_write_during_and_after_a_recovery() {
+    const NOW_MS: i64 = 1_700_000_000_000;
+    let bucket = in_memory();
+    let open_at = async |ahead_ms| {
+        let journal = Arc::new(TestJournal { shard: Weak::new(), writes: Mutex::default() });
+        let (_, environment) = manual_environment(settings(), NOW_MS + ahead_ms);
+        open_with(&bucket, ShardEnvironment { journal: Some(journal), ..environment }).await
+    };
+    let crash_with_members = async |shard: Arc<Shard>| {
+        shard.name_journal_members(Some(Bytes::from_static(b"the members"))).expect("written");
+        store_of(shard.clone()).create(new_id(), options(1 << 20)).await.expect("created");
+        shard.abort();
+    };
+    crash_with_members(open_at(20_000).await).await;
+    crash_with_members(open_at(0).await).await;
+    // This owner writes nothing but the end of the recovery.
+    open_at(50_000).await.abort();
+    store_of(open_at(0).await).create(new_id(), options(1 << 20)).await.expect("created");
+}
+
+#[tokio::test]
+async fn journal_acknowledges_neither_a_seal_nor_an_import() {
+    let settings = BucketSettings { journal_flush_interval: Duration::from_secs(3_600), ..settings() };
+    let test_store = TestStore::new(ConditionalWrites::Honored);
+    let bucket = bucket_on(test_store.clone());
+    let source = open_with(&bucket, environment(settings.clone())).await;
+    let target = Shard::open(&bucket, 1, None, environment(settings)).await.expect("opened");
+    let (id, store) = (new_id(), store_of(source.clone()));
+    store.insert(target.clone());
+    store.create(id, options(1 << 20)).await.expect("created");
+    let moves = [PartitionMove { id, number: 1, source: 0, target: 1 }];
+    for (shard, mut step) in [(&source, source.seal(&moves, |_| {}).boxed()), (&target, target.import(&moves))] {
+        let journal = Arc::new(TestJournal { shard: Arc::downgrade(shard), writes: Mutex::default() });
+        shard.attach_journal(journal.clone());
+        test_store.hold(true);
+        while shard.context.db.get(super::super::keys::format_6()).await.expect("read").is_none() {
+            assert!(step.as_mut().now_or_never().is_none());
+            shard.context.wait_readable().await.expect("the writer has taken the rows");
+        }
+        assert!(step.as_mut().now_or_never().is_none() && journal.writes.lock().is_empty());
+        test_store.hold(false);
+        step.await.remove(0).expect("stored");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_get_nothing_while_the_bucket_lacks_too_much() {
+    let records: Vec<_> = (0..4).map(|offset| batch(offset, 1, 7, 20)).collect();
+    let settings = BucketSettings {
+        journal_flush_interval: Duration::from_secs(3_600),
+        max_journal_backlog_bytes: 2 * records[0].len(),
+        ..settings()
+    };
+    let test_store = TestStore::new(ConditionalWrites::Honored);
+    let shard = open_with(&bucket_on(test_store.clone()), environment(settings)).await;
+    let journal = Arc::new(TestJournal { shard: Arc::downgrade(&shard), writes: Mutex::default() });
+    shard.attach_journal(journal.clone());
+    let (id, store) = (new_id(), store_of(shard.clone()));
+    store.create(id, options(1 << 20)).await.expect("created");
+    let (handle, _) = store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+    journal.writes.lock().clear();
+    // The creation may have requested one more flush.
+    test_store.hold(true);
+    for (end, (record, copies)) in (1..).zip(records.iter().zip([1, 2, 2, 3])) {
+        append(&*handle, record, FlushTiming::Now).expect("appended");
+        shard.context.wait_readable().await.expect("the writer has taken the record");
+        assert_eq!(journal.writes.lock().len(), copies, "after record {end}");
+        if end == 3 {
+            assert_eq!(handle.durable_end().borrow().end, 2, "neither the journal nor the bucket has it");
+            test_store.hold(false);
+            shard.request_flush();
+        }
+        wait_durable(&*handle, end).await;
+    }
+}

@@ -1,0 +1,308 @@
+//! The task of a shard that orders its writes.
+//!
+//! It numbers the writes, gives them to the journal at once, and collects those of one flush into a group. The batches of a
+//! group's large runs are uploaded as data objects; [`super::committer`] then writes the group to SlateDB as one batch, with
+//! the number of its last write. A caller that is cancelled cannot take back a write or leave it incomplete.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_log::store::Offset;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+use tokio::time::sleep_until;
+use tokio_util::sync::CancellationToken;
+
+use super::acknowledger::{GroupEnd, PendingWrite};
+use super::committer::EndedGroup;
+use super::context::ShardContext;
+use super::journal::encode_write;
+use super::objects::layout::ObjectId;
+use super::objects::select::move_into_objects;
+use super::objects::upload::Upload;
+use super::partition::BucketPartition;
+use crate::limits::{FULL_GROUP_BYTES, MIN_OBJECT_BYTES};
+
+/// Commands that are received at once.
+const MAX_RECEIVED_COMMANDS: usize = 512;
+/// Bytes that are combined into one write for the journal; a single command may have more.
+const MAX_COMBINED_BYTES: usize = 4 << 20;
+/// Journal members get smaller writes only (bytes). After a larger one, the bucket acknowledges until it has it.
+const MAX_JOURNALED_BYTES: usize = 7 << 20;
+
+/// One change of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum WriteOp {
+    Put(Bytes, Bytes),
+    Delete(Bytes),
+}
+
+impl WriteOp {
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Put(key, value) => key.len() + value.len(),
+            Self::Delete(key) => key.len(),
+        }
+    }
+}
+
+/// Whether the members of the shard's journal get a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WriteRoute {
+    Journal,
+    /// They never get it, but get later commands, which therefore must not depend on it.
+    Bucket,
+    /// It depends on commands that they lack. They get nothing more until the bucket has it.
+    Withheld,
+}
+
+/// A batch that was appended. Its row is the first change of its command.
+pub(super) struct AppendedBatch {
+    pub(super) partition: Arc<BucketPartition>,
+    pub(super) end: Offset,
+    pub(super) bytes: usize,
+    pub(super) is_internal: bool,
+    pub(super) may_use_objects: bool,
+}
+
+/// What happens after a write.
+pub(super) enum WriteCallback {
+    /// When the write is durable: advance the partition's durable end, and release the batch's memory.
+    Appended(AppendedBatch),
+    /// Notify the caller when the write is readable.
+    Readable(oneshot::Sender<()>),
+    /// Notify the caller when the write is durable.
+    Durable(oneshot::Sender<()>),
+    /// Tell the journal that this write names its members.
+    MembersNamed,
+    None,
+}
+
+/// Changes that become readable and durable together.
+pub(super) struct WriteCommand {
+    pub(super) ops: Vec<WriteOp>,
+    pub(super) route: WriteRoute,
+    pub(super) callback: WriteCallback,
+}
+
+pub(super) struct ShardWriter {
+    shard: Arc<ShardContext>,
+    groups: mpsc::UnboundedSender<EndedGroup>,
+    pending: mpsc::UnboundedSender<PendingWrite>,
+    /// Number of the last write, which is also its sequence number in SlateDB.
+    last_sequence: u64,
+    last_object: ObjectId,
+    write: JournalWrite,
+    group: Group,
+    /// The next write is not given to the journal's members.
+    withholds: bool,
+    /// Since when a write waits for a flush.
+    unflushed_since: Option<Instant>,
+    /// One of these writes is acknowledged only by the bucket.
+    awaits_bucket: bool,
+    last_flush: Option<Instant>,
+}
+
+/// The commands for the journal that have no number yet.
+#[derive(Default)]
+struct JournalWrite {
+    /// Indexes of their changes in the group.
+    ops: Vec<usize>,
+    bytes: usize,
+    batches: Vec<AppendedBatch>,
+    names_members: bool,
+}
+
+/// All commands since the last group.
+#[derive(Default)]
+struct Group {
+    ops: Vec<WriteOp>,
+    bytes: usize,
+    /// Indexes of the batches that may go into a data object.
+    candidates: Vec<usize>,
+    /// It has changes that no write of the journal contains.
+    has_left_out: bool,
+    /// Batches that only the bucket acknowledges.
+    batches: Vec<AppendedBatch>,
+    batch_bytes: usize,
+    readable: Vec<oneshot::Sender<()>>,
+    durable: Vec<oneshot::Sender<()>>,
+}
+
+impl ShardWriter {
+    /// `last_sequence`: of the last write in the database.
+    pub(super) fn new(
+        shard: Arc<ShardContext>,
+        last_sequence: u64,
+        groups: mpsc::UnboundedSender<EndedGroup>,
+        pending: mpsc::UnboundedSender<PendingWrite>,
+    ) -> Self {
+        Self {
+            last_object: shard.objects.last_durable(),
+            shard,
+            groups,
+            pending,
+            last_sequence,
+            write: JournalWrite::default(),
+            group: Group::default(),
+            withholds: false,
+            unflushed_since: None,
+            awaits_bucket: false,
+            last_flush: None,
+        }
+    }
+
+    /// Runs until the shard is closed. Callers of unfinished commands get an error: the outcome is unknown.
+    pub(super) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<WriteCommand>, stop: CancellationToken) {
+        let mut received = Vec::with_capacity(MAX_RECEIVED_COMMANDS);
+        loop {
+            let due = self.flush_due();
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => self.flush(),
+                count = commands.recv_many(&mut received, MAX_RECEIVED_COMMANDS) => match count {
+                    0 => return,
+                    _ => self.add_all(&mut received),
+                },
+                () = self.shard.flush_requested.notified() => {}
+            }
+        }
+    }
+
+    /// Every flush is a paid request: it waits for `linger`, so that more writes share it, and for the flush interval since the
+    /// last one. While a journal acknowledges, it waits longer.
+    fn flush_due(&self) -> Option<Instant> {
+        let (since, settings) = (self.unflushed_since?, &self.shard.settings);
+        // A nearly full group would otherwise hold its part of the window until an earlier one is durable.
+        if self.group.bytes >= self.full_group_bytes() / 4 * 3 && self.shard.is_out_of_room() {
+            return Some(since);
+        }
+        let earliest = since + settings.linger;
+        let due = self.last_flush.map_or(earliest, |last_flush| earliest.max(last_flush + settings.flush_interval));
+        let may_wait = !self.awaits_bucket && self.shard.may_flush_late();
+        Some(if may_wait { due.max(since + settings.journal_flush_interval) } else { due })
+    }
+
+    /// At most half of the window, so that producers can fill the next group during the upload.
+    fn full_group_bytes(&self) -> usize {
+        FULL_GROUP_BYTES.min(self.shard.throttle.window() / 2)
+    }
+
+    fn add_all(&mut self, commands: &mut Vec<WriteCommand>) {
+        let full_bytes = self.full_group_bytes();
+        for command in commands.drain(..) {
+            self.add(command);
+            if self.group.bytes >= full_bytes {
+                self.flush();
+            } else if self.write.bytes >= MAX_COMBINED_BYTES {
+                self.end_write();
+            }
+        }
+        self.end_write();
+        // A command without changes waits only for the writes before it.
+        let has_only_callers = self.group.ops.is_empty() && !self.group.durable.is_empty();
+        if has_only_callers || !self.group.readable.is_empty() {
+            self.end_group(false);
+        }
+    }
+
+    fn add(&mut self, WriteCommand { ops, route, callback }: WriteCommand) {
+        let is_journaled = route != WriteRoute::Bucket && self.shard.journal().is_some();
+        let (first, bytes) = (self.group.ops.len(), ops.iter().map(WriteOp::len).sum::<usize>());
+        self.withholds |= route == WriteRoute::Withheld;
+        if !ops.is_empty() {
+            self.unflushed_since.get_or_insert_with(Instant::now);
+            self.group.has_left_out |= !is_journaled;
+        }
+        self.group.bytes += bytes;
+        self.group.ops.extend(ops);
+        if is_journaled {
+            self.write.ops.extend(first..self.group.ops.len());
+            self.write.bytes += bytes;
+        }
+        let awaits_bucket = match callback {
+            WriteCallback::Appended(batch) => {
+                self.group.candidates.extend(batch.may_use_objects.then_some(first));
+                self.group.batch_bytes += batch.bytes;
+                if is_journaled { &mut self.write.batches } else { &mut self.group.batches }.push(batch);
+                !is_journaled
+            }
+            WriteCallback::Durable(caller) => {
+                self.group.durable.push(caller);
+                true
+            }
+            WriteCallback::MembersNamed => {
+                self.write.names_members = true;
+                true
+            }
+            WriteCallback::Readable(caller) => {
+                self.group.readable.push(caller);
+                false
+            }
+            WriteCallback::None => false,
+        };
+        self.awaits_bucket |= awaits_bucket && self.unflushed_since.is_some();
+    }
+
+    /// Gives the waiting commands to the journal as one write.
+    fn end_write(&mut self) {
+        if self.write.ops.is_empty() {
+            return;
+        }
+        let JournalWrite { ops, bytes, batches, names_members } = std::mem::take(&mut self.write);
+        let backlog = self.shard.memory.add_journaled(batches.iter().map(|batch| batch.bytes).sum());
+        let fits = bytes <= MAX_JOURNALED_BYTES && backlog <= self.shard.settings.max_journal_backlog_bytes;
+        let is_copied = !std::mem::take(&mut self.withholds) && fits;
+        self.number_write(is_copied.then_some(&ops), names_members);
+        if !batches.is_empty() {
+            _ = self.pending.send(PendingWrite::journaled(self.last_sequence, batches));
+        }
+    }
+
+    /// `copy`: indexes of the changes that the journal's members get, unless the write is withheld.
+    fn number_write(&mut self, copy: Option<&[usize]>, names_members: bool) {
+        self.last_sequence += 1;
+        if let Some(journal) = self.shard.journal() {
+            let copy = copy.filter(|_| journal.has_followers()).map(|indexes| {
+                encode_write(self.shard.clock.now_ms(), indexes.iter().map(|index| &self.group.ops[*index]))
+            });
+            journal.written(self.last_sequence, copy, names_members);
+        }
+    }
+
+    fn flush(&mut self) {
+        self.shard.flush_starts();
+        self.end_group(true);
+        (self.unflushed_since, self.awaits_bucket, self.last_flush) = (None, false, Some(Instant::now()));
+    }
+
+    /// Starts the uploads of the group, and passes it on.
+    fn end_group(&mut self, flush: bool) {
+        self.end_write();
+        let has_format_5 = self.shard.objects.are_enabled();
+        if self.group.has_left_out {
+            // Members get an empty write, so that their numbers have no gap. Earlier releases could not recover one.
+            self.number_write(has_format_5.then_some(&[]), false);
+        }
+        let Group { mut ops, candidates, batches, batch_bytes, readable, durable, .. } =
+            std::mem::take(&mut self.group);
+        let objects = match has_format_5 && batch_bytes >= MIN_OBJECT_BYTES {
+            true => move_into_objects(&mut ops, &candidates, &mut self.last_object),
+            false => Vec::new(),
+        };
+        let object_bytes = objects.iter().flat_map(|object| &object.batches).map(Bytes::len).sum();
+        self.shard.count_written(batch_bytes - object_bytes, object_bytes);
+        let end = GroupEnd {
+            flushed: flush.then(Instant::now),
+            bytes: batch_bytes,
+            bytes_in_flight: self.shard.memory.undurable_bytes(),
+            last_object: self.last_object,
+            callers: durable,
+        };
+        let since = self.unflushed_since.unwrap_or_else(Instant::now);
+        _ = self.pending.send(PendingWrite::group(self.last_sequence, since, batches, end));
+        let uploads = objects.into_iter().map(|object| Upload::start(self.shard.clone(), object)).collect();
+        _ = self.groups.send(EndedGroup { sequence: self.last_sequence, ops, uploads, readable, flush });
+    }
+}

@@ -1,0 +1,86 @@
+//! Finds record batches in files by their headers.
+
+use std::io;
+
+use super::fs::{DataFile, ReadFile, read_exact_at};
+pub(super) use lockgate_log::store::header::{HEADER_LEN, StoredBatchHeader, crc_matches};
+
+/// Largest valid batch (bytes). Limits how much recovery reads into memory because of a damaged length.
+pub(super) const MAX_BATCH_BYTES: u64 = 256 << 20;
+/// Bytes per read of headers: enough for several small batches, and small enough for the stack.
+const WINDOW_BYTES: usize = 8 * 1024;
+
+/// Reads batch headers of one file.
+pub(super) struct HeaderScanner<'a> {
+    file: &'a dyn DataFile,
+    /// Bytes from here on are ignored.
+    end: u64,
+    cached: bool,
+    window: [u8; WINDOW_BYTES],
+    window_at: u64,
+    window_len: usize,
+}
+
+impl<'a> HeaderScanner<'a> {
+    pub(super) fn new(file: &'a dyn DataFile, end: u64, cached: bool) -> Self {
+        Self { file, end, cached, window: [0; WINDOW_BYTES], window_at: 0, window_len: 0 }
+    }
+
+    /// The header at `position`; `None` without a complete and plausible batch.
+    pub(super) fn header(&mut self, position: u64) -> io::Result<Option<StoredBatchHeader>> {
+        if position + HEADER_LEN as u64 > self.end {
+            return Ok(None);
+        }
+        let inside =
+            position >= self.window_at && position + HEADER_LEN as u64 <= self.window_at + self.window_len as u64;
+        if !inside {
+            let wanted = (self.end - position).min(WINDOW_BYTES as u64) as usize;
+            self.window_len = self.file.read_at(position, &mut self.window[..wanted], self.cached)?;
+            self.window_at = position;
+        }
+        let from = (position - self.window_at) as usize;
+        let header = StoredBatchHeader::parse(&self.window[from..self.window_len]);
+        Ok(header.filter(|header| position + header.size <= self.end))
+    }
+}
+
+/// Reads whole batches and checks them, for recovery and scrubbing.
+pub(super) struct BatchScanner<'a> {
+    file: &'a dyn ReadFile,
+    end: u64,
+    buffer: Vec<u8>,
+    buffer_at: u64,
+}
+
+impl<'a> BatchScanner<'a> {
+    /// Bytes per read; more for larger batches.
+    const READ_BYTES: u64 = 1 << 20;
+
+    pub(super) fn new(file: &'a dyn ReadFile, end: u64) -> Self {
+        Self { file, end, buffer: Vec::new(), buffer_at: 0 }
+    }
+
+    fn bytes(&mut self, position: u64, len: u64) -> io::Result<&[u8]> {
+        let held = self.buffer_at..self.buffer_at + self.buffer.len() as u64;
+        if position < held.start || position + len > held.end {
+            self.buffer.resize(len.max(Self::READ_BYTES.min(self.end - position)) as usize, 0);
+            self.buffer_at = position;
+            read_exact_at(self.file, position, &mut self.buffer)?;
+        }
+        let from = (position - self.buffer_at) as usize;
+        Ok(&self.buffer[from..from + len as usize])
+    }
+
+    /// The batch at `position` with its bytes; `None` if it is incomplete, implausible or damaged.
+    pub(super) fn batch(&mut self, position: u64) -> io::Result<Option<(StoredBatchHeader, &[u8])>> {
+        if position + HEADER_LEN as u64 > self.end {
+            return Ok(None);
+        }
+        let Some(header) = StoredBatchHeader::parse(self.bytes(position, HEADER_LEN as u64)?) else { return Ok(None) };
+        if header.size > MAX_BATCH_BYTES || position + header.size > self.end {
+            return Ok(None);
+        }
+        let bytes = self.bytes(position, header.size)?;
+        Ok(crc_matches(bytes).then_some((header, bytes)))
+    }
+}

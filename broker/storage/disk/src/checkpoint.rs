@@ -1,0 +1,210 @@
+//! Checkpoints, trims and the clean close of a partition.
+//!
+//! Everything here blocks, and holds the partition's `structure` lock. The lock outlives handles, so an earlier handle cannot
+//! change files while a new one is opened.
+
+use std::io;
+use std::path::Path;
+
+use lockgate_log::descriptors::are_exhausted;
+use lockgate_log::store::{Offset, StateEntry, StoreError};
+
+use super::fs::FileSystem;
+use super::partition::{CheckpointStatus, LocalPartition, write_error};
+use super::segment::{INDEX_EXTENSION, LOG_EXTENSION, TIME_INDEX_EXTENSION, file_path};
+use super::state::{LogPosition, PartitionState, read_checksummed, replace_file, write_checksummed};
+use super::{rejected, unknown};
+
+pub(super) const STATE_FILE: &str = "state";
+/// The indexes of the active segment at the last clean stop, with its base offset and the bytes that they cover.
+pub(super) const ACTIVE_INDEX_FILE: &str = "active-index";
+/// A clean stop leaves this much of a partition without index and checkpoint (bytes). Reading it at the next start takes no longer
+/// than writing a file now.
+const MAX_LEFT_FOR_START: u64 = 128 << 10;
+
+/// Reads the `state` file, which exists since the partition was created.
+pub(super) fn read_state(fs: &dyn FileSystem, folder: &Path) -> Result<PartitionState, StoreError> {
+    let path = folder.join(STATE_FILE);
+    let damaged = |what: String| {
+        StoreError::Corrupt(format!("{}: {what}; restore the file or set the partition aside", path.display()).into())
+    };
+    match read_checksummed(fs, &path) {
+        Ok(Some(bytes)) => PartitionState::decode(&bytes).ok_or_else(|| damaged("unknown layout".into())),
+        Ok(None) => Err(damaged("the file is missing".into())),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(damaged(error.to_string())),
+        Err(error) if are_exhausted(&error) => Err(rejected(format_args!("{}: {error}", path.display()))),
+        Err(error) => Err(unknown(format_args!("{}: {error}", path.display()))),
+    }
+}
+
+impl LocalPartition {
+    /// Writes the `state` file with the latest checkpoint and the changes by `change`.
+    pub(super) fn update_state(&self, change: impl FnOnce(&mut PartitionState)) -> Result<(), StoreError> {
+        let _structure = self.entry.structure.lock();
+        self.update_state_locked(change)
+    }
+
+    pub(super) fn update_state_locked(&self, change: impl FnOnce(&mut PartitionState)) -> Result<(), StoreError> {
+        self.check_usable()?;
+        let fs = &*self.shared.fs;
+        let mut state = read_state(fs, self.folder())?;
+        let before = state.encode();
+        let write = || -> io::Result<()> {
+            state.checkpoint = self.checkpoint_mark()?;
+            change(&mut state);
+            self.write_indexes(state.checkpoint.offset)?;
+            let after = state.encode();
+            let was_durable = std::mem::replace(&mut self.stored.lock().durable, false);
+            if after != before || !was_durable {
+                write_checksummed(fs, &self.folder().join(STATE_FILE), &after)?;
+                self.sync_folder()?;
+            }
+            let mut stored = self.stored.lock();
+            *stored = CheckpointStatus {
+                checkpoint: state.checkpoint,
+                state_end: state.state_end,
+                durable: true,
+                indexed: stored.indexed,
+            };
+            Ok(())
+        };
+        write().map_err(|error| self.change_error("writing the checkpoint", &error))
+    }
+
+    /// The error for an incomplete change of files. The handle survives a lack of space or file descriptors. After other errors a
+    /// later sync may succeed although data is lost, so the handle ends.
+    fn change_error(&self, operation: &str, error: &io::Error) -> StoreError {
+        match write_error(operation, self.folder(), error) {
+            StoreError::Full(text) => StoreError::Full(text),
+            other => {
+                let text = other.to_string();
+                self.fail(&text);
+                unknown(text)
+            }
+        }
+    }
+
+    /// The durable end of the log, in a segment whose name is durable, too.
+    fn checkpoint_mark(&self) -> io::Result<LogPosition> {
+        let mark = *self.synced.borrow();
+        let follows = {
+            let view = self.view.read();
+            let mut bases = view.closed.iter().map(|segment| segment.base).chain([view.active.base]);
+            bases.any(|base| base == mark.offset && base != mark.base)
+        };
+        if !follows {
+            return Ok(mark);
+        }
+        self.sync_folder()?;
+        Ok(LogPosition { offset: mark.offset, base: mark.offset, position: 0 })
+    }
+
+    /// Writes missing index files of closed segments before `checkpoint`. They have to be durable before the checkpoint is stored,
+    /// because recovery trusts them.
+    fn write_indexes(&self, checkpoint: Offset) -> io::Result<()> {
+        let closed = self.view.read().closed.clone();
+        let mut written = Vec::new();
+        for segment in closed.iter().filter(|segment| segment.end <= checkpoint) {
+            if let Some(index) = segment.unwritten_index() {
+                let (offsets, times) = index.encode();
+                let fs = &*self.shared.fs;
+                replace_file(fs, &file_path(segment.folder(), segment.base, INDEX_EXTENSION), [&offsets, &[]])?;
+                replace_file(fs, &file_path(segment.folder(), segment.base, TIME_INDEX_EXTENSION), [&times, &[]])?;
+                written.push(segment);
+            }
+        }
+        if !written.is_empty() {
+            self.sync_folder()?;
+            written.iter().for_each(|segment| segment.index_is_written());
+        }
+        Ok(())
+    }
+
+    pub(super) fn checkpoint_blocking(&self, end: Offset, mut entries: Vec<StateEntry>) -> Result<(), StoreError> {
+        self.shared.ballast.fill();
+        entries.retain(|entry| !entry.value.is_empty());
+        self.update_state(|state| {
+            state.entries = entries;
+            state.state_end = end;
+        })
+    }
+
+    pub(super) fn trim_blocking(&self, log_start: Offset) -> Result<(), StoreError> {
+        let _structure = self.entry.structure.lock();
+        self.check_usable()?;
+        if log_start <= self.view.read().log_start {
+            return Ok(());
+        }
+        debug_assert!(log_start <= self.synced.borrow().offset, "the log start does not pass the flushed end");
+        {
+            let mut writer = self.writer.lock();
+            if writer.end == log_start && writer.len > 0 {
+                self.roll_locked(&mut writer)
+                    .map_err(|error| write_error("starting a new segment", self.folder(), &error))?;
+            }
+        }
+        // This also syncs the folder, so that the name of the last segment is durable before others are removed.
+        self.update_state_locked(|state| state.log_start = log_start)?;
+        let removed: Vec<_> = {
+            let mut view = self.view.write();
+            debug_assert!(view.log_start < log_start, "the log start only grows");
+            view.log_start = log_start;
+            let keep = view.closed.partition_point(|segment| segment.end <= log_start);
+            view.closed.drain(..keep).collect()
+        };
+        for segment in removed {
+            remove_segment(&*self.shared.fs, self.folder(), segment.base);
+        }
+        Ok(())
+    }
+
+    /// Stores index and checkpoint, unless only little is missing. With very many partitions, reading a little of each at the next
+    /// start takes much less time than writing files for all of them now.
+    pub(super) fn close_blocking(&self) -> Result<(), StoreError> {
+        let _structure = self.entry.structure.lock();
+        self.check_usable()?;
+        let (mark, stored) = (*self.synced.borrow(), *self.stored.lock());
+        let index_is_old = mark.position - stored.indexed(mark.base) > MAX_LEFT_FOR_START;
+        if index_is_old {
+            self.write_active_index().map_err(|error| self.change_error("writing the index", &error))?;
+        }
+        // Recovery uses an index only before the checkpoint.
+        let is_old =
+            stored.checkpoint.base != mark.base || mark.position - stored.checkpoint.position > MAX_LEFT_FOR_START;
+        let unwritten = || self.view.read().closed.iter().any(|segment| segment.unwritten_index().is_some());
+        if index_is_old || is_old || !stored.durable || unwritten() {
+            self.update_state_locked(|_| {})?;
+        }
+        self.finish_close();
+        Ok(())
+    }
+
+    fn write_active_index(&self) -> io::Result<()> {
+        let (body, indexed) = {
+            let view = self.view.read();
+            let (offsets, times) = view.active.index.encode();
+            let (base, len) = (view.active.base.to_be_bytes(), view.active.len.to_be_bytes());
+            let count = (offsets.len() as u64).to_be_bytes();
+            ([&base[..], &len, &count, &offsets, &times].concat(), (view.active.base, view.active.len))
+        };
+        write_checksummed(&*self.shared.fs, &self.folder().join(ACTIVE_INDEX_FILE), &body)?;
+        self.stored.lock().indexed = indexed;
+        Ok(())
+    }
+}
+
+pub(super) fn remove_if_exists(fs: &dyn FileSystem, path: &Path) -> io::Result<()> {
+    match fs.remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Removes the files of a segment below the log start. The next opening removes those that are left after an error.
+pub(super) fn remove_segment(fs: &dyn FileSystem, folder: &Path, base: Offset) {
+    for extension in [LOG_EXTENSION, INDEX_EXTENSION, TIME_INDEX_EXTENSION] {
+        if let Err(error) = remove_if_exists(fs, &file_path(folder, base, extension)) {
+            tracing::warn!(folder = %folder.display(), base, extension, %error, "segment file not removed");
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! All file access of the local store, so that tests can replace the disk by a simulated one.
+//!
+//! Nothing is durable before a sync: bytes by [`DataFile::sync_data`], names (creates, renames, removals) by
+//! [`FileSystem::sync_dir`], both by [`Volume::sync`].
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, IoSlice};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::Path;
+use std::sync::Arc;
+
+use lockgate_log::descriptors::{DescriptorPurpose, Descriptors, StoredFile};
+use lockgate_log::linux;
+use lockgate_log::store::{ByteSource, FileRange, StorageSpace};
+use parking_lot::Mutex;
+use rustix::fs::{FlockOperation, OFlags};
+use rustix::io::Errno;
+
+use super::uncached::UncachedFile;
+
+/// Largest page size of the supported systems (64 KiB on some arm64 and ppc64 machines).
+const LARGEST_PAGE: u64 = 64 << 10;
+
+/// Files and folders by name.
+pub trait FileSystem: Send + Sync + 'static {
+    /// Creates a folder and its parents, unless they exist.
+    fn create_dir(&self, path: &Path) -> io::Result<()>;
+    /// Names in a folder, in any order.
+    fn read_dir(&self, path: &Path) -> io::Result<Vec<String>>;
+    /// Creates an empty file, or truncates an existing one.
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn DataFile>>;
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn DataFile>>;
+    /// Opens a preallocated file whose writes are durable when they return, and overwrites its first block with zeros. Positions,
+    /// lengths and addresses of writes have to be multiples of 4096.
+    fn open_durable(&self, path: &Path) -> io::Result<Arc<dyn DataFile>>;
+    /// Opens a file to read it from the disk, without filling the page cache.
+    fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn ReadFile>> {
+        Ok(self.open(path)?)
+    }
+    /// Renames atomically, and replaces a file at `to`.
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    fn remove_file(&self, path: &Path) -> io::Result<()>;
+    /// Removes an empty folder.
+    fn remove_dir(&self, path: &Path) -> io::Result<()>;
+    /// Makes all creates, renames and removals in the folder durable.
+    fn sync_dir(&self, path: &Path) -> io::Result<()>;
+    /// Whether enough file descriptors are free for this purpose. Files that are necessary are opened without asking.
+    fn allows_open(&self, _purpose: DescriptorPurpose) -> bool {
+        true
+    }
+    /// Locks a data folder exclusively. `WouldBlock` if another process has the lock.
+    fn lock_volume(&self, data: &Path) -> io::Result<Arc<dyn Volume>>;
+}
+
+/// The file system of a locked data folder.
+pub trait Volume: Send + Sync + 'static {
+    /// Makes all earlier writes durable: bytes and names.
+    fn sync(&self) -> io::Result<()>;
+    fn space(&self) -> io::Result<StorageSpace>;
+    /// Releases the lock; `sync` and `space` still work.
+    fn unlock(&self);
+}
+
+/// A file that is open for reading.
+pub trait ReadFile: Send + Sync {
+    /// Length in bytes.
+    fn size(&self) -> io::Result<u64>;
+    /// Reads up to `buffer.len()` bytes; fewer only at the end of the file. With `cached`, returns `WouldBlock` if the
+    /// bytes are not in the page cache.
+    fn read_at(&self, position: u64, buffer: &mut [u8], cached: bool) -> io::Result<usize>;
+}
+
+/// A file that is open for reading and writing.
+pub trait DataFile: ReadFile + 'static {
+    /// Writes both parts, one after the other, from `position` on.
+    fn write_at(&self, position: u64, parts: [&[u8]; 2]) -> io::Result<()>;
+    fn set_len(&self, len: u64) -> io::Result<()>;
+    /// Makes bytes and length durable.
+    fn sync_data(&self) -> io::Result<()>;
+    /// Drops clean cached pages from `position` on, so that reads return what the disk has.
+    fn drop_cache(&self, position: u64) -> io::Result<()>;
+    /// A range of the file that can be sent without copying.
+    fn byte_source(&self, position: u64, len: usize) -> io::Result<ByteSource>;
+}
+
+/// Fills the buffer, or returns `UnexpectedEof`.
+pub(super) fn read_exact_at(file: &dyn ReadFile, position: u64, buffer: &mut [u8]) -> io::Result<()> {
+    match file.read_at(position, buffer, false)? {
+        read if read == buffer.len() => Ok(()),
+        _ => Err(io::ErrorKind::UnexpectedEof.into()),
+    }
+}
+
+/// Reads the whole file, if it has at most `limit` bytes.
+pub(super) fn read_whole(file: &dyn DataFile, limit: u64) -> io::Result<Vec<u8>> {
+    let len = file.size()?;
+    if len > limit {
+        return Err(io::Error::other(format!("the file has {len} bytes, more than the {limit} expected")));
+    }
+    let mut bytes = vec![0; len as usize];
+    read_exact_at(file, 0, &mut bytes)?;
+    Ok(bytes)
+}
+
+#[repr(align(4096))]
+struct AlignedBlock([u8; 4096]);
+
+/// Files of the operating system.
+pub struct RealFs;
+
+impl FileSystem for RealFs {
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        // Only the broker's user may read records.
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
+    }
+
+    fn read_dir(&self, path: &Path) -> io::Result<Vec<String>> {
+        // The store creates only names in UTF-8.
+        Ok(fs::read_dir(path)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect())
+    }
+
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn DataFile>> {
+        let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
+        Ok(Arc::new(RealFile(Arc::new(file.into()))))
+    }
+
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn DataFile>> {
+        let file = OpenOptions::new().read(true).write(true).open(path)?;
+        Ok(Arc::new(RealFile(Arc::new(file.into()))))
+    }
+
+    fn open_durable(&self, path: &Path) -> io::Result<Arc<dyn DataFile>> {
+        static ZEROS: AlignedBlock = AlignedBlock([0; 4096]);
+        let open = |flags: OFlags| -> io::Result<Arc<dyn DataFile>> {
+            let flags = (flags | OFlags::DSYNC).bits() as i32;
+            let file =
+                RealFile(Arc::new(OpenOptions::new().read(true).write(true).custom_flags(flags).open(path)?.into()));
+            file.write_at(0, [&ZEROS.0, &[]])?;
+            Ok(Arc::new(file))
+        };
+        // Some file systems refuse direct access when a file is opened, others at the first write.
+        open(linux::DIRECT).or_else(|_| open(OFlags::empty()))
+    }
+
+    fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn ReadFile>> {
+        Ok(Arc::new(UncachedFile::open(path)?))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::rename(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        fs::remove_file(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        fs::remove_dir(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        File::open(path)?.sync_all()
+    }
+
+    fn allows_open(&self, purpose: DescriptorPurpose) -> bool {
+        Descriptors::now().allow(purpose)
+    }
+
+    fn lock_volume(&self, data: &Path) -> io::Result<Arc<dyn Volume>> {
+        let lock = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(data.join(".lock"))?;
+        rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
+        Ok(Arc::new(RealVolume { folder: File::open(data)?, lock: Mutex::new(Some(lock)) }))
+    }
+}
+
+struct RealVolume {
+    /// Opened before the first write: syncfs reports only errors after its descriptor was opened.
+    folder: File,
+    lock: Mutex<Option<File>>,
+}
+
+impl Volume for RealVolume {
+    fn sync(&self) -> io::Result<()> {
+        Ok(linux::sync_file_system(&self.folder)?)
+    }
+
+    fn space(&self) -> io::Result<StorageSpace> {
+        let stat = rustix::fs::fstatvfs(&self.folder)?;
+        Ok(StorageSpace { free: stat.f_bavail * stat.f_frsize, total: stat.f_blocks * stat.f_frsize })
+    }
+
+    fn unlock(&self) {
+        self.lock.lock().take();
+    }
+}
+
+struct RealFile(Arc<StoredFile>);
+
+impl ReadFile for RealFile {
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.len())
+    }
+
+    fn read_at(&self, position: u64, buffer: &mut [u8], cached: bool) -> io::Result<usize> {
+        let mut done = 0;
+        while done < buffer.len() {
+            let (at, rest) = (position + done as u64, &mut buffer[done..]);
+            let read = match cached {
+                true => linux::read_cached(&*self.0, rest, at),
+                false => rustix::io::pread(&*self.0, rest, at),
+            };
+            match read {
+                Ok(0) => break,
+                Ok(read) => done += read,
+                Err(Errno::INTR) => {}
+                // Some file systems, and some emulated systems, do not support reads from the cache alone.
+                Err(Errno::OPNOTSUPP | Errno::NOSYS) => return Err(io::ErrorKind::WouldBlock.into()),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(done)
+    }
+}
+
+impl DataFile for RealFile {
+    fn write_at(&self, position: u64, parts: [&[u8]; 2]) -> io::Result<()> {
+        let [head, rest] = parts;
+        let total = head.len() + rest.len();
+        let mut done = 0;
+        while done < total {
+            let at = position + done as u64;
+            let (head, rest) = (head.get(done..).unwrap_or(&[]), &rest[done.saturating_sub(head.len())..]);
+            match rustix::io::pwritev(&*self.0, &[IoSlice::new(head), IoSlice::new(rest)], at) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(written) => done += written,
+                Err(Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+
+    fn drop_cache(&self, position: u64) -> io::Result<()> {
+        // The kernel drops only whole pages.
+        let position = position - position % LARGEST_PAGE;
+        Ok(linux::drop_pages(&*self.0, position, None)?)
+    }
+
+    fn byte_source(&self, position: u64, len: usize) -> io::Result<ByteSource> {
+        Ok(ByteSource::File(FileRange { file: self.0.clone(), position, len }))
+    }
+}

@@ -1,0 +1,463 @@
+//! Partitions in segment files on one machine, in Kafka's file format.
+//!
+//! ```text
+//! <data>/.lock                 held while a process uses the folder
+//! <data>/leader-epoch          raised once per start
+//! <data>/clean-shutdown        only between a clean stop and the next start
+//! <data>/ballast               space for a full volume; can be deleted
+//! <data>/wal/                  write-ahead log for small appends
+//! <data>/partitions/<topic uuid>-<index>/
+//!     <base offset>.log        record batches, verbatim
+//!     <base offset>.index      sparse offset index of a closed segment; can be rebuilt
+//!     <base offset>.timeindex  sparse time index of a closed segment; can be rebuilt
+//!     <base offset>.<end>.cut  what recovery cut from the end
+//!     state                    log start, checkpoint, and the caller's state
+//! <data>/strays/               partitions that the catalog does not know
+//! <data>/scrub                 progress of the check of closed segments; can be deleted
+//! ```
+
+mod ballast;
+mod batch;
+mod checkpoint;
+mod flush;
+mod flush_batching;
+mod flush_workers;
+mod folders;
+pub mod fs;
+mod index;
+#[cfg(test)]
+mod log_tests;
+mod partition;
+mod reading;
+mod recovery;
+mod replace;
+mod reserve;
+mod scrub;
+mod segment;
+mod state;
+mod uncached;
+mod wal;
+
+#[cfg(test)]
+mod crash_tests;
+#[cfg(test)]
+pub mod fault;
+#[cfg(test)]
+mod gap_tests;
+#[cfg(test)]
+mod scrub_tests;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::io;
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::thread;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use lockgate_common::clock::Clock;
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use self::ballast::Ballast;
+use self::flush::Flusher;
+use self::flush_workers::FLUSH_WORKERS;
+use self::folders::{
+    StoredEpoch, create_partition_folder, is_unused, move_folder, open_partition, prepare_data_folder, remove_folder,
+};
+use self::fs::{FileSystem, Volume};
+use self::partition::LocalPartition;
+use self::reserve::SpaceReserve;
+use self::scrub::Scrubber;
+use self::segment::OpenSegmentCache;
+#[cfg(fuzzing)]
+pub use self::state::fuzz as fuzz_files;
+use lockgate_log::descriptors::DescriptorPurpose;
+use lockgate_log::store::{
+    OpenPartition, PartitionId, PartitionOptions, PartitionStore, ScrubStatus, StorageSpace, Store, StoreError,
+};
+
+use self::wal::{WalSettings, WriteAheadLog};
+
+const PARTITIONS_FOLDER: &str = "partitions";
+const STRAYS_FOLDER: &str = "strays";
+const LEADER_EPOCH_FILE: &str = "leader-epoch";
+const CLEAN_SHUTDOWN_FILE: &str = "clean-shutdown";
+const SCRUB_FILE: &str = "scrub";
+/// Extensions of folders that are being created or deleted.
+const NEW_EXTENSION: &str = ".new";
+const DELETED_EXTENSION: &str = ".deleted";
+
+/// When a record counts as durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Durability {
+    /// When its bytes are on the disk.
+    Fsync,
+    /// When its bytes are in the page cache, like Kafka's default. They survive a crash of the process, but not of the
+    /// machine.
+    PageCache,
+}
+
+/// Settings of a local store.
+#[derive(Clone, Debug)]
+pub struct LocalSettings {
+    /// The data folder. Created if it is missing.
+    pub path: PathBuf,
+    pub durability: Durability,
+    /// Client records are refused when less space than this is free (bytes).
+    pub reserve_bytes: u64,
+}
+
+/// What the store, its partitions and its threads share.
+struct StoreContext {
+    data: PathBuf,
+    fs: Arc<dyn FileSystem>,
+    volume: Arc<dyn Volume>,
+    clock: Arc<dyn Clock>,
+    durability: Durability,
+    reserve: SpaceReserve,
+    ballast: Ballast,
+    flusher: Flusher,
+    segment_cache: OpenSegmentCache,
+    leader_epoch: Mutex<StoredEpoch>,
+    wal: WriteAheadLog,
+    started_clean: bool,
+}
+
+/// A partition, independent of whether it is open.
+#[derive(Default)]
+struct PartitionEntry {
+    /// Held while the partition's files are changed, except by appends.
+    structure: Mutex<()>,
+    opened: Mutex<LastOpening>,
+}
+
+#[derive(Default)]
+struct LastOpening {
+    handle: Option<Arc<LocalPartition>>,
+    /// Leader epoch of the last opening by this process; 0 before.
+    leader_epoch: i32,
+}
+
+impl LastOpening {
+    /// Whether the last opening failed or its handle was lost, so that the files may be incomplete.
+    fn is_broken(&self) -> bool {
+        self.leader_epoch > 0 && self.handle.is_none()
+    }
+}
+
+type PartitionTable = Mutex<HashMap<PartitionId, Arc<PartitionEntry>>>;
+
+/// The store in a data folder.
+pub struct LocalStore {
+    shared: Arc<StoreContext>,
+    table: Arc<PartitionTable>,
+    threads: Mutex<Vec<thread::JoinHandle<()>>>,
+    scrubber: OnceLock<Arc<Scrubber>>,
+}
+
+fn unknown(text: impl Display) -> StoreError {
+    StoreError::Unknown(text.to_string().into())
+}
+
+fn rejected(text: impl Display) -> StoreError {
+    StoreError::Rejected(text.to_string().into())
+}
+
+/// Runs work that waits for the disk on a thread for blocking tasks.
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(result) => result,
+        Err(error) => Err(unknown(format_args!("the operation did not finish: {error}"))),
+    }
+}
+
+fn folder_name(id: PartitionId) -> String {
+    format!("{}-{}", id.topic, id.index)
+}
+
+fn parse_folder_name(name: &str) -> Option<PartitionId> {
+    let (topic, index) = name.rsplit_once('-')?;
+    let id = PartitionId { topic: Uuid::try_parse(topic).ok()?, index: index.parse().ok()? };
+    // Accepts only the spelling of `folder_name`.
+    (folder_name(id) == name).then_some(id)
+}
+
+/// Whether a folder was left by an interrupted creation or deletion.
+fn is_temporary_folder(name: &str) -> bool {
+    name.ends_with(NEW_EXTENSION) || name.ends_with(DELETED_EXTENSION)
+}
+
+impl LocalStore {
+    /// Locks the data folder and prepares it. Blocks for a few flushes.
+    pub fn open(
+        settings: LocalSettings,
+        fs: Arc<dyn FileSystem>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Arc<Self>, StoreError> {
+        Self::open_with_wal(settings, None, fs, clock)
+    }
+
+    /// `wal`: sizes of the write-ahead log; by default those for this volume.
+    fn open_with_wal(
+        settings: LocalSettings,
+        wal: Option<WalSettings>,
+        fs: Arc<dyn FileSystem>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Arc<Self>, StoreError> {
+        let LocalSettings { path, durability, reserve_bytes } = settings;
+        let failed = |error: io::Error| unknown(format_args!("the data folder {}: {error}", path.display()));
+        fs.create_dir(&path).map_err(failed)?;
+        let volume = fs.lock_volume(&path).map_err(|error| match error.kind() {
+            io::ErrorKind::WouldBlock => rejected(format_args!(
+                "the data folder {} is in use by another process; stop that one, or give this one its own folder",
+                path.display()
+            )),
+            _ => failed(error),
+        })?;
+        let ballast = Ballast::new(fs.clone(), volume.clone(), &path, reserve_bytes);
+        ballast.make_room();
+        let (started_clean, leader_epoch) = prepare_data_folder(&*fs, &*volume, &path, clock.now_ms())?;
+        ballast.fill();
+        let wal = match durability {
+            Durability::Fsync => Some(match wal {
+                Some(wal) => wal,
+                None => WalSettings::for_volume(volume.space().map_err(failed)?.total),
+            }),
+            Durability::PageCache => None,
+        };
+        let shared = Arc::new(StoreContext {
+            data: path.clone(),
+            fs,
+            volume,
+            clock,
+            durability,
+            reserve: SpaceReserve::new(reserve_bytes),
+            ballast,
+            flusher: Flusher::default(),
+            segment_cache: OpenSegmentCache::default(),
+            leader_epoch: Mutex::new(leader_epoch),
+            wal: WriteAheadLog::new(wal, &path),
+            started_clean,
+        });
+        shared.wal.allocate_at_start(&shared).map_err(failed)?;
+        let threads = start_threads(&shared).map_err(failed)?;
+        Ok(Arc::new(Self { shared, table: Arc::default(), threads: Mutex::new(threads), scrubber: OnceLock::new() }))
+    }
+
+    /// Calls `observer` with the duration of each flush.
+    pub fn observe_flushes(&self, observer: impl Fn(Duration) + Send + Sync + 'static) {
+        self.shared.flusher.observe(Box::new(observer));
+    }
+
+    /// Starts the check of closed segments in the background, with this rate. Call it once. The first read comes after
+    /// `pause`.
+    pub fn start_scrubber(&self, bytes_per_second: NonZeroU64, pause: Duration) -> io::Result<()> {
+        let scrubber = self.scrubber.get_or_init(|| Arc::new(Scrubber::new(&self.shared, bytes_per_second))).clone();
+        let (shared, table) = (self.shared.clone(), self.table.clone());
+        let thread = thread::Builder::new().name("scrub".into());
+        self.threads.lock().push(thread.spawn(move || scrubber.run(&shared, &table, pause))?);
+        Ok(())
+    }
+
+    fn stop_threads(&self) {
+        self.scrubber.get().into_iter().for_each(|scrubber| scrubber.stop());
+        self.shared.flusher.stop();
+        self.shared.wal.stop();
+    }
+
+    fn partitions(&self) -> PathBuf {
+        self.shared.data.join(PARTITIONS_FOLDER)
+    }
+
+    fn folder(&self, id: PartitionId) -> PathBuf {
+        self.partitions().join(folder_name(id))
+    }
+
+    fn entry(&self, id: PartitionId) -> Arc<PartitionEntry> {
+        self.table.lock().entry(id).or_default().clone()
+    }
+}
+
+fn start_threads(shared: &Arc<StoreContext>) -> io::Result<Vec<thread::JoinHandle<()>>> {
+    let start = |name: &str, run: fn(&StoreContext)| {
+        let shared = shared.clone();
+        thread::Builder::new().name(name.into()).spawn(move || run(&shared))
+    };
+    let mut threads = vec![
+        start("flush", |shared| shared.flusher.run(shared))?,
+        start("checkpoint", |shared| shared.flusher.run_checkpoints())?,
+        start("wal", |shared| shared.wal.run(shared))?,
+    ];
+    for _ in 0..FLUSH_WORKERS {
+        threads
+            .push(start("flush-worker", |shared| shared.flusher.workers.run(|flush| shared.flusher.flush_one(flush)))?);
+    }
+    Ok(threads)
+}
+
+impl Store for LocalStore {
+    fn create(&self, id: PartitionId, _options: PartitionOptions) -> BoxFuture<'_, Result<(), StoreError>> {
+        let (shared, entry, folder) = (self.shared.clone(), self.entry(id), self.folder(id));
+        run_blocking(move || {
+            if !shared.fs.allows_open(DescriptorPurpose::Partition) {
+                let text = "too many files are open for another partition; raise the limit (LimitNOFILE=, ulimit -Hn), or \
+                            delete topics";
+                return Err(StoreError::Full(text.into()));
+            }
+            let _structure = entry.structure.lock();
+            create_partition_folder(&*shared.fs, &folder)
+        })
+        .boxed()
+    }
+
+    fn open(&self, id: PartitionId, options: PartitionOptions) -> BoxFuture<'_, Result<OpenPartition, StoreError>> {
+        let (shared, entry, folder) = (self.shared.clone(), self.entry(id), self.folder(id));
+        run_blocking(move || open_partition(id, shared, entry, folder, options)).boxed()
+    }
+
+    fn list(&self) -> BoxFuture<'_, Result<Vec<PartitionId>, StoreError>> {
+        let (shared, folder) = (self.shared.clone(), self.partitions());
+        run_blocking(move || {
+            let names = shared.fs.read_dir(&folder).map_err(|error| unknown(format_args!("listing: {error}")))?;
+            let (partitions, others): (Vec<_>, Vec<_>) = names
+                .iter()
+                .filter(|name| !is_temporary_folder(name))
+                .partition(|name| parse_folder_name(name).is_some());
+            others.iter().for_each(|name| tracing::warn!(folder = %folder.display(), name, "unknown folder ignored"));
+            Ok(partitions.iter().filter_map(|name| parse_folder_name(name)).collect())
+        })
+        .boxed()
+    }
+
+    fn delete(&self, id: PartitionId) -> BoxFuture<'_, Result<(), StoreError>> {
+        let (shared, entry, folder) = (self.shared.clone(), self.entry(id), self.folder(id));
+        async move {
+            let partitions = self.partitions();
+            let deleted = run_blocking(move || {
+                let away = folder.with_added_extension(&DELETED_EXTENSION[1..]);
+                // The longer name may need another block.
+                shared.ballast.make_room();
+                move_folder(&*shared.fs, &entry, &folder, &away, [&partitions, &partitions])?;
+                remove_folder(&*shared.fs, &away).unwrap_or_else(|error| {
+                    tracing::warn!(folder = %away.display(), %error, "deleted partition folder not removed: it is removed at the next start");
+                });
+                Ok(())
+            })
+            .await;
+            if matches!(deleted, Ok(()) | Err(StoreError::NotFound)) {
+                self.shared.wal.forget(id);
+                self.table.lock().remove(&id);
+            }
+            deleted
+        }
+        .boxed()
+    }
+
+    fn delete_unused(&self, id: PartitionId) -> BoxFuture<'_, Result<bool, StoreError>> {
+        let (fs, folder) = (self.shared.fs.clone(), self.folder(id));
+        async move {
+            let unused = run_blocking(move || is_unused(&*fs, &folder)).await?;
+            if unused {
+                self.delete(id).await?;
+            }
+            Ok(unused)
+        }
+        .boxed()
+    }
+
+    fn set_aside(&self, id: PartitionId) -> BoxFuture<'_, Result<String, StoreError>> {
+        let (fs, entry, folder) = (self.shared.fs.clone(), self.entry(id), self.folder(id));
+        let (partitions, strays) = (self.partitions(), self.shared.data.join(STRAYS_FOLDER));
+        let data = self.shared.data.clone();
+        async move {
+            let place = run_blocking(move || {
+                // The write-ahead log applies only to partitions in their folders.
+                let handle = entry.opened.lock().handle.clone();
+                handle.iter().for_each(|handle| handle.sync_logged());
+                let prepare = || -> io::Result<PathBuf> {
+                    fs.create_dir(&strays)?;
+                    fs.sync_dir(&data)?;
+                    let taken = fs.read_dir(&strays)?;
+                    let names = (0..).map(|count| format!("{}.{count}", folder_name(id)));
+                    let free = names.into_iter().find(|name| !taken.contains(name));
+                    Ok(strays.join(free.expect("one of infinitely many names is unused")))
+                };
+                let place = prepare().map_err(|error| unknown(format_args!("{}: {error}", strays.display())))?;
+                move_folder(&*fs, &entry, &folder, &place, [&strays, &partitions])?;
+                Ok(place.display().to_string())
+            })
+            .await?;
+            self.shared.wal.forget(id);
+            self.table.lock().remove(&id);
+            Ok(place)
+        }
+        .boxed()
+    }
+
+    fn space(&self) -> StorageSpace {
+        self.shared.volume.space().unwrap_or_else(|error| {
+            tracing::warn!(%error, "free space unknown");
+            StorageSpace { free: 0, total: 0 }
+        })
+    }
+
+    fn scrub_status(&self) -> ScrubStatus {
+        self.scrubber.get().map_or_else(ScrubStatus::default, |scrubber| scrubber.status(&self.table))
+    }
+
+    fn close(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        async move {
+            let entries: Vec<_> = self.table.lock().values().cloned().collect();
+            let handles: Vec<_> = entries.iter().filter_map(|entry| entry.opened.lock().handle.clone()).collect();
+            // After a failed opening, the next start has to check the partition.
+            let mut result = match entries.iter().any(|entry| entry.opened.lock().is_broken()) {
+                true => Err(unknown("a partition could not be opened, so the shutdown is not clean")),
+                false => Ok(()),
+            };
+            let open = handles.iter().filter(|handle| !handle.is_closed());
+            for closed in futures_util::future::join_all(open.map(|handle| handle.close())).await {
+                result = result.and(closed);
+            }
+            let (shared, data) = (self.shared.clone(), self.shared.data.clone());
+            let threads = std::mem::take(&mut *self.threads.lock());
+            self.stop_threads();
+            run_blocking(move || {
+                threads.into_iter().for_each(|thread| _ = thread.join());
+                // Waits for running changes of files.
+                entries.iter().for_each(|entry| drop(entry.structure.lock()));
+                let marked = result.and_then(|()| {
+                    shared.note_wal(false).map_err(|error| unknown(format_args!("{}: {error}", data.display())))?;
+                    let marker = data.join(CLEAN_SHUTDOWN_FILE);
+                    let mark = shared.fs.create(&marker).and_then(|file| file.sync_data());
+                    mark.and_then(|()| shared.fs.sync_dir(&data))
+                        .map_err(|error| unknown(format_args!("{}: {error}", marker.display())))
+                });
+                shared.volume.unlock();
+                marked
+            })
+            .await
+        }
+        .boxed()
+    }
+}
+
+impl Drop for LocalStore {
+    fn drop(&mut self) {
+        self.stop_threads();
+        for entry in self.table.lock().values() {
+            if let Some(handle) = entry.opened.lock().handle.take() {
+                handle.fail("the store is closed");
+            }
+        }
+        // The folder stays locked until the last handle and thread are gone, so that no other process writes at the
+        // same time.
+    }
+}

@@ -1,0 +1,82 @@
+//! The log on this store.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_common::clock::{Clock, ManualClock};
+use lockgate_log::records::read_records;
+use lockgate_log::store::{PartitionId, Store};
+use lockgate_log::testing::{NOW, legacy_lz4, mirroring, record};
+use lockgate_log::{CleanupPolicy, LogConfig, LogManager, read_slice};
+use uuid::Uuid;
+
+use crate::fs::RealFs;
+use crate::{Durability, LocalSettings, LocalStore};
+
+/// Appends, compaction and restarts over segment files.
+#[tokio::test]
+async fn compaction_on_segment_files_keeps_newest_records_across_restarts() {
+    let folder = tempfile::TempDir::new().unwrap();
+    let clock = Arc::new(ManualClock::at(NOW));
+    let config = Arc::new(LogConfig {
+        cleanup: CleanupPolicy { delete: false, compact: true },
+        min_cleanable_dirty_ratio: 0.0,
+        segment_bytes: 2_000,
+        internal: true,
+        ..LogConfig::default()
+    });
+    let id = PartitionId { topic: Uuid::from_u128(1), index: 0 };
+    let mut newest = std::collections::BTreeMap::new();
+    let mut offset = 0;
+    for round in 0..4 {
+        let settings =
+            LocalSettings { path: folder.path().to_owned(), durability: Durability::Fsync, reserve_bytes: 0 };
+        let store = LocalStore::open(settings, Arc::new(RealFs), Arc::clone(&clock) as Arc<dyn Clock>).unwrap();
+        let logs = LogManager::new(store, Arc::clone(&clock) as Arc<dyn Clock>);
+        let partition = logs.open(id, Arc::clone(&config), round == 0).await.unwrap();
+        assert_eq!(partition.bounds().log_end, offset);
+        for step in 0..100 {
+            let (key, value) = (format!("key {}", (step * 7 + round) % 13), format!("{round} {step}"));
+            let mut appended = partition.append_records(&[record(&key, &value, NOW + offset)]).unwrap();
+            assert_eq!(appended.base_offset, offset);
+            appended.wait_until_durable().await.unwrap();
+            newest.insert(key, (offset, value));
+            offset += 1;
+        }
+        clock.advance(60_000);
+        partition.maintain(&tokio_util::sync::CancellationToken::new()).await;
+        let slice = partition.read_to_log_end(0, usize::MAX).await.unwrap();
+        assert_eq!(partition.offset_for_time(NOW + offset - 1).await.unwrap().unwrap().offset, offset - 1);
+        let mut records = Vec::new();
+        let mut next = slice;
+        while !next.is_empty() {
+            let from = next.next_offset;
+            records.extend(read_records(read_slice(next).await.unwrap()).unwrap());
+            next = partition.read_to_log_end(from, usize::MAX).await.unwrap();
+        }
+        assert!(records.len() < 100, "{} records are left", records.len());
+        let text = |bytes: &Option<Bytes>| String::from_utf8(bytes.as_ref().unwrap().to_vec()).unwrap();
+        let left: std::collections::BTreeMap<_, _> =
+            records.iter().map(|record| (text(&record.key), (record.offset, text(&record.value)))).collect();
+        assert_eq!(left, newest);
+        logs.close().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn disk_keeps_a_source_through_restarts_and_compaction() {
+    let folder = tempfile::TempDir::new().unwrap();
+    mirroring::run(lockgate_seed::rng, async || {
+        let path = folder.path().join("data");
+        let settings = LocalSettings { path, durability: Durability::Fsync, reserve_bytes: 0 };
+        LocalStore::open(settings, Arc::new(RealFs), Arc::new(ManualClock::at(NOW))).unwrap() as Arc<dyn Store>
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn fetch_recompresses_legacy_lz4_frames() {
+    let folder = tempfile::tempdir().unwrap();
+    let settings = LocalSettings { path: folder.path().to_owned(), durability: Durability::Fsync, reserve_bytes: 0 };
+    legacy_lz4::check(LocalStore::open(settings, Arc::new(RealFs), Arc::new(ManualClock::at(NOW))).unwrap()).await;
+}

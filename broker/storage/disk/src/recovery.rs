@@ -1,0 +1,328 @@
+//! Recovery of a partition when it is opened: completes an interrupted replacement, checks the log after the
+//! checkpoint, and cuts incomplete batches at its end.
+//!
+//! Invariant: the recovered log is durable before it is returned.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use lockgate_log::store::{Offset, StoreError};
+
+use super::batch::{BatchScanner, HeaderScanner};
+use super::checkpoint::{ACTIVE_INDEX_FILE, read_state, remove_segment};
+use super::fs::{DataFile, FileSystem, read_exact_at};
+use super::index::SegmentIndex;
+use super::partition::{ActiveSegment, CheckpointStatus, RecoveredLog};
+use super::replace::{SWAP_FILE, finish_swap, remove_cleaned};
+use super::segment::{LOG_EXTENSION, LocalSegment, base_of, damage_error, extend_index, file_path};
+use super::state::{LogPosition, PartitionState, SegmentSwap, read_checksummed};
+use super::unknown;
+
+/// After an unclean stop, only this much of the log before the checkpoint is checked (bytes). Damage by a crash is near
+/// the end, and reading everything would delay the start by minutes.
+const VERIFIED_BYTES_BELOW_CHECKPOINT: u64 = 1 << 20;
+/// Cut log ends that are kept per partition.
+const MAX_CUT_FILES: usize = 8;
+/// Largest valid `active-index` file (bytes).
+const MAX_ACTIVE_INDEX: usize = 128 << 20;
+
+/// How far the files of a partition can be trusted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FileTrust {
+    /// After a clean stop, everything is durable and complete, also after the checkpoint.
+    Clean,
+    /// After an unclean stop. The whole volume was synced since.
+    Synced,
+    /// An earlier handle of this process may have left unsynced bytes.
+    Unsynced,
+    /// A flush failed, so the page cache may contain bytes that never reach the disk.
+    Nothing,
+}
+
+/// Recovery of one partition.
+struct PartitionRecovery<'a> {
+    fs: &'a dyn FileSystem,
+    folder: &'a Path,
+    trust: FileTrust,
+    state: PartitionState,
+    /// Files were cut, removed or renamed.
+    changed: bool,
+    /// Of the `active-index` file: base offset of its segment, and the bytes that it covers.
+    indexed: (Offset, u64),
+}
+
+/// The complete batches of one segment.
+struct ScannedSegment {
+    index: SegmentIndex,
+    /// End of the complete batches: offset and byte.
+    end: Offset,
+    len: u64,
+    file: Arc<dyn DataFile>,
+}
+
+/// Recovers the partition in `folder`.
+pub(super) fn recover(
+    fs: &dyn FileSystem,
+    folder: &Path,
+    trust: FileTrust,
+) -> Result<(RecoveredLog, PartitionState), StoreError> {
+    let state = complete_swap(fs, folder).and_then(|()| read_state(fs, folder))?;
+    let mut recovery = PartitionRecovery { fs, folder, trust, state, changed: false, indexed: (0, 0) };
+    let opened = recovery.run().map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+            StoreError::Corrupt(format!("{}: {error}", folder.display()).into())
+        }
+        _ => unknown(format_args!("opening {}: {error}", folder.display())),
+    })?;
+    Ok((opened, recovery.state))
+}
+
+fn complete_swap(fs: &dyn FileSystem, folder: &Path) -> Result<(), StoreError> {
+    let failed = |error: &dyn std::fmt::Display| unknown(format_args!("{}: {error}", folder.join(SWAP_FILE).display()));
+    let broken = |error: &dyn std::fmt::Display| {
+        StoreError::Corrupt(format!("{}: {error}; set the partition aside", folder.join(SWAP_FILE).display()).into())
+    };
+    match read_checksummed(fs, &folder.join(SWAP_FILE)) {
+        Ok(Some(bytes)) => {
+            let swap = SegmentSwap::decode(&bytes).ok_or_else(|| broken(&"unknown layout"))?;
+            finish_swap(fs, folder, &swap).map_err(|error| failed(&error))
+        }
+        Ok(None) => {
+            remove_cleaned(fs, folder);
+            Ok(())
+        }
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(broken(&error)),
+        Err(error) => Err(failed(&error)),
+    }
+}
+
+impl PartitionRecovery<'_> {
+    fn run(&mut self) -> io::Result<RecoveredLog> {
+        let bases = self.bases()?;
+        let mark = self.state.checkpoint;
+        let Some(from) = bases.iter().position(|base| *base == mark.base) else {
+            return Err(damage_error(format_args!("segment {}, which has the checkpoint, is missing", mark.base)));
+        };
+        let mut closed = Vec::new();
+        for two in bases[..=from].windows(2) {
+            closed.push(Arc::new(LocalSegment::load(self.fs, self.folder, two[0], two[1])?));
+        }
+        let mut last = self.scan_from_checkpoint()?;
+        let mut rest = bases[from + 1..].iter();
+        for base in rest.by_ref() {
+            if *base != last.end {
+                // The offsets of this segment do not follow the cut one.
+                self.set_segment_aside(*base)?;
+                break;
+            }
+            let next = self.scan(*base, 0, SegmentIndex::new(*base), 0)?;
+            let full = std::mem::replace(&mut last, next);
+            closed.push(Arc::new(LocalSegment::closed(self.folder, full.end, full.len, Arc::new(full.index))));
+        }
+        for base in rest {
+            self.set_segment_aside(*base)?;
+        }
+        self.finish(closed, last)
+    }
+
+    /// Base offsets of the segments, oldest first. Removes segments that a trim has left below the log start.
+    fn bases(&mut self) -> io::Result<Vec<Offset>> {
+        let names = self.fs.read_dir(self.folder)?;
+        let mut bases: Vec<_> = names.iter().filter_map(|name| base_of(name, LOG_EXTENSION)).collect();
+        bases.sort_unstable();
+        let start = self.state.log_start;
+        let trimmed =
+            bases.windows(2).take_while(|two| two[1] <= start && two[0] != self.state.checkpoint.base).count();
+        for base in bases.drain(..trimmed) {
+            remove_segment(self.fs, self.folder, base);
+        }
+        for name in names.iter().filter(|name| name.ends_with(".tmp")) {
+            self.fs.remove_file(&self.folder.join(name))?;
+        }
+        self.remove_old_cuts(names);
+        Ok(bases)
+    }
+
+    fn remove_old_cuts(&self, names: Vec<String>) {
+        let mut cuts: Vec<_> = names.into_iter().filter(|name| name.ends_with(".cut")).collect();
+        cuts.sort_unstable();
+        let surplus = cuts.len().saturating_sub(MAX_CUT_FILES);
+        for name in &cuts[..surplus] {
+            // Cut files only help investigations. The next opening tries again.
+            _ = self.fs.remove_file(&self.folder.join(name));
+        }
+    }
+
+    fn open(&self, base: Offset, position: u64) -> io::Result<Arc<dyn DataFile>> {
+        let file = self.fs.open(&file_path(self.folder, base, LOG_EXTENSION))?;
+        if self.trust != FileTrust::Clean {
+            if self.trust != FileTrust::Synced {
+                file.sync_data()?;
+            }
+            file.drop_cache(position)?;
+        }
+        Ok(file)
+    }
+
+    /// Scans the segment with the checkpoint. Damage before the checkpoint is an error; after it, incomplete batches
+    /// are cut.
+    fn scan_from_checkpoint(&mut self) -> io::Result<ScannedSegment> {
+        let mark = self.state.checkpoint;
+        let file = self.open(mark.base, mark.position)?;
+        let len = file.size()?;
+        if len < mark.position {
+            return Err(damage_error(format_args!(
+                "segment {} has {len} bytes, though {} were durable",
+                mark.base, mark.position
+            )));
+        }
+        let (mut index, mut position) = match self.active_index(mark.base, mark.position) {
+            Some((index, covered)) => (index, covered),
+            None => (SegmentIndex::new(mark.base), 0),
+        };
+        self.indexed = (mark.base, position);
+        extend_index(&mut index, &*file, &mut position, mark.position)?;
+        if self.trust == FileTrust::Clean && len == mark.position {
+            return Ok(ScannedSegment { index, end: mark.offset, len, file });
+        }
+        if self.trust != FileTrust::Clean {
+            self.check_below(mark, &*file, &index)?;
+        }
+        self.scan(mark.base, mark.position, index, mark.offset - mark.base)
+    }
+
+    fn check_below(&self, mark: LogPosition, file: &dyn DataFile, index: &SegmentIndex) -> io::Result<()> {
+        let below = mark.position.saturating_sub(VERIFIED_BYTES_BELOW_CHECKPOINT);
+        let from = index.floor(|entry| u64::from(entry.position) <= below).map_or(0, |entry| entry.position.into());
+        let mut scanner = BatchScanner::new(file, mark.position);
+        let mut position = from;
+        while position < mark.position {
+            let Some((header, _)) = scanner.batch(position)? else {
+                return Err(damage_error(format_args!(
+                    "segment {} is damaged at byte {position}, below the checkpoint at {}",
+                    mark.base, mark.position
+                )));
+            };
+            position += header.size;
+        }
+        Ok(())
+    }
+
+    /// Keeps consecutive complete batches from `position` on, and cuts the rest of the segment.
+    fn scan(
+        &mut self,
+        base: Offset,
+        position: u64,
+        mut index: SegmentIndex,
+        relative: i64,
+    ) -> io::Result<ScannedSegment> {
+        let file = self.open(base, position)?;
+        let (len, mut position, mut end) = (file.size()?, position, base + relative);
+        let mut scanner = BatchScanner::new(&*file, len);
+        while let Some((header, bytes)) = scanner.batch(position)? {
+            if header.base_offset != end {
+                break;
+            }
+            if self.trust == FileTrust::Nothing {
+                // Marks the pages as changed, so that the following sync writes them to the disk.
+                file.write_at(position, [bytes, &[]])?;
+            }
+            index.add(&header, position);
+            (position, end) = (position + header.size, header.last_offset + 1);
+        }
+        if position < len && self.trust == FileTrust::Clean {
+            return Err(damage_error(format_args!(
+                "segment {base} is damaged at byte {position}, though it was intact at the last clean stop"
+            )));
+        }
+        if position < len {
+            self.save_cut_tail(&*file, base, end, position, len);
+            file.set_len(position)?;
+            self.changed = true;
+        }
+        if position < len || matches!(self.trust, FileTrust::Unsynced | FileTrust::Nothing) {
+            file.sync_data()?;
+        }
+        Ok(ScannedSegment { index, end, len: position, file })
+    }
+
+    /// Copies the bytes that will be cut to a separate file. If that fails, they are cut without a copy.
+    fn save_cut_tail(&self, file: &dyn DataFile, base: Offset, end: Offset, from: u64, len: u64) {
+        let path = file_path(self.folder, base, &format!("{end:020}.cut"));
+        tracing::warn!(
+            segment = %file_path(self.folder, base, LOG_EXTENSION).display(), end, bytes = len - from, kept = %path.display(),
+            "incomplete end of the log cut"
+        );
+        let copy = || -> io::Result<()> {
+            let cut = self.fs.create(&path)?;
+            let mut buffer = vec![0; (len - from).min(1 << 20) as usize];
+            let mut position = from;
+            while position < len {
+                let piece = &mut buffer[..(len - position).min(1 << 20) as usize];
+                read_exact_at(file, position, piece)?;
+                cut.write_at(position - from, [piece, &[]])?;
+                position += piece.len() as u64;
+            }
+            cut.sync_data()
+        };
+        if let Err(error) = copy() {
+            tracing::warn!(kept = %path.display(), %error, "cut end of the log not kept");
+        }
+    }
+
+    /// Removes a segment from the log that does not follow the recovered end. Its records are kept in a separate file.
+    fn set_segment_aside(&mut self, base: Offset) -> io::Result<()> {
+        let path = file_path(self.folder, base, LOG_EXTENSION);
+        let empty = self.fs.open(&path)?.size()? == 0;
+        tracing::warn!(segment = %path.display(), empty, "segment after the end of the log cut");
+        self.changed = true;
+        match empty {
+            true => self.fs.remove_file(&path),
+            false => self.fs.rename(&path, &file_path(self.folder, base, "cut")),
+        }
+    }
+
+    /// Reads the index of the active segment that the last clean stop has stored, and the number of bytes that it
+    /// covers.
+    fn active_index(&self, base: Offset, checkpoint: u64) -> Option<(SegmentIndex, u64)> {
+        // After any failure, the index is built again from the log.
+        let bytes = read_checksummed(self.fs, &self.folder.join(ACTIVE_INDEX_FILE)).ok()??;
+        let number = |at: usize| Some(u64::from_be_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
+        let (of, covered, count) = (number(0)? as i64, number(8)?, number(16)? as usize);
+        if of != base || covered > checkpoint || bytes.len() > MAX_ACTIVE_INDEX {
+            return None;
+        }
+        let (offsets, times) = bytes[24..].split_at_checked(count)?;
+        Some((SegmentIndex::decode(base, offsets, times, covered)?, covered))
+    }
+
+    fn finish(&mut self, mut closed: Vec<Arc<LocalSegment>>, last: ScannedSegment) -> io::Result<RecoveredLog> {
+        let log_start = self.state.log_start;
+        let ScannedSegment { index, mut end, len, file } = last;
+        let mut active = ActiveSegment::new(file, len, index);
+        if end < log_start {
+            // The log start is beyond the recovered end, so the log continues there without records.
+            let file = self.fs.create(&file_path(self.folder, log_start, LOG_EXTENSION))?;
+            let old = std::mem::replace(&mut active, ActiveSegment::new(file, 0, SegmentIndex::new(log_start)));
+            closed.push(Arc::new(LocalSegment::closed(self.folder, log_start, old.len, Arc::new(old.index))));
+            end = log_start;
+            self.changed = true;
+        }
+        if self.changed || matches!(self.trust, FileTrust::Unsynced | FileTrust::Nothing) {
+            self.fs.sync_dir(self.folder)?;
+        }
+        let PartitionState { checkpoint, state_end, .. } = self.state;
+        let stored = CheckpointStatus { checkpoint, state_end, durable: true, indexed: self.indexed };
+        Ok(RecoveredLog { log_start, end, closed, active, stored })
+    }
+}
+
+/// Time of the first append to the active segment, estimated by the timestamp of its first batch.
+pub(super) fn first_append_ms(active: &ActiveSegment, now_ms: i64) -> Option<i64> {
+    let header = HeaderScanner::new(&*active.file, active.len, false).header(0).ok()??;
+    Some(match header.max_timestamp {
+        plausible if (0..=now_ms).contains(&plausible) => plausible,
+        _ => now_ms,
+    })
+}

@@ -1,0 +1,180 @@
+//! Replacing closed segments by compacted ones.
+//!
+//! The new segments are written beside the old ones. Then the `swap` file commits the replacement: after a crash, recovery
+//! completes it if that file exists, and removes the new segments otherwise.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_log::store::{Offset, StoreError};
+
+use super::batch::{StoredBatchHeader, crc_matches};
+use super::checkpoint::remove_if_exists;
+use super::fs::{DataFile, FileSystem};
+use super::index::SegmentIndex;
+use super::partition::{LocalPartition, write_error};
+use super::segment::{
+    INDEX_EXTENSION, LOG_EXTENSION, LocalSegment, MAX_SEGMENT_BYTES, TIME_INDEX_EXTENSION, file_path,
+};
+use super::state::{SegmentSwap, write_checksummed};
+use super::{rejected, unknown};
+
+pub(super) const SWAP_FILE: &str = "swap";
+/// Added to the names of new segments' files until the replacement is committed.
+const CLEANED_EXTENSION: &str = "cleaned";
+
+pub(super) type Batches = Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>;
+
+impl LocalPartition {
+    pub(super) fn replace_blocking(&self, offsets: Range<Offset>, batches: Batches) -> Result<(), StoreError> {
+        let _structure = self.entry.structure.lock();
+        self.check_usable()?;
+        let old: Vec<_> = {
+            let view = self.view.read();
+            let inside = |segment: &&Arc<LocalSegment>| segment.base >= offsets.start && segment.end <= offsets.end;
+            view.closed.iter().filter(inside).cloned().collect()
+        };
+        let covers = old.first().map(|first| first.base) == Some(offsets.start)
+            && old.last().map(|last| last.end) == Some(offsets.end);
+        if !covers {
+            return Err(rejected(format_args!("{offsets:?} does not match the bounds of closed segments")));
+        }
+        // Moves the checkpoint out of the replaced segments.
+        self.update_state_locked(|_| {})?;
+        let fs = &*self.shared.fs;
+        let written = self.write_replacement(&offsets, batches);
+        let (put, segments) = match written {
+            Ok(written) => written,
+            Err(error) => {
+                remove_cleaned(fs, self.folder());
+                return Err(error);
+            }
+        };
+        let swap = SegmentSwap { remove: old.iter().map(|segment| segment.base).collect(), put };
+        let commit = || -> io::Result<()> {
+            self.sync_folder()?;
+            write_checksummed(fs, &self.folder().join(SWAP_FILE), &swap.encode())?;
+            self.sync_folder()
+        };
+        if let Err(error) = commit() {
+            // It is unknown whether the `swap` file is durable. The next opening finds out.
+            let text = format!("replacing segments in {}: {error}", self.folder().display());
+            self.fail(&text);
+            return Err(unknown(text));
+        }
+        finish_swap(fs, self.folder(), &swap).map_err(|error| {
+            let text = format!("replacing segments in {}: {error}", self.folder().display());
+            self.fail(&text);
+            unknown(text)
+        })?;
+        let mut view = self.view.write();
+        let first = view.closed.partition_point(|segment| segment.base < offsets.start);
+        view.closed.splice(first..first + old.len(), segments.into_iter().map(Arc::new));
+        Ok(())
+    }
+
+    /// Writes the new segments beside the old ones, durably.
+    fn write_replacement(
+        &self,
+        offsets: &Range<Offset>,
+        batches: Batches,
+    ) -> Result<(Vec<Offset>, Vec<LocalSegment>), StoreError> {
+        let limit = self.writer.lock().options.segment_bytes.min(MAX_SEGMENT_BYTES);
+        let fs = &*self.shared.fs;
+        let io = |error: io::Error| write_error("writing replaced segments", self.folder(), &error);
+        let mut done: Vec<ReplacementSegment> = Vec::new();
+        let mut current = ReplacementSegment::start(fs, self.folder(), offsets.start).map_err(io)?;
+        let mut next = offsets.start;
+        for batch in batches {
+            let batch = batch?;
+            let header = StoredBatchHeader::parse(&batch)
+                .filter(|header| header.size == batch.len() as u64 && crc_matches(&batch))
+                .filter(|header| header.base_offset >= next && header.last_offset < offsets.end)
+                .ok_or_else(|| {
+                    rejected(format_args!("a batch for {offsets:?} is damaged or out of order, after {next}"))
+                })?;
+            next = header.last_offset + 1;
+            let far = header.last_offset - current.base > i64::from(i32::MAX);
+            if current.len > 0 && (current.len + header.size > limit || far) {
+                let following = ReplacementSegment::start(fs, self.folder(), header.base_offset).map_err(io)?;
+                done.push(std::mem::replace(&mut current, following));
+            }
+            current.file.write_at(current.len, [&batch, &[]]).map_err(io)?;
+            current.index.add(&header, current.len);
+            current.len += header.size;
+        }
+        done.push(current);
+        let ends: Vec<_> = done.iter().skip(1).map(|next| next.base).chain([offsets.end]).collect();
+        let mut segments = Vec::new();
+        for (replacement, end) in done.iter().zip(ends) {
+            replacement.finish(fs, self.folder()).map_err(io)?;
+            let segment =
+                LocalSegment::closed(self.folder(), end, replacement.len, Arc::new(replacement.index.clone()));
+            segment.index_is_written();
+            segments.push(segment);
+        }
+        Ok((done.iter().map(|replacement| replacement.base).collect(), segments))
+    }
+}
+
+/// A new segment that is being written.
+struct ReplacementSegment {
+    base: Offset,
+    file: Arc<dyn DataFile>,
+    len: u64,
+    index: SegmentIndex,
+}
+
+impl ReplacementSegment {
+    fn start(fs: &dyn FileSystem, folder: &Path, base: Offset) -> io::Result<Self> {
+        let file = fs.create(&file_path(folder, base, LOG_EXTENSION).with_added_extension(CLEANED_EXTENSION))?;
+        Ok(Self { base, file, len: 0, index: SegmentIndex::new(base) })
+    }
+
+    fn finish(&self, fs: &dyn FileSystem, folder: &Path) -> io::Result<()> {
+        self.file.sync_data()?;
+        let (offsets, times) = self.index.encode();
+        for (extension, bytes) in [(INDEX_EXTENSION, offsets), (TIME_INDEX_EXTENSION, times)] {
+            let file = fs.create(&file_path(folder, self.base, extension).with_added_extension(CLEANED_EXTENSION))?;
+            file.write_at(0, [&bytes, &[]])?;
+            file.sync_data()?;
+        }
+        Ok(())
+    }
+}
+
+/// Completes a committed replacement. Steps that were done before a crash are skipped.
+pub(super) fn finish_swap(fs: &dyn FileSystem, folder: &Path, swap: &SegmentSwap) -> io::Result<()> {
+    for base in &swap.remove {
+        for extension in [LOG_EXTENSION, INDEX_EXTENSION, TIME_INDEX_EXTENSION] {
+            if extension != LOG_EXTENSION || !swap.put.contains(base) {
+                remove_if_exists(fs, &file_path(folder, *base, extension))?;
+            }
+        }
+    }
+    for base in &swap.put {
+        for extension in [LOG_EXTENSION, INDEX_EXTENSION, TIME_INDEX_EXTENSION] {
+            let path = file_path(folder, *base, extension);
+            match fs.rename(&path.with_added_extension(CLEANED_EXTENSION), &path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                // Missing files were renamed by an earlier attempt.
+                _ => {}
+            }
+        }
+    }
+    fs.sync_dir(folder)?;
+    fs.remove_file(&folder.join(SWAP_FILE))?;
+    fs.sync_dir(folder)
+}
+
+/// Removes the new segments of a replacement that was not committed.
+pub(super) fn remove_cleaned(fs: &dyn FileSystem, folder: &Path) {
+    let names = fs.read_dir(folder).unwrap_or_default();
+    for name in names.iter().filter(|name| name.ends_with(CLEANED_EXTENSION)) {
+        // Files that are left only use space until the next opening.
+        _ = fs.remove_file(&folder.join(name));
+    }
+}

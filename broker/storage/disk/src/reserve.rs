@@ -1,0 +1,88 @@
+//! The free-space reserve. Client records are refused before the disk is full, so that retention, the catalog and the
+//! coordinators still work.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use lockgate_log::store::StoreError;
+use parking_lot::Mutex;
+
+use super::fs::Volume;
+
+/// Free space is read again after this time, or after this number of written bytes, which is small compared with a
+/// useful reserve.
+const MAX_AGE: Duration = Duration::from_secs(1);
+const MAX_WRITTEN: u64 = 16 << 20;
+/// Minimum time between two log messages about a full volume.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) struct SpaceReserve {
+    bytes: u64,
+    seen: Mutex<Option<SpaceReading>>,
+    logged_at: Mutex<Option<Instant>>,
+}
+
+struct SpaceReading {
+    at: Instant,
+    free: u64,
+    written: u64,
+}
+
+impl SpaceReserve {
+    pub(super) fn new(bytes: u64) -> Self {
+        Self { bytes, seen: Mutex::default(), logged_at: Mutex::default() }
+    }
+
+    /// Fails if a file of `size` bytes would use the reserve.
+    pub(super) fn check_free(&self, volume: &dyn Volume, size: u64) -> io::Result<()> {
+        let free = volume.space()?.free;
+        match free >= self.bytes + size {
+            true => Ok(()),
+            false => Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                format!("{free} bytes are free, and {} of them are kept in reserve", self.bytes),
+            )),
+        }
+    }
+
+    /// Returns `Full` if `size` more bytes would use the reserve.
+    pub(super) fn check(&self, volume: &dyn Volume, size: u64) -> Result<(), StoreError> {
+        if self.bytes == 0 {
+            return Ok(());
+        }
+        let mut seen = self.seen.lock();
+        let fresh = |seen: &SpaceReading| {
+            let left = seen.free.saturating_sub(self.bytes);
+            // Near the reserve, every append reads the free space.
+            seen.written + size <= MAX_WRITTEN.min(left / 2) && seen.at.elapsed() < MAX_AGE
+        };
+        if !seen.as_ref().is_some_and(fresh) {
+            let space = volume.space();
+            let free = space
+                .map_err(|error| StoreError::Rejected(format!("reading the free space failed: {error}").into()))?
+                .free;
+            *seen = Some(SpaceReading { at: Instant::now(), free, written: 0 });
+        }
+        let Some(seen) = seen.as_mut() else { return Ok(()) };
+        if seen.free < self.bytes + seen.written + size {
+            self.log_full_volume(seen.free);
+            return Err(StoreError::Full(
+                format!("{} bytes are free, and {} of them are kept in reserve", seen.free, self.bytes).into(),
+            ));
+        }
+        seen.written += size;
+        Ok(())
+    }
+
+    fn log_full_volume(&self, free: u64) {
+        let mut logged_at = self.logged_at.lock();
+        if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            *logged_at = Some(Instant::now());
+            tracing::warn!(
+                free,
+                reserve_bytes = self.bytes,
+                "data volume full: client records are refused until there is more space"
+            );
+        }
+    }
+}

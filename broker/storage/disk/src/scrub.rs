@@ -1,0 +1,280 @@
+//! Checks closed segments in the background, so that damage is found before a consumer reads the records.
+//!
+//! A round reads all partitions in the order of their ids, and starts at most once a week. Its progress and the damaged
+//! segments are stored in `<data>/scrub`, so that rounds also finish if the broker restarts often.
+
+use std::io;
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use lockgate_log::descriptors::are_exhausted;
+use lockgate_log::store::{Offset, PartitionId, ScrubStatus};
+use parking_lot::{Condvar, Mutex};
+use uuid::Uuid;
+
+use super::batch::BatchScanner;
+use super::fs::ReadFile;
+use super::segment::{LOG_EXTENSION, LocalSegment, file_path};
+use super::state::{DamagedSegment, ScrubRound, SegmentId, read_checksummed, write_checksummed};
+use super::{PartitionTable, SCRUB_FILE, StoreContext};
+
+/// Minimum time between the starts of two rounds.
+const ROUND_INTERVAL_MS: i64 = 7 * 86_400_000;
+/// Interval of checks whether the next round is due.
+const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(600);
+/// Interval at which progress is stored. A crash loses at most this much of it.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(300);
+/// Limits the list of damaged segments. With more of them, their exact number no longer matters.
+const MAX_DAMAGED_SEGMENTS: usize = 10_000;
+/// Smaller reads count as this size (bytes), because many small files cost a disk as much as a few large ones.
+const MIN_COUNTED_BYTES: u64 = 64 << 10;
+const FIRST_SEGMENT: SegmentId = (PartitionId { topic: Uuid::nil(), index: 0 }, 0);
+
+/// The store is being closed.
+struct ScrubStopped;
+
+/// Result of reading one segment.
+enum ScrubResult {
+    Intact,
+    Damaged {
+        /// First unreadable offset, and the position of its batch.
+        from: Offset,
+        position: u64,
+        reason: String,
+    },
+    /// Not read, because too many files are open.
+    Unread,
+}
+
+pub(super) struct Scrubber {
+    bytes_per_second: NonZeroU64,
+    stopped: Mutex<bool>,
+    wake: Condvar,
+    round: Mutex<ScrubRound>,
+    stored_at: Mutex<Instant>,
+    read: AtomicU64,
+}
+
+impl Scrubber {
+    pub(super) fn new(shared: &StoreContext, bytes_per_second: NonZeroU64) -> Self {
+        // If the file is missing or damaged, a new round starts.
+        let never = ScrubRound { began_ms: i64::MIN, ..ScrubRound::default() };
+        let stored = read_checksummed(&*shared.fs, &shared.data.join(SCRUB_FILE)).ok().flatten();
+        Self {
+            bytes_per_second,
+            stopped: Mutex::new(false),
+            wake: Condvar::new(),
+            round: Mutex::new(stored.and_then(|bytes| ScrubRound::decode(&bytes)).unwrap_or(never)),
+            stored_at: Mutex::new(Instant::now()),
+            read: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn stop(&self) {
+        *self.stopped.lock() = true;
+        self.wake.notify_all();
+    }
+
+    /// Bytes read by this process, and the number of damaged segments that are still stored.
+    pub(super) fn status(&self, table: &PartitionTable) -> ScrubStatus {
+        let damaged = self.round.lock().damaged.clone();
+        let damaged_segments = damaged.iter().filter(|damage| is_stored(table, damage)).count();
+        ScrubStatus { bytes: self.read.load(Ordering::Relaxed), damaged_segments }
+    }
+
+    /// Runs the thread. It starts after `pause`, because other reads are more urgent at the start of the broker.
+    pub(super) fn run(&self, shared: &StoreContext, table: &PartitionTable, pause: Duration) {
+        if self.wait(pause).and_then(|()| self.recheck_damaged_segments(shared, table)).is_ok() {
+            while self.run_round(shared, table).is_ok() {}
+        }
+        self.store_progress(shared);
+    }
+
+    /// Checks damaged segments again, which may have been restored from a backup.
+    fn recheck_damaged_segments(&self, shared: &StoreContext, table: &PartitionTable) -> Result<(), ScrubStopped> {
+        let damaged = self.round.lock().damaged.clone();
+        for damage in damaged {
+            for segment in closed_segments(table, damage.id).iter().filter(|segment| segment.base == damage.base) {
+                self.scrub_segment(shared, table, damage.id, segment)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn run_round(&self, shared: &StoreContext, table: &PartitionTable) -> Result<(), ScrubStopped> {
+        let (first, base) = self.next_segment(shared, table)?;
+        let mut ids: Vec<_> = table.lock().keys().copied().filter(|id| *id >= first).collect();
+        ids.sort_unstable();
+        for id in ids {
+            let from = if id == first { base } else { 0 };
+            for segment in closed_segments(table, id).iter().filter(|segment| segment.base >= from) {
+                self.scrub_segment(shared, table, id, segment)?;
+                self.round.lock().next = Some((id, segment.end));
+                if self.stored_at.lock().elapsed() >= PROGRESS_INTERVAL {
+                    self.store_progress(shared);
+                }
+            }
+        }
+        self.round.lock().next = None;
+        self.store_progress(shared);
+        Ok(())
+    }
+
+    /// Returns the segment where the current round continues, or waits until a new round is due.
+    fn next_segment(&self, shared: &StoreContext, table: &PartitionTable) -> Result<SegmentId, ScrubStopped> {
+        loop {
+            let now = shared.clock.now_ms();
+            {
+                let mut round = self.round.lock();
+                // A negative difference means that the clock was set back, and does not delay the next round.
+                if round.next.is_none() && !(0..ROUND_INTERVAL_MS).contains(&now.saturating_sub(round.began_ms)) {
+                    round.damaged.retain(|damage| is_stored(table, damage));
+                    (round.began_ms, round.next) = (now, Some(FIRST_SEGMENT));
+                }
+                if let Some(next) = round.next {
+                    return Ok(next);
+                }
+            }
+            self.wait(DUE_CHECK_INTERVAL)?;
+        }
+    }
+
+    fn scrub_segment(
+        &self,
+        shared: &StoreContext,
+        table: &PartitionTable,
+        id: PartitionId,
+        segment: &LocalSegment,
+    ) -> Result<(), ScrubStopped> {
+        let found = self.read_segment(shared, segment)?;
+        let known = |damage: &DamagedSegment| damage.id == id && damage.base == segment.base;
+        let path = file_path(segment.folder(), segment.base, LOG_EXTENSION);
+        match found {
+            ScrubResult::Unread => {}
+            ScrubResult::Intact => {
+                let mut round = self.round.lock();
+                let before = round.damaged.len();
+                round.damaged.retain(|damage| !known(damage));
+                if round.damaged.len() < before {
+                    tracing::info!(segment = %path.display(), "damaged segment repaired");
+                }
+            }
+            ScrubResult::Damaged { from, position, reason } => {
+                let damage = DamagedSegment { id, base: segment.base, end: segment.end, len: segment.len };
+                // Retention or compaction may have removed the segment during the read.
+                if !is_stored_now(table, &damage) {
+                    return Ok(());
+                }
+                let until = self.next_readable_offset(shared, segment, position);
+                let mut round = self.round.lock();
+                if round.damaged.iter().any(known) || round.damaged.len() >= MAX_DAMAGED_SEGMENTS {
+                    return Ok(());
+                }
+                round.damaged.push(damage);
+                drop(round);
+                tracing::error!(
+                    topic = %id.topic, partition = id.index, segment = %path.display(), byte = position, from, until, reason,
+                    "segment damaged: consumers cannot read the offsets from `from` to before `until`"
+                );
+                self.store_progress(shared);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads and checks a whole segment.
+    fn read_segment(&self, shared: &StoreContext, segment: &LocalSegment) -> Result<ScrubResult, ScrubStopped> {
+        let (mut position, mut from) = (0, segment.base);
+        let failed = |error: io::Error, from, position| match are_exhausted(&error) {
+            true => ScrubResult::Unread,
+            false => ScrubResult::Damaged { from, position, reason: error.to_string() },
+        };
+        let file = match shared.fs.open_uncached(&file_path(segment.folder(), segment.base, LOG_EXTENSION)) {
+            Ok(file) => ThrottledFile { file, scrubber: self },
+            Err(error) => return Ok(failed(error, from, position)),
+        };
+        let mut scanner = BatchScanner::new(&file, segment.len);
+        while position < segment.len {
+            match scanner.batch(position) {
+                Ok(Some((header, _))) if header.base_offset >= from && header.last_offset < segment.end => {
+                    (position, from) = (position + header.size, header.last_offset + 1);
+                }
+                Ok(_) => return Ok(failed(io::Error::other("no valid record batch"), from, position)),
+                Err(_) if *self.stopped.lock() => return Err(ScrubStopped),
+                Err(error) => return Ok(failed(error, from, position)),
+            }
+        }
+        Ok(ScrubResult::Intact)
+    }
+
+    /// First offset after a damaged batch at which the index has an entry, so that reads can continue there.
+    fn next_readable_offset(&self, shared: &StoreContext, segment: &LocalSegment, position: u64) -> Offset {
+        let open = segment.open(&*shared.fs, &shared.segment_cache, false);
+        let next = open.and_then(|open| open.next_after(position)).ok().flatten();
+        next.map_or(segment.end, |entry| segment.base + i64::from(entry.relative))
+    }
+
+    /// Waits for a time. Fails as soon as the store is closed.
+    fn wait(&self, time: Duration) -> Result<(), ScrubStopped> {
+        let until = Instant::now() + time;
+        let mut stopped = self.stopped.lock();
+        while !*stopped && !self.wake.wait_until(&mut stopped, until).timed_out() {}
+        if *stopped { Err(ScrubStopped) } else { Ok(()) }
+    }
+
+    fn store_progress(&self, shared: &StoreContext) {
+        let round = self.round.lock().encode();
+        *self.stored_at.lock() = Instant::now();
+        if let Err(error) = write_checksummed(&*shared.fs, &shared.data.join(SCRUB_FILE), &round) {
+            tracing::debug!(%error, "scrub progress not stored");
+        }
+    }
+}
+
+/// Closed segments of a partition; none if it is not open.
+fn closed_segments(table: &PartitionTable, id: PartitionId) -> Vec<Arc<LocalSegment>> {
+    let entry = table.lock().get(&id).cloned();
+    let handle = entry.and_then(|entry| entry.opened.lock().handle.clone());
+    handle.map(|handle| handle.view.read().closed.clone()).unwrap_or_default()
+}
+
+/// Whether a damaged segment is still part of its partition. True for a partition that is not open, because it does not
+/// change.
+fn is_stored(table: &PartitionTable, damage: &DamagedSegment) -> bool {
+    let Some(entry) = table.lock().get(&damage.id).cloned() else { return false };
+    let Some(handle) = entry.opened.lock().handle.clone() else { return true };
+    let view = handle.view.read();
+    let is_same =
+        |segment: &Arc<LocalSegment>| (segment.base, segment.end, segment.len) == (damage.base, damage.end, damage.len);
+    view.closed.iter().any(is_same)
+}
+
+/// The same, but waits for a running change of the partition's files.
+fn is_stored_now(table: &PartitionTable, damage: &DamagedSegment) -> bool {
+    let Some(entry) = table.lock().get(&damage.id).cloned() else { return false };
+    let _structure = entry.structure.lock();
+    is_stored(table, damage)
+}
+
+/// A file that is read at the scrubber's rate. Reads fail as soon as the store is closed.
+struct ThrottledFile<'a> {
+    file: Arc<dyn ReadFile>,
+    scrubber: &'a Scrubber,
+}
+
+impl ReadFile for ThrottledFile<'_> {
+    fn size(&self) -> io::Result<u64> {
+        self.file.size()
+    }
+
+    fn read_at(&self, position: u64, buffer: &mut [u8], cached: bool) -> io::Result<usize> {
+        let read = self.file.read_at(position, buffer, cached)?;
+        self.scrubber.read.fetch_add(read as u64, Ordering::Relaxed);
+        let counted = (read as u64).max(MIN_COUNTED_BYTES);
+        let time = Duration::from_secs_f64(counted as f64 / self.scrubber.bytes_per_second.get() as f64);
+        self.scrubber.wait(time).map_err(|ScrubStopped| io::Error::other("the store is being closed"))?;
+        Ok(read)
+    }
+}

@@ -1,0 +1,287 @@
+//! Closed segments, and the search for batches in a segment.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use lockgate_log::descriptors::Descriptors;
+use lockgate_log::store::{Offset, ReadRange};
+use parking_lot::Mutex;
+
+use super::batch::{HeaderScanner, StoredBatchHeader};
+use super::fs::{DataFile, FileSystem};
+use super::index::{IndexFiles, OffsetEntry, SegmentIndex, newest_timestamp};
+
+/// Closed segments that are kept open for reads, in the whole store. Each needs three file descriptors, so there are
+/// fewer if the process may open few files.
+const MAX_OPEN_SEGMENTS: u64 = 128;
+
+/// Index files have signed positions of 32 bits, like Kafka's.
+pub(super) const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
+
+pub(super) const LOG_EXTENSION: &str = "log";
+pub(super) const INDEX_EXTENSION: &str = "index";
+pub(super) const TIME_INDEX_EXTENSION: &str = "timeindex";
+
+/// `<folder>/<base offset, 20 digits>.<extension>`
+pub(super) fn file_path(folder: &Path, base: Offset, extension: &str) -> PathBuf {
+    folder.join(format!("{base:020}.{extension}"))
+}
+
+/// Base offset in a file name of [`file_path`]; `None` for another extension.
+pub(super) fn base_of(name: &str, extension: &str) -> Option<Offset> {
+    let digits = name.strip_suffix(extension)?.strip_suffix('.')?;
+    (digits.len() == 20).then(|| digits.parse().ok()).flatten().filter(|base| *base >= 0)
+}
+
+pub(super) fn damage_error(what: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what.to_string())
+}
+
+/// A closed segment.
+pub(super) struct LocalSegment {
+    pub(super) base: Offset,
+    /// Base offset of the next segment.
+    pub(super) end: Offset,
+    pub(super) len: u64,
+    pub(super) max_timestamp: i64,
+    folder: PathBuf,
+    /// The index, until its files are durable.
+    memory: Mutex<Option<Arc<SegmentIndex>>>,
+    opened: Mutex<Weak<OpenSegment>>,
+}
+
+pub(super) struct OpenSegment {
+    pub(super) file: Arc<dyn DataFile>,
+    index: IndexSource,
+}
+
+enum IndexSource {
+    Memory(Arc<SegmentIndex>),
+    Files(IndexFiles),
+}
+
+impl LocalSegment {
+    /// A segment that was just closed, with its index in memory.
+    pub(super) fn closed(folder: &Path, end: Offset, len: u64, index: Arc<SegmentIndex>) -> Self {
+        Self {
+            base: index.base(),
+            end,
+            len,
+            max_timestamp: index.max_timestamp(),
+            folder: folder.to_owned(),
+            memory: Mutex::new(Some(index)),
+            opened: Mutex::new(Weak::new()),
+        }
+    }
+
+    /// A segment on the disk. Its index is built again if the index files are missing or damaged.
+    pub(super) fn load(fs: &dyn FileSystem, folder: &Path, base: Offset, end: Offset) -> io::Result<Self> {
+        let file = fs.open(&file_path(folder, base, LOG_EXTENSION))?;
+        let len = file.size()?;
+        // Only the largest timestamp is read now. The files are checked at the first read of the segment.
+        let newest =
+            fs.open(&file_path(folder, base, TIME_INDEX_EXTENSION)).and_then(|times| newest_timestamp(&*times));
+        let (memory, max_timestamp) = match newest {
+            Ok(timestamp) => (None, timestamp),
+            Err(_) => {
+                let index = Arc::new(index_of(&*file, base, len)?);
+                (Some(index.clone()), index.max_timestamp())
+            }
+        };
+        let (memory, opened) = (Mutex::new(memory), Mutex::new(Weak::new()));
+        Ok(Self { base, end, len, max_timestamp, folder: folder.to_owned(), memory, opened })
+    }
+
+    /// Opens the files for reads. With `cached`, returns `WouldBlock` unless they are open already.
+    pub(super) fn open(
+        &self,
+        fs: &dyn FileSystem,
+        cache: &OpenSegmentCache,
+        cached: bool,
+    ) -> io::Result<Arc<OpenSegment>> {
+        let mut opened = self.opened.lock();
+        if let Some(open) = opened.upgrade() {
+            return Ok(open);
+        }
+        if cached {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let file = fs.open(&file_path(&self.folder, self.base, LOG_EXTENSION))?;
+        let memory = self.memory.lock().clone();
+        let index = match memory {
+            Some(index) => IndexSource::Memory(index),
+            None => match open_index(fs, &self.folder, self.base, self.len) {
+                Some(files) => IndexSource::Files(files),
+                None => {
+                    let index = Arc::new(index_of(&*file, self.base, self.len)?);
+                    *self.memory.lock() = Some(index.clone());
+                    IndexSource::Memory(index)
+                }
+            },
+        };
+        let open = Arc::new(OpenSegment { file, index });
+        *opened = Arc::downgrade(&open);
+        cache.keep(open.clone());
+        Ok(open)
+    }
+
+    /// The index, if its files are not written yet.
+    pub(super) fn unwritten_index(&self) -> Option<Arc<SegmentIndex>> {
+        self.memory.lock().clone()
+    }
+
+    pub(super) fn index_is_written(&self) {
+        self.memory.lock().take();
+    }
+
+    pub(super) fn folder(&self) -> &Path {
+        &self.folder
+    }
+}
+
+impl OpenSegment {
+    pub(super) fn floor(&self, before: impl Fn(OffsetEntry) -> bool, cached: bool) -> io::Result<u64> {
+        let entry = match &self.index {
+            IndexSource::Memory(index) => index.floor(before),
+            IndexSource::Files(files) => files.floor(before, cached)?,
+        };
+        Ok(entry.map_or(0, |entry| u64::from(entry.position)))
+    }
+
+    /// The first index entry after this byte.
+    pub(super) fn next_after(&self, position: u64) -> io::Result<Option<OffsetEntry>> {
+        match &self.index {
+            IndexSource::Memory(index) => Ok(index.next_after(position)),
+            IndexSource::Files(files) => files.next_after(position),
+        }
+    }
+
+    pub(super) fn time_floor(&self, timestamp: i64) -> io::Result<Offset> {
+        match &self.index {
+            IndexSource::Memory(index) => Ok(index.time_floor(timestamp)),
+            IndexSource::Files(files) => files.time_floor(timestamp),
+        }
+    }
+}
+
+fn open_index(fs: &dyn FileSystem, folder: &Path, base: Offset, len: u64) -> Option<IndexFiles> {
+    // After any failure, the index is built again from the log.
+    let offsets = fs.open(&file_path(folder, base, INDEX_EXTENSION)).ok()?;
+    let times = fs.open(&file_path(folder, base, TIME_INDEX_EXTENSION)).ok()?;
+    IndexFiles::open(base, offsets, times, len).ok()?
+}
+
+/// Builds an index from batch headers.
+pub(super) fn index_of(file: &dyn DataFile, base: Offset, len: u64) -> io::Result<SegmentIndex> {
+    let (mut index, mut position) = (SegmentIndex::new(base), 0);
+    extend_index(&mut index, file, &mut position, len)?;
+    Ok(index)
+}
+
+/// Adds the batches of `position..len` to an index.
+pub(super) fn extend_index(
+    index: &mut SegmentIndex,
+    file: &dyn DataFile,
+    position: &mut u64,
+    len: u64,
+) -> io::Result<()> {
+    let mut scanner = HeaderScanner::new(file, len, false);
+    while *position < len {
+        let Some(header) = scanner.header(*position)? else {
+            return Err(damage_error(format_args!("no batch at byte {position} of segment {}", index.base())));
+        };
+        index.add(&header, *position);
+        *position += header.size;
+    }
+    Ok(())
+}
+
+/// Keeps the files of recently read segments open.
+pub(super) struct OpenSegmentCache {
+    cache: Mutex<VecDeque<Arc<OpenSegment>>>,
+    limit: usize,
+}
+
+impl Default for OpenSegmentCache {
+    fn default() -> Self {
+        Self { cache: Mutex::default(), limit: MAX_OPEN_SEGMENTS.min(Descriptors::now().limit / 64) as usize }
+    }
+}
+
+impl OpenSegmentCache {
+    fn keep(&self, open: Arc<OpenSegment>) {
+        let mut cache = self.cache.lock();
+        if cache.len() >= self.limit {
+            cache.pop_front();
+        }
+        cache.push_back(open);
+    }
+}
+
+/// The bytes of a segment, and where to start a search.
+pub(super) struct SearchSpan<'a> {
+    pub(super) file: &'a dyn DataFile,
+    pub(super) len: u64,
+    /// One past the last offset.
+    pub(super) end: Offset,
+    /// Start of a batch at or before the requested offset.
+    pub(super) start: u64,
+    /// Start of a batch that is within the requested range for certain; 0 if the index has none.
+    pub(super) hint: u64,
+}
+
+/// Result of [`locate`].
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum SearchResult {
+    Batches {
+        position: u64,
+        len: usize,
+        next_offset: Offset,
+    },
+    /// The next batch is too large, or not before the end of the requested range.
+    Nothing,
+    /// All batches are before the requested offset.
+    Past,
+}
+
+/// Finds whole batches by their headers. The index limits the number of reads.
+pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cached: bool) -> io::Result<SearchResult> {
+    let mut scanner = HeaderScanner::new(span.file, span.len, cached);
+    let mut header_at = |position: u64| -> io::Result<StoredBatchHeader> {
+        scanner.header(position)?.ok_or_else(|| damage_error(format_args!("expected a batch at byte {position}")))
+    };
+    let mut position = span.start;
+    let first = loop {
+        if position >= span.len {
+            return Ok(SearchResult::Past);
+        }
+        let header = header_at(position)?;
+        if header.last_offset >= from {
+            break header;
+        }
+        position += header.size;
+    };
+    let limit = position.saturating_add(read.max_bytes as u64);
+    if first.last_offset >= read.until || (position + first.size > limit && !read.at_least_one) {
+        return Ok(SearchResult::Nothing);
+    }
+    let found =
+        |to: u64, next_offset| Ok(SearchResult::Batches { position, len: (to - position) as usize, next_offset });
+    if read.until >= span.end && span.len <= limit {
+        return found(span.len, span.end);
+    }
+    let mut to = (position + first.size).max(span.hint);
+    let mut next_offset = first.last_offset + 1;
+    while to < span.len {
+        let header = header_at(to)?;
+        if to + header.size > limit || header.last_offset >= read.until {
+            return found(to, header.base_offset);
+        }
+        to += header.size;
+        next_offset = header.last_offset + 1;
+    }
+    // The loop does not run if the hint or the first batch ends at the end of the segment.
+    found(to, next_offset.max(if to == span.len { span.end } else { next_offset }))
+}

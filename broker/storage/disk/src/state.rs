@@ -1,0 +1,286 @@
+//! Small files with a checksum, which are always replaced as a whole: `state` and `swap` of a partition, `leader-epoch`
+//! and `scrub` of the store.
+
+use std::io;
+use std::path::Path;
+
+use bytes::Bytes;
+use lockgate_log::store::{Offset, PartitionId, StateEntry};
+use uuid::Uuid;
+
+use super::fs::{FileSystem, read_whole};
+
+/// Largest valid file (bytes), with the state of very many producers. Limits the memory for a damaged file.
+const MAX_FILE_BYTES: u64 = 1 << 30;
+const MAGIC: &[u8; 4] = b"LGS1";
+
+/// A position in a partition's segments.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct LogPosition {
+    pub(super) offset: Offset,
+    /// Base offset of the segment.
+    pub(super) base: Offset,
+    /// Byte in the segment at which the batch with `offset` starts or will start.
+    pub(super) position: u64,
+}
+
+/// Content of the `state` file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct PartitionState {
+    pub(super) log_start: Offset,
+    /// Everything before is durable and was complete. Recovery scans from here.
+    pub(super) checkpoint: LogPosition,
+    pub(super) state_end: Offset,
+    pub(super) entries: Vec<StateEntry>,
+}
+
+/// Content of the `swap` file, which commits a replacement of segments.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct SegmentSwap {
+    /// Base offsets of the replaced segments.
+    pub(super) remove: Vec<Offset>,
+    /// Base offsets of the new segments, which were written beside them.
+    pub(super) put: Vec<Offset>,
+}
+
+/// A segment, by its partition and base offset.
+pub(super) type SegmentId = (PartitionId, Offset);
+
+/// A closed segment that does not have its original bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct DamagedSegment {
+    pub(super) id: PartitionId,
+    pub(super) base: Offset,
+    /// Base offset of the next segment.
+    pub(super) end: Offset,
+    pub(super) len: u64,
+}
+
+/// Content of the `scrub` file: progress of the check of all closed segments.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ScrubRound {
+    /// Start of the round (milliseconds since 1970).
+    pub(super) began_ms: i64,
+    /// Where the round continues; `None` if it is complete.
+    pub(super) next: Option<SegmentId>,
+    pub(super) damaged: Vec<DamagedSegment>,
+}
+
+/// Reads fields one after the other. Returns `None` if bytes are missing.
+struct FieldReader<'a>(&'a [u8]);
+
+impl<'a> FieldReader<'a> {
+    fn take(&mut self, len: usize) -> Option<&'a [u8]> {
+        let (front, rest) = self.0.split_at_checked(len)?;
+        self.0 = rest;
+        Some(front)
+    }
+
+    fn i64(&mut self) -> Option<i64> {
+        Some(i64::from_be_bytes(self.take(8)?.try_into().ok()?))
+    }
+
+    fn len(&mut self) -> Option<usize> {
+        Some(u32::from_be_bytes(self.take(4)?.try_into().ok()?) as usize)
+    }
+
+    fn bytes(&mut self) -> Option<Bytes> {
+        let len = self.len()?;
+        self.take(len).map(Bytes::copy_from_slice)
+    }
+
+    fn segment_id(&mut self) -> Option<SegmentId> {
+        let topic = Uuid::from_slice(self.take(16)?).ok()?;
+        let index = i32::from_be_bytes(self.take(4)?.try_into().ok()?);
+        Some((PartitionId { topic, index }, self.i64()?))
+    }
+
+    fn offsets(&mut self) -> Option<Vec<Offset>> {
+        (0..self.len()?).map(|_| self.i64()).collect()
+    }
+}
+
+fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
+    out.extend_from_slice(bytes);
+}
+
+fn put_segment_id(out: &mut Vec<u8>, (id, base): &SegmentId) {
+    out.extend_from_slice(id.topic.as_bytes());
+    out.extend_from_slice(&id.index.to_be_bytes());
+    out.extend_from_slice(&base.to_be_bytes());
+}
+
+impl ScrubRound {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = self.began_ms.to_be_bytes().to_vec();
+        out.extend_from_slice(&(self.damaged.len() as u32).to_be_bytes());
+        for damage in &self.damaged {
+            put_segment_id(&mut out, &(damage.id, damage.base));
+            out.extend_from_slice(&damage.end.to_be_bytes());
+            out.extend_from_slice(&damage.len.to_be_bytes());
+        }
+        self.next.iter().for_each(|next| put_segment_id(&mut out, next));
+        out
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut fields = FieldReader(bytes);
+        let (began_ms, count) = (fields.i64()?, fields.len()?);
+        let damage = |fields: &mut FieldReader<'_>| {
+            let (id, base) = fields.segment_id()?;
+            Some(DamagedSegment { id, base, end: fields.i64()?, len: fields.i64()? as u64 })
+        };
+        let damaged = (0..count).map(|_| damage(&mut fields)).collect::<Option<Vec<_>>>()?;
+        let next = if fields.0.is_empty() { None } else { Some(fields.segment_id()?) };
+        fields.0.is_empty().then_some(Self { began_ms, next, damaged })
+    }
+}
+
+impl PartitionState {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        let numbers = [
+            self.log_start,
+            self.checkpoint.offset,
+            self.checkpoint.base,
+            self.checkpoint.position as i64,
+            self.state_end,
+            self.entries.len() as i64,
+        ];
+        numbers.iter().for_each(|number| out.extend_from_slice(&number.to_be_bytes()));
+        for entry in &self.entries {
+            put_bytes(&mut out, &entry.key);
+            put_bytes(&mut out, &entry.value);
+        }
+        out
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut fields = FieldReader(bytes);
+        let log_start = fields.i64()?;
+        let (offset, base, position) = (fields.i64()?, fields.i64()?, u64::try_from(fields.i64()?).ok()?);
+        let (state_end, count) = (fields.i64()?, u64::try_from(fields.i64()?).ok()?);
+        let entry = |fields: &mut FieldReader<'_>| Some(StateEntry { key: fields.bytes()?, value: fields.bytes()? });
+        let entries = (0..count).map(|_| entry(&mut fields)).collect::<Option<Vec<_>>>()?;
+        let checkpoint = LogPosition { offset, base, position };
+        let is_valid = fields.0.is_empty() && (0..=offset).contains(&base);
+        is_valid.then_some(PartitionState { log_start, checkpoint, state_end, entries })
+    }
+}
+
+impl SegmentSwap {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        for list in [&self.remove, &self.put] {
+            out.extend_from_slice(&(list.len() as u32).to_be_bytes());
+            list.iter().for_each(|base| out.extend_from_slice(&base.to_be_bytes()));
+        }
+        out
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut fields = FieldReader(bytes);
+        let swap = SegmentSwap { remove: fields.offsets()?, put: fields.offsets()? };
+        fields.0.is_empty().then_some(swap)
+    }
+}
+
+/// Replaces a file atomically. The caller syncs the folder to make that durable.
+pub(super) fn replace_file(fs: &dyn FileSystem, path: &Path, parts: [&[u8]; 2]) -> io::Result<()> {
+    let beside = path.with_added_extension("tmp");
+    let file = fs.create(&beside)?;
+    file.write_at(0, parts)?;
+    file.sync_data()?;
+    fs.rename(&beside, path)
+}
+
+/// Like [`replace_file`], with a checksum for [`read_checksummed`].
+pub(super) fn write_checksummed(fs: &dyn FileSystem, path: &Path, body: &[u8]) -> io::Result<()> {
+    replace_file(fs, path, [&head_of(body), body])
+}
+
+/// Overwrites a file with a body of the same length, which needs no free space. Atomic only within one sector.
+pub(super) fn overwrite_checksummed(fs: &dyn FileSystem, path: &Path, body: &[u8]) -> io::Result<()> {
+    let file = fs.open(path)?;
+    file.write_at(0, [&head_of(body), body])?;
+    file.sync_data()
+}
+
+fn head_of(body: &[u8]) -> [u8; 8] {
+    let mut head = [0; 8];
+    head[..4].copy_from_slice(MAGIC);
+    head[4..].copy_from_slice(&crc32c::crc32c(body).to_be_bytes());
+    head
+}
+
+/// Reads a file of [`write_checksummed`]. `None` if it is missing, `InvalidData` if it is damaged.
+pub(super) fn read_checksummed(fs: &dyn FileSystem, path: &Path) -> io::Result<Option<Vec<u8>>> {
+    let file = match fs.open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file?,
+    };
+    let mut bytes = read_whole(&*file, MAX_FILE_BYTES)?;
+    let whole = bytes.len() >= 8 && bytes[..4] == *MAGIC && bytes[4..8] == crc32c::crc32c(&bytes[8..]).to_be_bytes();
+    if !whole {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the file's checksum does not match"));
+    }
+    bytes.drain(..8);
+    Ok(Some(bytes))
+}
+
+/// Passes bytes to all decoders of the store's files, for `fuzz/`.
+#[cfg(fuzzing)]
+pub fn fuzz(bytes: &[u8]) {
+    if let Some(state) = PartitionState::decode(bytes) {
+        assert_eq!(state.encode(), bytes);
+    }
+    if let Some(swap) = SegmentSwap::decode(bytes) {
+        assert_eq!(swap.encode(), bytes);
+    }
+    if let Some(round) = ScrubRound::decode(bytes) {
+        assert_eq!(round.encode(), bytes);
+    }
+    super::wal::fuzz(bytes);
+    let middle = bytes.len() / 2;
+    let _ = super::index::SegmentIndex::decode(0, &bytes[..middle], &bytes[middle..], 1 << 30);
+    let _ = super::batch::StoredBatchHeader::parse(bytes);
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::Rng;
+
+    use super::*;
+
+    #[test]
+    fn scrub_round_round_trips_and_truncated_input_is_refused() {
+        let mut random = lockgate_seed::rng(3);
+        for _ in 0..200 {
+            let mut place = || -> SegmentId {
+                let id = PartitionId { topic: Uuid::from_u128(random.random()), index: random.random() };
+                (id, random.random())
+            };
+            let damage = |(id, base)| DamagedSegment { id, base, end: base ^ 5, len: 7 };
+            let damaged: Vec<_> = (0..place().1 as u64 % 4).map(|_| damage(place())).collect();
+            let next = Some(place()).filter(|(id, _)| id.index % 2 == 0);
+            let round = ScrubRound { began_ms: place().1, next, damaged };
+            let bytes = round.encode();
+            assert_eq!(ScrubRound::decode(&bytes), Some(round.clone()));
+            for cut in 0..bytes.len() {
+                // Without the last field, the bytes are those of a complete round.
+                let found = ScrubRound::decode(&bytes[..cut]);
+                assert!(found.is_none_or(|found| found == ScrubRound { next: None, ..round.clone() }), "cut at {cut}");
+            }
+        }
+    }
+
+    #[test]
+    fn checkpoint_outside_its_segment_is_refused() {
+        for (offset, base, is_valid) in [(5, 5, true), (4, 5, false), (i64::MIN, 1, false), (i64::MAX, -1, false)] {
+            let checkpoint = LogPosition { offset, base, position: 0 };
+            let state = PartitionState { checkpoint, ..PartitionState::default() };
+            assert_eq!(PartitionState::decode(&state.encode()).is_some(), is_valid, "{checkpoint:?}");
+        }
+    }
+}

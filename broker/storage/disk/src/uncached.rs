@@ -1,0 +1,152 @@
+//! Reads from the disk without the page cache. Cached pages would hide damage, and the reads would evict pages that
+//! clients need.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use lockgate_log::descriptors::StoredFile;
+use lockgate_log::linux;
+use parking_lot::Mutex;
+use rustix::fs::OFlags;
+use rustix::io::Errno;
+
+use super::fs::ReadFile;
+
+/// Alignment of direct reads, in the file and in memory (bytes). At least the block size of common disks.
+const BLOCK_BYTES: usize = 4096;
+
+/// A file that is read directly. If the file system does not support that, it is read through the page cache, and new
+/// pages are dropped.
+pub(super) struct UncachedFile {
+    file: StoredFile,
+    direct: AtomicBool,
+    /// Buffer that all reads reuse.
+    blocks: Mutex<Vec<u8>>,
+}
+
+impl UncachedFile {
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
+        let direct = OpenOptions::new().read(true).custom_flags(linux::DIRECT.bits() as i32).open(path);
+        let refused = direct.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput);
+        let file = if refused { File::open(path)? } else { direct? };
+        let file = Self { file: file.into(), direct: AtomicBool::new(true), blocks: Mutex::default() };
+        if refused {
+            file.use_cache()?;
+        }
+        Ok(file)
+    }
+
+    /// Switches to reads through the page cache.
+    fn use_cache(&self) -> io::Result<()> {
+        rustix::fs::fcntl_setfl(&self.file, OFlags::empty())?;
+        // Read-ahead would fill the cache, too.
+        linux::disable_read_ahead(&self.file)?;
+        self.direct.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Reads the blocks that contain the requested range.
+    fn read_direct(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let before = (position % BLOCK_BYTES as u64) as usize;
+        let wanted = (before + buffer.len()).next_multiple_of(BLOCK_BYTES);
+        let mut blocks = self.blocks.lock();
+        let len = blocks.len().max(wanted + BLOCK_BYTES);
+        blocks.resize(len, 0);
+        let from = blocks.as_ptr().align_offset(BLOCK_BYTES);
+        let aligned = &mut blocks[from..from + wanted];
+        let read = read_whole_blocks(&self.file, position - before as u64, aligned)?;
+        let found = read.saturating_sub(before).min(buffer.len());
+        buffer[..found].copy_from_slice(&aligned[before..before + found]);
+        Ok(found)
+    }
+
+    fn read_through_cache(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let probe = linux::read_cached(&self.file, &mut [0], position);
+        let read = self.file.read_at(buffer, position)?;
+        if probe.is_err()
+            && let Some(len) = std::num::NonZeroU64::new(read as u64)
+        {
+            linux::drop_pages(&self.file, position, Some(len))?;
+        }
+        Ok(read)
+    }
+}
+
+/// Reads until the end of the file, which may be within a block.
+fn read_whole_blocks(file: &File, position: u64, blocks: &mut [u8]) -> io::Result<usize> {
+    let mut done = 0;
+    while done < blocks.len() {
+        match file.read_at(&mut blocks[done..], position + done as u64) {
+            Ok(read) => {
+                done += read;
+                if read == 0 || !read.is_multiple_of(BLOCK_BYTES) {
+                    break;
+                }
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(done)
+}
+
+impl ReadFile for UncachedFile {
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len())
+    }
+
+    fn read_at(&self, position: u64, buffer: &mut [u8], _cached: bool) -> io::Result<usize> {
+        if self.direct.load(Ordering::Relaxed) {
+            match self.read_direct(position, buffer) {
+                // The disk has larger blocks, or the file system opens files for direct reads without supporting them.
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => self.use_cache()?,
+                read => return read,
+            }
+        }
+        let mut done = 0;
+        while done < buffer.len() {
+            match self.read_through_cache(position + done as u64, &mut buffer[done..])? {
+                0 => break,
+                read => done += read,
+            }
+        }
+        Ok(done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_range_is_read_with_direct_and_cached_io() {
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
+        let path = folder.path().join("file");
+        let bytes: Vec<u8> = (0..3 * BLOCK_BYTES + 17).map(|index| (index / 7) as u8).collect();
+        std::fs::write(&path, &bytes).expect("written");
+        let file = UncachedFile::open(&path).expect("opened");
+        for direct in [true, false] {
+            if !direct {
+                file.use_cache().expect("changed");
+            }
+            assert_eq!(file.size().expect("a size"), bytes.len() as u64);
+            for (position, len) in [
+                (0, 1),
+                (0, bytes.len()),
+                (5, BLOCK_BYTES),
+                (BLOCK_BYTES, BLOCK_BYTES),
+                (BLOCK_BYTES - 1, 2),
+                (3 * BLOCK_BYTES, 100),
+            ] {
+                let mut buffer = vec![0; len];
+                let read = file.read_at(position as u64, &mut buffer, false).expect("read");
+                let there = &bytes[position..bytes.len().min(position + len)];
+                assert_eq!(&buffer[..read], there, "{len} bytes at {position}, direct: {direct}");
+            }
+            assert_eq!(file.read_at(1 << 20, &mut [0], false).expect("read"), 0, "past the end");
+        }
+    }
+}

@@ -1,0 +1,421 @@
+//! The write-ahead log: makes small appends to many partitions durable with one write.
+//!
+//! A flush of a partition's file makes the file system write its own journal, too. So a round of small appends goes to one
+//! preallocated file instead, without the page cache. The partitions' files have the same bytes in the page cache, where consumers
+//! read them, and are flushed in the background before their part of the log is used again. After a crash, [`replay`] writes the
+//! log's bytes to them.
+//!
+//! ```text
+//! <data>/wal/<log id>-<number>.log   a segment of the log
+//! <data>/wal/<number>.free           a preallocated file without content, for the next log
+//! ```
+//!
+//! Invariants:
+//! - A partition's bytes after its last flushed position are in the log without a gap, or not durable.
+//! - A segment is used again only when no partition needs its entries.
+//! - After a failed write, nothing more is logged until the next start.
+
+mod entry;
+mod logged;
+mod replay;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::thread;
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+#[cfg(fuzzing)]
+pub(super) use self::entry::fuzz;
+use self::entry::{EntryWriter, ExtentPlace, entry_len};
+pub(super) use self::replay::replay;
+use lockgate_log::store::PartitionId;
+
+use super::StoreContext;
+use super::flush::PartitionFlush;
+use super::fs::{DataFile, FileSystem, read_exact_at};
+use super::partition::LocalPartition;
+
+const WAL_FOLDER: &str = "wal";
+const SEGMENT_EXTENSION: &str = ".log";
+const FREE_EXTENSION: &str = ".free";
+
+/// Above this average, flushing the partitions' files costs less than writing their bytes twice (bytes per partition).
+const MAX_BYTES_PER_PARTITION: usize = 256 << 10;
+/// Longest entry. Limits the memory of a round, and what a damaged length can make a replay read.
+const MAX_ENTRY_BYTES: usize = 4 << 20;
+/// While one segment is written and one is flushed, a third one is free.
+const MAX_SEGMENTS: usize = 3;
+/// The log uses at most this part of the volume for each segment.
+const VOLUME_PART: u64 = 512;
+const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 4 << 20..=16 << 20;
+/// Partitions are flushed in the background after this number of bytes. With more, writes to the log would wait behind them.
+const FLUSH_BYTES: u64 = 4 << 20;
+/// Bytes per write while a segment is allocated, and the pause after each, for the same reason.
+const FILL_BYTES: usize = 512 << 10;
+const FILL_PAUSE: Duration = Duration::from_millis(10);
+
+/// Sizes of the log.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WalSettings {
+    pub(super) segment_bytes: u64,
+    /// Flushes before the log is created: a broker with little to flush does not need it. 0 creates it at the start.
+    pub(super) first_flush: u64,
+}
+
+impl WalSettings {
+    pub(super) fn for_volume(total_bytes: u64) -> Self {
+        let part = (total_bytes / VOLUME_PART).clamp(*SEGMENT_BYTES.start(), *SEGMENT_BYTES.end());
+        Self { segment_bytes: part - part % FILL_BYTES as u64, first_flush: 200 }
+    }
+}
+
+/// A partition whose files lack entries of the log.
+struct LoggedPartition {
+    /// Sequence numbers of these entries.
+    first: u64,
+    last: u64,
+    handle: Weak<LocalPartition>,
+}
+
+struct WalSegment {
+    file: Arc<dyn DataFile>,
+    /// Sequence numbers of its first and last entry.
+    entries: Option<(u64, u64)>,
+}
+
+#[derive(Default)]
+struct WalState {
+    segments: Vec<WalSegment>,
+    /// The segment that is written, and its next position.
+    active: usize,
+    position: u64,
+    /// Bytes since the last flush of partitions in the background was requested, and whether it is still running.
+    unflushed_bytes: u64,
+    is_flushing: bool,
+    next_sequence: u64,
+    /// Partitions that need the log after a crash.
+    logged: HashMap<PartitionId, LoggedPartition>,
+    /// Another segment is needed.
+    wants_segment: bool,
+    /// Partitions with entries up to this one have to be flushed in the background.
+    flush_up_to: Option<u64>,
+    /// There will be no more segments until the next start.
+    allocation_failed: bool,
+    /// A write failed, or there is no segment.
+    disabled: bool,
+    stopped: bool,
+}
+
+/// Where a new entry is written.
+struct Reservation {
+    file: Arc<dyn DataFile>,
+    position: u64,
+    sequence: u64,
+}
+
+/// The log of a store.
+pub(super) struct WriteAheadLog {
+    settings: WalSettings,
+    folder: PathBuf,
+    id: u64,
+    state: Mutex<WalState>,
+    wake: Condvar,
+    /// Locked from the reservation of an entry to the end of its write.
+    writer: Mutex<EntryWriter>,
+    flushes: AtomicU64,
+}
+
+fn segment_name(log_id: u64, number: usize) -> String {
+    format!("{log_id:016x}-{number}{SEGMENT_EXTENSION}")
+}
+
+/// The log's id in the name of a segment.
+fn log_id_of(name: &str) -> Option<u64> {
+    let (id, _) = name.strip_suffix(SEGMENT_EXTENSION)?.split_once('-')?;
+    u64::from_str_radix(id, 16).ok()
+}
+
+/// Keeps the files of the last log for the next one. Its content must not be needed any more.
+pub(super) fn release_segments(fs: &dyn FileSystem, data: &Path) -> io::Result<()> {
+    let folder = data.join(WAL_FOLDER);
+    let names = match fs.read_dir(&folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        names => names?,
+    };
+    let used: Vec<_> = names.iter().filter(|name| log_id_of(name).is_some()).collect();
+    let free = (0..).map(|number| format!("{number}{FREE_EXTENSION}")).filter(|name| !names.contains(name));
+    for (name, free) in used.iter().zip(free) {
+        fs.rename(&folder.join(name), &folder.join(free))?;
+    }
+    match used.is_empty() {
+        true => Ok(()),
+        false => fs.sync_dir(&folder),
+    }
+}
+
+impl WriteAheadLog {
+    /// `settings`: none if the page cache counts as durable.
+    pub(super) fn new(settings: Option<WalSettings>, data: &Path) -> Self {
+        Self {
+            settings: settings.unwrap_or(WalSettings { segment_bytes: 0, first_flush: u64::MAX }),
+            folder: data.join(WAL_FOLDER),
+            id: rand::random(),
+            state: Mutex::default(),
+            wake: Condvar::new(),
+            writer: Mutex::default(),
+            flushes: AtomicU64::new(0),
+        }
+    }
+
+    /// Creates all segments at the start, if the settings say so.
+    pub(super) fn allocate_at_start(&self, shared: &StoreContext) -> io::Result<()> {
+        for number in 0..if self.settings.first_flush == 0 { MAX_SEGMENTS } else { 0 } {
+            let file = self.allocate(shared, number)?;
+            self.state.lock().segments.push(WalSegment { file, entries: None });
+        }
+        Ok(())
+    }
+
+    /// Makes small appends durable. Returns the partitions whose files have to be flushed instead.
+    pub(super) fn write(&self, flushes: Vec<PartitionFlush>) -> Vec<PartitionFlush> {
+        if self.flushes.fetch_add(1, Ordering::Relaxed) < self.settings.first_flush {
+            return flushes;
+        }
+        let (mut small, mut others): (Vec<_>, Vec<_>) =
+            flushes.into_iter().partition(|flush| flush.place().is_some_and(|place| place.len <= MAX_ENTRY_BYTES));
+        let bytes: usize = small.iter().filter_map(PartitionFlush::place).map(|place| place.len).sum();
+        let mut writer = self.writer.lock();
+        let reservation = match bytes <= small.len() * MAX_BYTES_PER_PARTITION {
+            true => self.reserve(&mut small, &mut others),
+            false => None,
+        };
+        let Some(reservation) = reservation else {
+            others.append(&mut small);
+            return others;
+        };
+        match self.write_entry(&mut writer, &reservation, &small) {
+            Ok(()) => {
+                // A request for several partitions waits for one after the other. So it wakes up only once.
+                small.iter().for_each(|flush| flush.finish_logged(reservation.sequence));
+                small.iter().for_each(|flush| flush.partition.announce_durable_end());
+            }
+            Err(error) => {
+                self.state.lock().disabled = true;
+                tracing::error!(%error, "write-ahead log failed: partitions are flushed one by one until the next start");
+                let reason = format!("writing the write-ahead log in {} failed: {error}", self.folder.display());
+                small.iter().for_each(|flush| flush.partition.fail(&reason));
+            }
+        }
+        others
+    }
+
+    /// Reserves space for an entry with the appends of `small`. Moves failed partitions to `others`: they may be opened again soon,
+    /// and must not get older bytes after that.
+    fn reserve(&self, small: &mut Vec<PartitionFlush>, others: &mut Vec<PartitionFlush>) -> Option<Reservation> {
+        let mut state = self.state.lock();
+        others.extend(small.extract_if(.., |flush| flush.partition.check_usable().is_err()));
+        let len = entry_len(small.iter().filter_map(PartitionFlush::place).map(|place| place.len));
+        if small.is_empty() || len > MAX_ENTRY_BYTES || !self.find_space(&mut state, len as u64) {
+            return None;
+        }
+        let sequence = state.next_sequence;
+        state.next_sequence += 1;
+        for flush in small {
+            let handle = Arc::downgrade(&flush.partition);
+            let logged = state.logged.entry(flush.partition.id);
+            let logged = logged.or_insert(LoggedPartition { first: sequence, last: sequence, handle: Weak::new() });
+            (logged.last, logged.handle) = (sequence, handle);
+        }
+        let (active, position) = (state.active, state.position);
+        state.position += len as u64;
+        state.unflushed_bytes += len as u64;
+        let segment = &mut state.segments[active];
+        segment.entries = Some((segment.entries.map_or(sequence, |(first, _)| first), sequence));
+        let file = segment.file.clone();
+        Some(Reservation { file, position, sequence })
+    }
+
+    /// Whether the active segment has space for `len` bytes, or the next one after it.
+    fn find_space(&self, state: &mut WalState, len: u64) -> bool {
+        if state.disabled {
+            return false;
+        }
+        if state.unflushed_bytes >= FLUSH_BYTES {
+            // With so much data that the background is behind, writing it twice would cost more than it saves.
+            if state.is_flushing {
+                return false;
+            }
+            self.request_flush(state);
+        }
+        if state.segments.is_empty() {
+            self.request_segment(state);
+            return false;
+        }
+        let segment_bytes = self.settings.segment_bytes;
+        if state.position + len <= segment_bytes {
+            // The next segment should be there before it is needed.
+            if state.position > segment_bytes / 2 && state.segments.len() < 2 {
+                self.request_segment(state);
+            }
+            return true;
+        }
+        self.request_flush(state);
+        let is_needed = |(first, last): (u64, u64)| {
+            state.logged.values().any(|logged| logged.first <= last && logged.last >= first)
+        };
+        let unused = state.segments.iter().position(|segment| !segment.entries.is_some_and(is_needed));
+        let Some(next) = unused else {
+            if state.segments.len() < MAX_SEGMENTS {
+                self.request_segment(state);
+            }
+            return false;
+        };
+        (state.active, state.position) = (next, 0);
+        state.segments[next].entries = None;
+        len <= segment_bytes
+    }
+
+    fn request_segment(&self, state: &mut WalState) {
+        if !state.allocation_failed && !std::mem::replace(&mut state.wants_segment, true) {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Lets the partitions with entries in the active segment be flushed in the background.
+    fn request_flush(&self, state: &mut WalState) {
+        let last = state.segments[state.active].entries.map(|(_, last)| last);
+        (state.unflushed_bytes, state.is_flushing) = (0, last.is_some());
+        if std::mem::replace(&mut state.flush_up_to, last).is_none() {
+            self.wake.notify_one();
+        }
+    }
+
+    fn write_entry(
+        &self,
+        writer: &mut EntryWriter,
+        reservation: &Reservation,
+        flushes: &[PartitionFlush],
+    ) -> io::Result<()> {
+        writer.begin(entry_len(flushes.iter().filter_map(PartitionFlush::place).map(|place| place.len)));
+        for flush in flushes {
+            if let Some(place) = flush.place() {
+                writer.add(&place, |bytes| read_exact_at(&*flush.work.active, place.position, bytes))?;
+            }
+        }
+        reservation.file.write_at(reservation.position, [writer.finish(self.id, reservation.sequence), &[]])
+    }
+
+    /// The files of a partition have all entries up to `sequence`.
+    pub(super) fn release(&self, id: PartitionId, sequence: u64) {
+        let mut state = self.state.lock();
+        if let Some(logged) = state.logged.get_mut(&id) {
+            match logged.last <= sequence {
+                true => _ = state.logged.remove(&id),
+                false => logged.first = logged.first.max(sequence + 1),
+            }
+        }
+    }
+
+    /// A partition was deleted.
+    pub(super) fn forget(&self, id: PartitionId) {
+        self.state.lock().logged.remove(&id);
+    }
+
+    /// Waits for a running write. Partitions that failed before are not in later ones.
+    pub(super) fn finish_write(&self) {
+        drop(self.writer.lock());
+    }
+
+    pub(super) fn stop(&self) {
+        self.state.lock().stopped = true;
+        self.wake.notify_all();
+    }
+
+    /// Runs the thread that allocates segments and flushes partitions, so that segments can be used again.
+    pub(super) fn run(&self, shared: &StoreContext) {
+        let mut state = self.state.lock();
+        while !state.stopped {
+            if std::mem::take(&mut state.wants_segment) && !state.disabled {
+                let number = state.segments.len();
+                let added = MutexGuard::unlocked(&mut state, || self.allocate(shared, number));
+                match added {
+                    Ok(file) => state.segments.push(WalSegment { file, entries: None }),
+                    Err(error) => {
+                        state.disabled |= number == 0;
+                        state.allocation_failed = true;
+                        tracing::warn!(
+                            folder = %self.folder.display(), %error, bytes = self.settings.segment_bytes,
+                            "write-ahead log not allocated: partitions are flushed one by one, which is slower"
+                        );
+                    }
+                }
+            } else if let Some(last) = state.flush_up_to.take() {
+                let old = state.logged.values().filter(|logged| logged.first <= last);
+                let handles: Vec<_> = old.filter_map(|logged| logged.handle.upgrade()).collect();
+                // One after the other: writes to the log would wait for all of them together.
+                MutexGuard::unlocked(&mut state, || handles.iter().for_each(|partition| partition.sync_logged()));
+                state.is_flushing = state.flush_up_to.is_some();
+            } else {
+                self.wake.wait(&mut state);
+            }
+        }
+    }
+
+    /// Creates a segment, or takes one of the last log. Its blocks are written once, so that later writes change no metadata of the
+    /// file system.
+    fn allocate(&self, shared: &StoreContext, number: usize) -> io::Result<Arc<dyn DataFile>> {
+        let (fs, bytes) = (&*shared.fs, self.settings.segment_bytes);
+        shared.reserve.check_free(&*shared.volume, bytes * 2)?;
+        fs.create_dir(&self.folder)?;
+        let names = fs.read_dir(&self.folder)?;
+        let free = names.iter().find(|name| name.ends_with(FREE_EXTENSION)).map(|name| self.folder.join(name));
+        let path = free.unwrap_or_else(|| self.folder.join(format!("{number}{FREE_EXTENSION}")));
+        let is_complete = fs.open(&path).and_then(|file| file.size()).is_ok_and(|size| size == bytes);
+        if !is_complete {
+            let (file, zeros) = (fs.create(&path)?, vec![0; FILL_BYTES]);
+            let mut position = 0;
+            while position < bytes {
+                let part = (bytes - position).min(FILL_BYTES as u64);
+                file.write_at(position, [&zeros[..part as usize], &[]])?;
+                file.sync_data()?;
+                position += part;
+                thread::sleep(if self.settings.first_flush == 0 { Duration::ZERO } else { FILL_PAUSE });
+            }
+            file.drop_cache(0)?;
+        }
+        if number == 0 {
+            shared.note_wal(true)?;
+        }
+        let name = self.folder.join(segment_name(self.id, number));
+        fs.rename(&path, &name)?;
+        fs.sync_dir(&self.folder)?;
+        fs.sync_dir(&shared.data)?;
+        fs.open_durable(&name)
+    }
+}
+
+impl PartitionFlush {
+    /// Where the new bytes belong, if the log can have them: the partition's other files are durable, and nothing waits for this one.
+    fn place(&self) -> Option<ExtentPlace> {
+        let work = &self.work;
+        let is_plain = !work.folder && !work.rolled && !work.sync && work.from.base == work.mark.base;
+        let len = work.mark.position.checked_sub(work.from.position)? as usize;
+        (is_plain && len > 0).then_some(ExtentPlace {
+            id: self.partition.id,
+            base: work.mark.base,
+            position: work.from.position,
+            len,
+        })
+    }
+
+    fn finish_logged(&self, sequence: u64) {
+        self.partition.finish_logged(self.work.active.clone(), self.work.mark, sequence);
+    }
+}

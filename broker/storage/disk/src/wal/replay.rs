@@ -1,0 +1,158 @@
+//! Applies the write-ahead log to partition files: of all partitions after an unclean stop, or of one that is opened again after a
+//! failure.
+//!
+//! Entries can be applied again: a partition's positions get new bytes only after a failure, and then an opening has applied all
+//! entries before.
+
+use std::collections::HashMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use lockgate_log::store::{Offset, PartitionId, StoreError};
+
+use super::super::checkpoint::read_state;
+use super::super::fs::{DataFile, FileSystem, read_exact_at};
+use super::super::segment::{LOG_EXTENSION, base_of, file_path};
+use super::super::state::LogPosition;
+use super::super::{PARTITIONS_FOLDER, folder_name, unknown};
+use super::entry::{BLOCK, EntryHeader, ExtentPlace, extents};
+use super::{MAX_ENTRY_BYTES, WAL_FOLDER, log_id_of};
+
+/// An entry on the disk.
+struct FoundEntry {
+    sequence: u64,
+    file: usize,
+    position: u64,
+    len: usize,
+}
+
+/// A partition that gets bytes from the log.
+struct ReplayTarget {
+    folder: PathBuf,
+    /// Everything before is in the partition's files.
+    checkpoint: LogPosition,
+    /// The segment that was written last, unless it is gone.
+    open: Option<(Offset, Option<Arc<dyn DataFile>>)>,
+}
+
+/// Writes what the log has to the files of all partitions, or only to those of `only`. The caller syncs them.
+pub(in super::super) fn replay(fs: &dyn FileSystem, data: &Path, only: Option<PartitionId>) -> Result<(), StoreError> {
+    let folder = data.join(WAL_FOLDER);
+    let failed =
+        |error: io::Error| unknown(format_args!("reading the write-ahead log in {}: {error}", folder.display()));
+    let names = match fs.read_dir(&folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        names => names.map_err(failed)?,
+    };
+    let (mut files, mut entries) = (Vec::new(), Vec::new());
+    for (name, log_id) in names.iter().filter_map(|name| Some((name, log_id_of(name)?))) {
+        let file = fs.open(&folder.join(name)).map_err(failed)?;
+        find_entries(&*file, log_id, files.len(), &mut entries).map_err(failed)?;
+        files.push(file);
+    }
+    entries.sort_unstable_by_key(|entry| entry.sequence);
+    let (mut targets, mut buffer, mut bytes) = (HashMap::new(), Vec::new(), 0);
+    for entry in &entries {
+        buffer.resize(entry.len, 0);
+        read_exact_at(&*files[entry.file], entry.position, &mut buffer).map_err(failed)?;
+        for (place, extent) in extents(&buffer).into_iter().flatten() {
+            if only.is_some_and(|only| only != place.id) {
+                continue;
+            }
+            let target = targets.entry(place.id).or_insert_with(|| ReplayTarget::find(fs, data, place.id));
+            if let Some(target) = target {
+                let applied = target.apply(fs, &place, extent);
+                bytes += applied.map_err(|error| {
+                    unknown(format_args!(
+                        "writing records from the write-ahead log to {}: {error}; they are kept there until the next start",
+                        target.folder.display()
+                    ))
+                })?;
+            }
+        }
+    }
+    if bytes > 0 {
+        tracing::info!(partitions = targets.len(), bytes, "write-ahead log applied");
+    }
+    Ok(())
+}
+
+/// Finds all complete entries, also old ones behind the newest.
+fn find_entries(file: &dyn DataFile, log_id: u64, index: usize, entries: &mut Vec<FoundEntry>) -> io::Result<()> {
+    let (size, mut position, mut buffer) = (file.size()?, 0, vec![0; BLOCK]);
+    while position + BLOCK as u64 <= size {
+        buffer.resize(BLOCK, 0);
+        read_exact_at(file, position, &mut buffer)?;
+        let header = EntryHeader::parse(&buffer).filter(|header| {
+            header.log_id == log_id && header.len <= MAX_ENTRY_BYTES && position + header.len as u64 <= size
+        });
+        let mut next = BLOCK;
+        if let Some(EntryHeader { sequence, len, .. }) = header {
+            buffer.resize(len, 0);
+            read_exact_at(file, position, &mut buffer)?;
+            if extents(&buffer).is_some() {
+                entries.push(FoundEntry { sequence, file: index, position, len });
+                next = len.next_multiple_of(BLOCK);
+            }
+        }
+        position += next as u64;
+    }
+    Ok(())
+}
+
+impl ReplayTarget {
+    /// `None` if the partition was deleted.
+    fn find(fs: &dyn FileSystem, data: &Path, id: PartitionId) -> Option<Self> {
+        let folder = data.join(PARTITIONS_FOLDER).join(folder_name(id));
+        let names = fs.read_dir(&folder).ok()?;
+        let checkpoint = read_state(fs, &folder).map(|state| state.checkpoint).unwrap_or_else(|_| {
+            // The partition cannot be opened before its state is restored. Until then, only the last segment certainly
+            // has the same bytes as when the log was written.
+            let base = names.iter().filter_map(|name| base_of(name, LOG_EXTENSION)).max().unwrap_or(0);
+            LogPosition { offset: base, base, position: 0 }
+        });
+        Some(Self { folder, checkpoint, open: None })
+    }
+
+    /// Returns the number of written bytes.
+    fn apply(&mut self, fs: &dyn FileSystem, place: &ExtentPlace, bytes: &[u8]) -> io::Result<usize> {
+        let end = (place.base, place.position.saturating_add(place.len as u64));
+        if end <= (self.checkpoint.base, self.checkpoint.position) {
+            return Ok(0);
+        }
+        if self.open.as_ref().is_none_or(|(base, _)| *base != place.base) {
+            // The name of a segment is durable before the log has its bytes. So a missing one was deleted.
+            let file = match fs.open(&file_path(&self.folder, place.base, LOG_EXTENSION)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+                file => Some(file?),
+            };
+            self.open = Some((place.base, file));
+        }
+        match &self.open {
+            // A shorter file was restored from an older backup, and has no place for these records.
+            Some((_, Some(file))) if file.size()? >= place.position => {
+                file.write_at(place.position, [bytes, &[]]).map(|()| bytes.len())
+            }
+            _ => Ok(0),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_log::store::conformance::new_id;
+
+    use super::*;
+    use crate::fs::RealFs;
+    use crate::tests::temp;
+
+    #[test]
+    fn extent_at_the_largest_position_is_skipped() {
+        let folder = temp();
+        std::fs::write(file_path(folder.path(), 0, LOG_EXTENSION), b"").expect("written");
+        let mut target = ReplayTarget { folder: folder.path().into(), checkpoint: LogPosition::default(), open: None };
+        let place = ExtentPlace { id: new_id(), base: 0, position: u64::MAX, len: 4 };
+        assert_eq!(target.apply(&RealFs, &place, b"data").expect("skipped"), 0);
+    }
+}

@@ -1,0 +1,138 @@
+//! What the random power failures in `crash_tests` do not reach: failures of the log itself, and the real file system.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use lockgate_common::clock::ManualClock;
+use lockgate_log::store::conformance::{append, batch, options, read_all, wait_durable};
+use lockgate_log::store::{FlushTiming, Offset, PartitionStore, Store};
+
+use super::super::fault::FaultFs;
+use super::super::fs::RealFs;
+use super::super::segment::{LOG_EXTENSION, file_path};
+use super::super::tests::{created, settings, temp};
+use super::super::{Durability, LocalSettings, LocalStore, folder_name};
+use super::{WAL_FOLDER, WalSettings};
+
+const WAL: WalSettings = WalSettings { segment_bytes: 32 << 10, first_flush: 0 };
+
+fn start(disk: &FaultFs) -> Arc<LocalStore> {
+    let settings = LocalSettings { path: "/data".into(), durability: Durability::Fsync, reserve_bytes: 0 };
+    LocalStore::open_with_wal(settings, Some(WAL), disk.boot(), Arc::new(ManualClock::at(0))).expect("started")
+}
+
+/// Appends batches of one record, one after the other, and returns their bytes.
+async fn fill(handle: &dyn PartitionStore, offsets: std::ops::Range<Offset>) -> Vec<u8> {
+    let mut all = Vec::new();
+    for offset in offsets {
+        let bytes = batch(offset, 1, offset, 100);
+        append(handle, &bytes, FlushTiming::Now).expect("appended");
+        handle.flush();
+        wait_durable(handle, offset + 1).await;
+        all.extend_from_slice(&bytes);
+    }
+    all
+}
+
+#[tokio::test]
+async fn records_that_only_the_log_has_survive_a_failed_flush_of_their_file() {
+    let disk = FaultFs::new(1 << 30);
+    let store = start(&disk);
+    let (id, (handle, _)) = created(&store, 1 << 20).await;
+    let all = fill(&*handle, 0..10).await;
+    // A checkpoint flushes the partition's file, which loses what was not written yet.
+    disk.fail_syncs(1);
+    handle.checkpoint(10, vec![]).await.expect_err("the flush fails");
+    let (handle, loaded) = store.open(id, options(1 << 20)).await.expect("opened again");
+    assert_eq!(loaded.end, 10);
+    assert!(read_all(&*handle, 0, 10, 1 << 20).await == all, "other bytes");
+}
+
+#[tokio::test]
+async fn failed_log_is_not_used_again_and_records_stay() {
+    let disk = FaultFs::new(1 << 30);
+    let store = start(&disk);
+    let (id, (handle, _)) = created(&store, 1 << 20).await;
+    let mut all = fill(&*handle, 0..10).await;
+    disk.fail_syncs(1);
+    append(&*handle, &batch(10, 1, 10, 100), FlushTiming::Now).expect("appended");
+    handle.flush();
+    let mut durable = handle.durable_end();
+    let failed = durable.wait_for(|durable| durable.failed.is_some()).await.expect("the handle is there").clone();
+    assert_eq!(failed.end, 10);
+    let (handle, loaded) = store.open(id, options(1 << 20)).await.expect("opened again");
+    if loaded.end == 11 {
+        all.extend_from_slice(&batch(10, 1, 10, 100));
+    }
+    all.extend(fill(&*handle, loaded.end..20).await);
+    assert!(store.shared.wal.state.lock().disabled);
+    for crash in 0..20 {
+        let disk = disk.fork();
+        disk.crash(crash);
+        let (handle, loaded) = start(&disk).open(id, options(1 << 20)).await.expect("opened");
+        assert_eq!(loaded.end, 20);
+        assert!(read_all(&*handle, 0, 20, 1 << 20).await == all, "other bytes");
+    }
+}
+
+#[tokio::test]
+async fn releases_without_the_log_refuse_the_data_folder_until_a_clean_stop() {
+    let disk = FaultFs::new(1 << 30);
+    let store = start(&disk);
+    let epoch_bytes = || disk.boot().open(Path::new("/data/leader-epoch")).and_then(|file| file.size());
+    // They accept a checksum of 8 bytes and a number of 4.
+    assert_eq!(epoch_bytes().expect("a size"), 13);
+    store.close().await.expect("closed");
+    assert_eq!(epoch_bytes().expect("a size"), 12);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn log_is_created_after_some_flushes_unless_space_is_short() {
+    let folder = temp();
+    let later = Some(WalSettings { first_flush: 3, ..WAL });
+    for (reserve_bytes, is_created) in [(0, true), (u64::MAX / 2, false)] {
+        let settings = LocalSettings { path: folder.path().join(format!("{is_created}")), ..settings(&folder) };
+        let wal = settings.path.join(WAL_FOLDER);
+        // Records of internal topics may use the reserve.
+        let settings = LocalSettings { reserve_bytes, ..settings };
+        let store = LocalStore::open_with_wal(settings, later, Arc::new(RealFs), Arc::new(ManualClock::at(0)));
+        let store = store.expect("started");
+        let id = lockgate_log::store::conformance::new_id();
+        let options = lockgate_log::store::PartitionOptions { internal: true, ..options(1 << 20) };
+        store.create(id, options.clone()).await.expect("created");
+        let (handle, _) = store.open(id, options).await.expect("opened");
+        fill(&*handle, 0..2).await;
+        assert!(!wal.exists(), "too early");
+        let mut end = 2;
+        while store.shared.wal.state.lock().logged.is_empty() && !store.shared.wal.state.lock().disabled {
+            fill(&*handle, end..end + 1).await;
+            end += 1;
+        }
+        assert_eq!((wal.exists(), store.shared.wal.state.lock().disabled), (is_created, !is_created));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replay_restores_bytes_lost_from_real_files() {
+    let folder = temp();
+    let open =
+        || LocalStore::open_with_wal(settings(&folder), Some(WAL), Arc::new(RealFs), Arc::new(ManualClock::at(0)));
+    let store = open().expect("started");
+    let (id, (handle, _)) = created(&store, 1 << 20).await;
+    // One segment has space for these.
+    let all = fill(&*handle, 0..7).await;
+    drop((handle, store));
+    let data = settings(&folder).path;
+    let segment = file_path(&data.join("partitions").join(folder_name(id)), 0, LOG_EXTENSION);
+    std::fs::OpenOptions::new().write(true).open(&segment).and_then(|file| file.set_len(0)).expect("cut");
+    let store = loop {
+        // The threads of the first store release the folder.
+        match open() {
+            Ok(store) => break store,
+            Err(_) => tokio::time::sleep(std::time::Duration::from_millis(10)).await,
+        }
+    };
+    let (handle, loaded) = store.open(id, options(1 << 20)).await.expect("opened");
+    assert_eq!(loaded.end, 7);
+    assert!(read_all(&*handle, 0, 7, 1 << 20).await == all, "other bytes");
+}

@@ -1,0 +1,214 @@
+//! Reads batches together with their offsets, for share groups, which choose among them. Only the headers are read from files.
+
+use std::collections::HashSet;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+use tokio::sync::Notify;
+
+use super::header::{BatchHeader, HEADER_LEN};
+use super::partition::Partition;
+use super::slices::run_blocking;
+use super::{FetchDataInfo, IsolationLevel, LogError};
+use crate::linux::read_cached;
+use crate::store::{BatchSlice, ByteSource, ColdRead, FileRange, Offset, StoreError};
+
+/// After a batch of less than this, copying the next ones costs less than a system call for each header.
+const SMALL_BATCH_BYTES: usize = 2 << 10;
+const HEADER_BUFFER_BYTES: usize = 16 << 10;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedBatch {
+    pub first: Offset,
+    pub last: Offset,
+    /// False for markers, empty batches, and with `ReadCommitted` for batches of aborted transactions.
+    pub is_for_consumers: bool,
+    /// Its place in the list's bytes.
+    bytes: Range<usize>,
+}
+
+/// Consecutive batches.
+#[derive(Debug, Default)]
+pub struct BatchList {
+    pub batches: Vec<ListedBatch>,
+    /// The log has no other batch from the start of the read up to here.
+    pub next_offset: Offset,
+    /// `Some` if the batches that follow are in a bucket.
+    pub cold: Option<ColdRead>,
+    pieces: Vec<ByteSource>,
+}
+
+impl Partition {
+    /// The batches that have any of `offsets`, or else the next one. Does not wait for a bucket, like
+    /// [`fetch_buffered`](Self::fetch_buffered).
+    pub async fn list_batches(
+        &self,
+        offsets: Range<Offset>,
+        max_bytes: usize,
+        at_least_one: bool,
+        isolation: IsolationLevel,
+        loaded: &Arc<Notify>,
+    ) -> Result<BatchList, LogError> {
+        let (inner, cold) = self.fetch_with(offsets.clone(), max_bytes, at_least_one, isolation, Some(loaded)).await?;
+        let FetchDataInfo { slice, bounds, mut aborted } = inner;
+        let (len, end) = (slice.len(), bounds.visible_end(isolation));
+        let mut list = BatchList { next_offset: slice.next_offset, cold, pieces: slice.pieces, batches: Vec::new() };
+        if cold.is_none() && list.next_offset < offsets.end.min(end) {
+            // Stores return no batch that ends after the range.
+            let (last, cold) = self.fetch_with(list.next_offset..end, 0, true, isolation, Some(loaded)).await?;
+            list.cold = cold;
+            if last.slice.is_empty() && cold.is_none() {
+                // Compaction has removed the rest.
+                list.next_offset = end;
+            } else if len + last.slice.len() <= max_bytes || len == 0 && at_least_one {
+                list.next_offset = last.slice.next_offset;
+                last.slice.pieces.into_iter().for_each(|piece| push_joined(&mut list.pieces, piece));
+                aborted.extend(last.aborted);
+            }
+        }
+        list.next_offset = list.next_offset.min(end).max(offsets.start);
+        list.batches = describe(&read_headers(&list.pieces).await?, aborted);
+        Ok(list)
+    }
+}
+
+impl BatchList {
+    /// The bytes from the batch with `first` to the one with `last`.
+    pub fn slice(&self, first: Offset, last: Offset) -> BatchSlice {
+        let from = self.batches.partition_point(|batch| batch.last < first);
+        let until = self.batches.partition_point(|batch| batch.first <= last);
+        let chosen = self.batches.get(from..until).unwrap_or_default();
+        let Some((first, last)) = chosen.first().zip(chosen.last()) else { return BatchSlice::default() };
+        let (mut pieces, mut at) = (Vec::new(), 0);
+        for piece in &self.pieces {
+            let (start, end) = (first.bytes.start.max(at), last.bytes.end.min(at + piece.len()));
+            if start < end {
+                pieces.push(part_of(piece, start - at..end - at));
+            }
+            at += piece.len();
+        }
+        BatchSlice { pieces, next_offset: last.last + 1 }
+    }
+}
+
+fn part_of(piece: &ByteSource, part: Range<usize>) -> ByteSource {
+    match piece {
+        ByteSource::Memory(bytes) => ByteSource::Memory(bytes.slice(part)),
+        ByteSource::File(FileRange { file, position, .. }) => {
+            ByteSource::File(FileRange { file: file.clone(), position: position + part.start as u64, len: part.len() })
+        }
+    }
+}
+
+/// Adjacent ranges of a file are sent with one system call.
+fn push_joined(pieces: &mut Vec<ByteSource>, piece: ByteSource) {
+    match (pieces.last_mut(), piece) {
+        (Some(ByteSource::File(last)), ByteSource::File(next))
+            if Arc::ptr_eq(&last.file, &next.file) && last.position + last.len as u64 == next.position =>
+        {
+            last.len += next.len;
+        }
+        (_, piece) => pieces.push(piece),
+    }
+}
+
+/// `aborted` has producer id and first offset of each aborted transaction that ends in these batches or later.
+fn describe(headers: &[BatchHeader], mut aborted: Vec<(i64, Offset)>) -> Vec<ListedBatch> {
+    aborted.sort_unstable_by_key(|(_, first)| *first);
+    let mut aborted = aborted.into_iter().peekable();
+    let (mut aborting, mut at) = (HashSet::new(), 0);
+    let batches = headers.iter().map(|header| {
+        while let Some((producer, _)) = aborted.next_if(|(_, first)| *first <= header.last_offset()) {
+            aborting.insert(producer);
+        }
+        let is_marker = header.attributes.control();
+        let is_aborted = header.attributes.transactional() && aborting.contains(&header.producer_id);
+        if is_marker && is_aborted {
+            aborting.remove(&header.producer_id);
+        }
+        let bytes = at..at + header.total_len();
+        at = bytes.end;
+        let is_for_consumers = header.count > 0 && !is_marker && !is_aborted;
+        ListedBatch { first: header.base_offset, last: header.last_offset(), is_for_consumers, bytes }
+    });
+    batches.collect()
+}
+
+async fn read_headers(pieces: &[ByteSource]) -> Result<Vec<BatchHeader>, StoreError> {
+    let cached = |range: &FileRange, position: u64, buffer: &mut [u8]| match read_cached(&*range.file, buffer, position)
+    {
+        Ok(count) if count == buffer.len() => Ok(()),
+        _ => Err(std::io::ErrorKind::WouldBlock.into()),
+    };
+    if let Ok(headers) = scan(pieces, cached) {
+        return Ok(headers);
+    }
+    let pieces = pieces.to_vec();
+    run_blocking(move || scan(&pieces, |range, position, buffer| range.file.read_exact_at(buffer, position))).await
+}
+
+/// Each piece has whole batches.
+fn scan(
+    pieces: &[ByteSource],
+    read: impl Fn(&FileRange, u64, &mut [u8]) -> std::io::Result<()>,
+) -> Result<Vec<BatchHeader>, StoreError> {
+    let (mut headers, mut buffer) = (Vec::<BatchHeader>::new(), Vec::new());
+    for piece in pieces {
+        let mut at = 0;
+        while at < piece.len() {
+            let bytes = match piece {
+                ByteSource::Memory(bytes) => &bytes[at..],
+                ByteSource::File(range) => {
+                    let is_small = headers.last().is_some_and(|last| last.total_len() < SMALL_BATCH_BYTES);
+                    buffer.resize((range.len - at).min(if is_small { HEADER_BUFFER_BYTES } else { HEADER_LEN }), 0);
+                    read(range, range.position + at as u64, &mut buffer).map_err(|error| {
+                        StoreError::Rejected(format!("cannot read a batch header from a segment: {error}").into())
+                    })?;
+                    &buffer[..]
+                }
+            };
+            let mut used = 0;
+            while used == 0 || used + HEADER_LEN <= bytes.len() {
+                let header = BatchHeader::parse(&bytes[used..]);
+                let header = header.map_err(|error| StoreError::Corrupt(error.to_string().into()))?;
+                used += header.total_len();
+                headers.push(header);
+            }
+            at += used;
+        }
+        if at > piece.len() {
+            return Err(StoreError::Corrupt("a record batch is longer than the stored bytes".into()));
+        }
+    }
+    Ok(headers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::Rig;
+    use super::super::{Acks, LogConfig};
+    use super::*;
+    use crate::testing::plain_batch;
+    use crate::testing::{marker, write};
+
+    #[tokio::test]
+    async fn list_completes_the_last_batch_and_marks_aborted_ones() {
+        let (_rig, partition) = Rig::new(LogConfig::default()).await;
+        for (sequence, commit) in [(0, false), (1, true)] {
+            write(&partition, 1, 0, sequence).unwrap();
+            partition.append_marker(marker(1, 0, commit)).unwrap();
+        }
+        partition.append(plain_batch(3), Acks::All).unwrap();
+        partition.append(plain_batch(3), Acks::All).unwrap().wait_until_durable().await.unwrap();
+        let list = async |offsets, max_bytes, isolation| {
+            let list = partition.list_batches(offsets, max_bytes, true, isolation, &Arc::default()).await.unwrap();
+            let wanted = list.batches.iter().filter(|batch| batch.is_for_consumers).map(|batch| batch.first);
+            (wanted.collect::<Vec<_>>(), list.next_offset)
+        };
+        assert_eq!(list(0..5, usize::MAX, IsolationLevel::ReadCommitted).await, (vec![2, 4], 7));
+        assert_eq!(list(0..5, usize::MAX, IsolationLevel::ReadUncommitted).await, (vec![0, 2, 4], 7));
+        assert_eq!(list(5..6, usize::MAX, IsolationLevel::ReadCommitted).await, (vec![4], 7));
+        assert_eq!(list(4..99, 1, IsolationLevel::ReadCommitted).await, (vec![4], 7));
+    }
+}

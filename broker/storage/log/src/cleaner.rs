@@ -1,0 +1,674 @@
+//! Log compaction, as in Kafka's `LogCleaner`: keeps the newest record of each key.
+//!
+//! A pass cleans only closed and durable segments. It replaces them in groups, oldest first, so that a tombstone is
+//! never removed before the records that it deletes.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio_util::sync::CancellationToken;
+
+use super::LogError;
+use super::cleaned_transactions::CleanedTransactionMetadata;
+use super::compact::{BatchRetention, CompactionRules, OffsetMap};
+use super::config::LogConfig;
+use super::handle::PartitionHandle;
+use super::header::{BatchHeader, NO_TIMESTAMP, RecordBatches};
+use super::partition::{MaintenanceState, Partition};
+use super::slices::{read_slice_blocking, run_blocking};
+use crate::store::{BatchSlice, LogSegment, Offset, ReadRange, StoreError};
+
+/// Bytes that are read at a time.
+const READ_BYTES: usize = 4 << 20;
+/// Maximum offset range of a segment: indexes have 32-bit relative offsets.
+const MAX_OFFSET_SPAN: i64 = i32::MAX as i64;
+
+impl Partition {
+    /// Runs one pass if enough of the log is dirty.
+    pub(super) async fn compact(
+        &self,
+        maintenance: &mut MaintenanceState,
+        stop: &CancellationToken,
+    ) -> Result<(), LogError> {
+        let config = self.config.load_full();
+        if !config.cleanup.compact {
+            return Ok(());
+        }
+        let handle = self.handle()?;
+        self.roll_overdue_segment(&handle, &config).await?;
+        let Some(log) = self.find_log_to_clean(&handle, &config).await? else { return Ok(()) };
+        let offset_map = self.build_offset_map(&handle, &log, stop).await?;
+        let end = offset_map.end;
+        if end <= log.first_dirty {
+            return Ok(());
+        }
+        let last_records = handle.tail.lock().producers.last_records();
+        let rules = Arc::new(CompactionRules {
+            offset_map,
+            now_ms: self.clock.expiry_now_ms(),
+            delete_retention_ms: config.delete_retention_ms,
+            last_records,
+        });
+        let cleaned = log.segments.partition_point(|segment| segment.offsets.start < end);
+        let log_start = handle.bounds().log_start;
+        let mut transaction_metadata =
+            CleanedTransactionMetadata::new(handle.transactions.lock().aborted_transactions_from(log_start));
+        for group in group_segments(&log.segments[..cleaned], &config, handle.bytes.max_segment_bytes()) {
+            if stop.is_cancelled() {
+                return Ok(());
+            }
+            self.handle()?;
+            transaction_metadata = self.clean_segments(&handle, group, &rules, transaction_metadata).await?;
+        }
+        handle.tail.lock().cleaned = end;
+        // The previous pass removed all records of these transactions, and reads of the segments that it replaced have
+        // ended.
+        handle.transactions.lock().forget_aborted_below(log.first_dirty);
+        self.checkpoint(maintenance).await
+    }
+
+    /// Closes the active segment when `max.compaction.lag.ms` requires its compaction.
+    async fn roll_overdue_segment(&self, handle: &Arc<PartitionHandle>, config: &LogConfig) -> Result<(), LogError> {
+        let cutoff = self.clock.expiry_now_ms().saturating_sub(config.max_compaction_lag_ms);
+        let Some(open) = handle.bytes.segments().pop().filter(|open| cutoff > 0 && open.bytes > 0) else {
+            return Ok(());
+        };
+        let all_old = (0..cutoff).contains(&open.max_timestamp);
+        if all_old || self.first_timestamp(handle, open.offsets).await?.is_some_and(|first| first < cutoff) {
+            let _appending = handle.tail.lock();
+            handle.bytes.roll().map_err(|error| self.store_error(handle, error))?;
+        }
+        Ok(())
+    }
+
+    async fn find_log_to_clean(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        config: &LogConfig,
+    ) -> Result<Option<LogToClean>, LogError> {
+        let bounds = handle.bounds();
+        let cleaned = handle.tail.lock().cleaned;
+        let now = self.clock.expiry_now_ms();
+        let Some(log) =
+            LogToClean::find(handle.bytes.segments(), cleaned.max(bounds.log_start), bounds.last_stable, config, now)
+        else {
+            return Ok(None);
+        };
+        let cutoff = now.saturating_sub(config.max_compaction_lag_ms);
+        // Timestamps are read only if there is a maximum lag.
+        let is_due = log.ratio() > config.min_cleanable_dirty_ratio
+            || cutoff > 0 && self.begins_before(handle, &log, cutoff).await?;
+        Ok(is_due.then_some(log))
+    }
+
+    /// Whether the first batch of any dirty segment is older than `cutoff` (ms).
+    async fn begins_before(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        log: &LogToClean,
+        cutoff: i64,
+    ) -> Result<bool, LogError> {
+        for segment in log.dirty() {
+            let from = segment.offsets.start.max(log.first_dirty);
+            let first = self.first_timestamp(handle, from..segment.offsets.end).await?;
+            if first.is_some_and(|first| first < cutoff) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Timestamp of the first batch that is not a mirror's gap; `None` if it has none.
+    async fn first_timestamp(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        offsets: Range<Offset>,
+    ) -> Result<Option<i64>, LogError> {
+        let from = offsets.start.max(handle.bounds().log_start);
+        let mut read = ReadRange { from, until: offsets.end, max_bytes: 1, at_least_one: true };
+        loop {
+            let slice = self.read(handle, read).await?;
+            read = ReadRange { from: slice.next_offset, max_bytes: (read.max_bytes * 256).min(READ_BYTES), ..read };
+            let bytes = super::read_slice(slice).await?;
+            let mut times = RecordBatches::new(&bytes).filter_map(|batch| match batch {
+                Ok((BatchHeader { count: 0, max_timestamp: NO_TIMESTAMP, .. }, _)) => None,
+                Ok((header, _)) => Some(header.max_timestamp),
+                Err(_) => Some(NO_TIMESTAMP),
+            });
+            match times.next() {
+                None if !bytes.is_empty() => {}
+                time => return Ok(time.filter(|time| *time != NO_TIMESTAMP)),
+            }
+        }
+    }
+
+    async fn build_offset_map(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        log: &LogToClean,
+        stop: &CancellationToken,
+    ) -> Result<OffsetMap, LogError> {
+        let mut offset_map = OffsetMap::default();
+        let mut transaction_metadata =
+            CleanedTransactionMetadata::new(handle.transactions.lock().aborted_transactions_from(log.first_dirty));
+        let mut from = log.first_dirty;
+        while from < log.end && !offset_map.is_full() && !stop.is_cancelled() {
+            let read = ReadRange { from, until: log.end, max_bytes: READ_BYTES, at_least_one: true };
+            let slice = self.read(handle, read).await?;
+            let next = slice.next_offset;
+            (offset_map, transaction_metadata) = run_blocking(move || {
+                let bytes = read_slice_blocking(&slice)?;
+                let mut buffer = Vec::new();
+                for batch in RecordBatches::new(&bytes) {
+                    let (header, batch) = batch.map_err(|error| cleaning_error(from, error))?;
+                    let added = offset_map.add(&header, batch, &mut transaction_metadata, &mut buffer);
+                    added.map_err(|error| cleaning_error(header.base_offset, error))?;
+                    if offset_map.is_full() {
+                        break;
+                    }
+                }
+                Ok((offset_map, transaction_metadata))
+            })
+            .await?;
+            if next <= from {
+                // Earlier passes have removed all batches up to the end.
+                offset_map.end = log.end;
+                break;
+            }
+            from = next;
+        }
+        Ok(offset_map)
+    }
+
+    /// Replaces a group of segments by one, and returns the transaction metadata at its end.
+    async fn clean_segments(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        group: &[LogSegment],
+        rules: &Arc<CompactionRules>,
+        transaction_metadata: CleanedTransactionMetadata,
+    ) -> Result<CleanedTransactionMetadata, LogError> {
+        let (Some(first), Some(last)) = (group.first(), group.last()) else { return Ok(transaction_metadata) };
+        let offsets = first.offsets.start..last.offsets.end;
+        let mut slices = Vec::new();
+        for segment in group {
+            self.read_segment(handle, segment, &mut slices).await?;
+        }
+        let (rules, source) = (Arc::clone(rules), slices.clone());
+        let mut dry_run = CleanedBatches::new(source, Arc::clone(&rules), transaction_metadata.clone());
+        let (changes, metadata_at_end) = run_blocking(move || {
+            let mut changes = false;
+            while let Some((_, retention)) = dry_run.next_batch()? {
+                changes |= retention != BatchRetention::Retain;
+            }
+            Ok((changes, dry_run.transaction_metadata))
+        })
+        .await?;
+        if changes || group.len() > 1 || handle.bytes.is_foreign(offsets.clone()) {
+            let batches = Box::new(CleanedBatches::new(slices, rules, transaction_metadata));
+            handle.bytes.replace(offsets, batches).await.map_err(|error| self.store_error(handle, error))?;
+        }
+        Ok(metadata_at_end)
+    }
+
+    /// Adds all batches of a segment from the log start on.
+    async fn read_segment(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        segment: &LogSegment,
+        into: &mut Vec<BatchSlice>,
+    ) -> Result<(), LogError> {
+        let until = segment.offsets.end;
+        let mut from = segment.offsets.start.max(handle.bounds().log_start);
+        let whole = from == segment.offsets.start;
+        let mut bytes = 0;
+        while from < until {
+            let slice = self.read(handle, ReadRange { from, until, max_bytes: READ_BYTES, at_least_one: true }).await?;
+            if slice.next_offset <= from {
+                break;
+            }
+            bytes += slice.len() as u64;
+            from = slice.next_offset;
+            into.push(slice);
+        }
+        // Batches that were not read would be lost with the old segment.
+        if whole && bytes != segment.bytes {
+            let text = format!("{bytes} of {} bytes were read from offset {}", segment.bytes, segment.offsets.start);
+            return Err(StoreError::Rejected(Arc::from(text)).into());
+        }
+        Ok(())
+    }
+}
+
+/// The cleanable part of a log, as in Kafka's `LogToClean`.
+#[derive(Debug, PartialEq, Eq)]
+struct LogToClean {
+    /// Closed, durable, and older than `min.compaction.lag.ms`.
+    segments: Vec<LogSegment>,
+    first_dirty: Offset,
+    end: Offset,
+    clean_bytes: u64,
+    dirty_bytes: u64,
+}
+
+impl LogToClean {
+    fn find(
+        mut segments: Vec<LogSegment>,
+        first_dirty: Offset,
+        last_stable: Offset,
+        config: &LogConfig,
+        now_ms: i64,
+    ) -> Option<Self> {
+        let cutoff = now_ms.saturating_sub(config.min_compaction_lag_ms);
+        let is_dirty = |segment: &LogSegment| segment.offsets.end > first_dirty;
+        let cleanable = |segment: &LogSegment| {
+            let old = config.min_compaction_lag_ms <= 0 || segment.max_timestamp <= cutoff || !is_dirty(segment);
+            segment.closed && segment.offsets.end <= last_stable && old
+        };
+        let count = segments.iter().take_while(|segment| cleanable(segment)).count();
+        segments.truncate(count);
+        let end = segments.last()?.offsets.end;
+        let dirty_bytes = segments.iter().filter(|segment| is_dirty(segment)).map(|segment| segment.bytes).sum();
+        let clean_bytes = segments.iter().filter(|segment| !is_dirty(segment)).map(|segment| segment.bytes).sum();
+        (dirty_bytes > 0).then_some(Self { segments, first_dirty, end, clean_bytes, dirty_bytes })
+    }
+
+    fn dirty(&self) -> impl Iterator<Item = &LogSegment> {
+        self.segments.iter().filter(|segment| segment.offsets.end > self.first_dirty)
+    }
+
+    fn ratio(&self) -> f64 {
+        self.dirty_bytes as f64 / (self.clean_bytes + self.dirty_bytes) as f64
+    }
+}
+
+/// Groups neighbouring segments that fit into one. With retention by time, their ages differ by at most `segment.ms`: a
+/// segment is deleted as a whole, so recent records in it would keep old ones.
+fn group_segments<'a>(segments: &'a [LogSegment], config: &LogConfig, max_segment_bytes: u64) -> Vec<&'a [LogSegment]> {
+    let by_time = config.cleanup.delete && config.retention_ms >= 0;
+    let max_age_difference = if by_time { config.segment_ms } else { i64::MAX };
+    let mut groups = Vec::new();
+    let mut rest = segments;
+    while let Some(first) = rest.first() {
+        let mut bytes = 0;
+        let fitting = rest.iter().take_while(|segment| {
+            bytes += segment.bytes;
+            let age_difference = segment.max_timestamp.saturating_sub(first.max_timestamp);
+            bytes <= config.segment_bytes.min(max_segment_bytes)
+                && segment.offsets.end - first.offsets.start <= MAX_OFFSET_SPAN
+                && age_difference <= max_age_difference
+        });
+        let (group, tail) = rest.split_at(fitting.count().max(1));
+        groups.push(group);
+        rest = tail;
+    }
+    groups
+}
+
+/// The batches that compaction keeps. Reads one slice at a time.
+struct CleanedBatches {
+    slices: std::vec::IntoIter<BatchSlice>,
+    bytes: Bytes,
+    rules: Arc<CompactionRules>,
+    transaction_metadata: CleanedTransactionMetadata,
+    buffer: Vec<u8>,
+}
+
+impl CleanedBatches {
+    fn new(
+        slices: Vec<BatchSlice>,
+        rules: Arc<CompactionRules>,
+        transaction_metadata: CleanedTransactionMetadata,
+    ) -> Self {
+        Self { slices: slices.into_iter(), bytes: Bytes::new(), rules, transaction_metadata, buffer: Vec::new() }
+    }
+
+    /// The next batch, and what compaction does with it.
+    fn next_batch(&mut self) -> Result<Option<(Bytes, BatchRetention)>, StoreError> {
+        while self.bytes.is_empty() {
+            match self.slices.next() {
+                Some(slice) => self.bytes = read_slice_blocking(&slice)?,
+                None => return Ok(None),
+            }
+        }
+        let Some(batch) = RecordBatches::new(&self.bytes).next() else { return Ok(None) };
+        let (header, batch) = batch.map_err(|error| cleaning_error(-1, error))?;
+        let batch = self.bytes.slice_ref(batch);
+        self.bytes = self.bytes.slice(batch.len()..);
+        let retention = self.rules.apply(&header, &batch, &mut self.transaction_metadata, &mut self.buffer);
+        let retention = retention.map_err(|error| cleaning_error(header.base_offset, error))?;
+        Ok(Some((batch, retention)))
+    }
+}
+
+impl Iterator for CleanedBatches {
+    type Item = Result<Bytes, StoreError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            match self.next_batch() {
+                Ok(Some((_, BatchRetention::Delete))) => {}
+                Ok(Some((batch, BatchRetention::Retain))) => return Some(Ok(batch)),
+                Ok(Some((_, BatchRetention::Replace(batch)))) => return Some(Ok(batch)),
+                Ok(None) => return None,
+                Err(error) => return Some(Err(error)),
+            }
+        }
+    }
+}
+
+fn cleaning_error(offset: Offset, error: impl std::fmt::Display) -> StoreError {
+    StoreError::Rejected(Arc::from(format!("the batch at offset {offset} cannot be compacted: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::codec::Codec;
+    use super::super::records::{NewRecord, Record, read_records};
+    use super::super::tests::Rig;
+    use super::super::{Acks, CleanupPolicy, IsolationLevel, read_slice};
+    use super::*;
+    use crate::testing::{NOW, batch_of, produced, record};
+
+    fn compacted() -> LogConfig {
+        LogConfig {
+            cleanup: CleanupPolicy { delete: false, compact: true },
+            min_cleanable_dirty_ratio: 0.0,
+            segment_bytes: 200,
+            ..LogConfig::default()
+        }
+    }
+
+    async fn read_everything(partition: &Partition) -> Vec<Record> {
+        let from = partition.bounds().log_start;
+        let fetched = partition.fetch(from, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap();
+        read_records(read_slice(fetched.slice).await.unwrap()).unwrap()
+    }
+
+    async fn clean(partition: &Partition) {
+        let mut maintenance = partition.maintenance.lock().await;
+        partition.compact(&mut maintenance, &CancellationToken::new()).await.unwrap();
+    }
+
+    fn shown(records: &[Record]) -> Vec<(i64, String, Option<String>)> {
+        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+        let show =
+            |record: &Record| (record.offset, record.key.as_ref().map(text).unwrap(), record.value.as_ref().map(text));
+        records.iter().map(show).collect()
+    }
+
+    fn tombstone(key: &str) -> NewRecord {
+        NewRecord { value: None, ..record(key, "", NOW) }
+    }
+
+    fn roll(partition: &Partition) {
+        partition.handle().unwrap().bytes.roll().unwrap();
+    }
+
+    #[tokio::test]
+    async fn compaction_keeps_newest_record_per_key_at_its_offset() {
+        for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+            let (mut rig, partition) = Rig::new(compacted()).await;
+            let append = |records: &[NewRecord]| {
+                partition.append(batch_of(records, codec, |_| {}), Acks::All).unwrap();
+            };
+            append(&[record("a", "1", NOW), record("b", "1", NOW + 5), record("a", "2", NOW)]);
+            append(&[record("b", "2", NOW)]);
+            append(&[record("c", "1", NOW)]);
+            roll(&partition);
+            // Records of the active segment do not replace older ones yet.
+            append(&[record("c", "2", NOW)]);
+            clean(&partition).await;
+            let expected = [(2, "a", "2"), (3, "b", "2"), (4, "c", "1"), (5, "c", "2")];
+            let expected = expected.map(|(offset, key, value)| (offset, key.to_owned(), Some(value.to_owned())));
+            assert_eq!(shown(&read_everything(&partition).await), expected, "{codec:?}");
+            let first = partition.fetch(0, 1, true, IsolationLevel::ReadUncommitted).await.unwrap();
+            let header = BatchHeader::parse(&read_slice(first.slice).await.unwrap()).unwrap();
+            assert_eq!((header.base_offset, header.last_offset(), header.max_timestamp), (0, 2, NOW));
+            assert_eq!(header.attributes.codec(), Some(codec));
+            // The cleaned offset survives a restart.
+            let partition = rig.restart().await;
+            assert_eq!(partition.handle().unwrap().tail.lock().cleaned, 5);
+        }
+    }
+
+    #[tokio::test]
+    async fn tombstones_are_kept_for_delete_retention_ms() {
+        let (rig, partition) = Rig::new(LogConfig { delete_retention_ms: 1_000, ..compacted() }).await;
+        let append = |records: &[NewRecord]| {
+            partition.append(batch_of(records, Codec::None, |_| {}), Acks::All).unwrap();
+            roll(&partition);
+        };
+        append(&[record("a", "1", NOW), record("b", "1", NOW)]);
+        append(&[tombstone("a")]);
+        clean(&partition).await;
+        let with_tombstone = [(1, "b".to_owned(), Some("1".to_owned())), (2, "a".to_owned(), None)];
+        assert_eq!(shown(&read_everything(&partition).await), with_tombstone);
+        assert_eq!(read_everything(&partition).await[1].timestamp, NOW, "the horizon does not change timestamps");
+        append(&[record("c", "1", NOW)]);
+        clean(&partition).await;
+        assert_eq!(shown(&read_everything(&partition).await)[..2], with_tombstone);
+        rig.clock.advance(1_000);
+        append(&[record("d", "1", NOW)]);
+        clean(&partition).await;
+        assert_eq!(read_everything(&partition).await.iter().map(|record| record.offset).collect::<Vec<_>>(), [1, 3, 4]);
+    }
+
+    #[tokio::test]
+    async fn compaction_keeps_last_sequence_number_of_producer() {
+        let (_, partition) = Rig::new(compacted()).await;
+        partition.append(produced(7, 0, 0, 2), Acks::All).unwrap();
+        partition.append(produced(7, 0, 2, 2), Acks::All).unwrap();
+        partition.append(batch_of(&[record("key", "last", NOW)], Codec::None, |_| {}), Acks::All).unwrap();
+        roll(&partition);
+        clean(&partition).await;
+        let fetched = partition.fetch(0, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap();
+        let bytes = read_slice(fetched.slice).await.unwrap();
+        let headers: Vec<_> = RecordBatches::new(&bytes).map(|batch| batch.unwrap().0).collect();
+        assert_eq!(headers.len(), 2);
+        assert_eq!((headers[0].count, headers[0].base_offset, headers[0].last_sequence()), (0, 2, 3));
+        assert_eq!(read_everything(&partition).await.len(), 1);
+        clean(&partition).await;
+    }
+
+    #[tokio::test]
+    async fn compaction_skips_recent_and_undurable_segments() {
+        let (rig, partition) = Rig::new(LogConfig { min_compaction_lag_ms: 1_000, ..compacted() }).await;
+        for _ in 0..2 {
+            partition.append(batch_of(&[record("a", "1", NOW)], Codec::None, |_| {}), Acks::All).unwrap();
+            roll(&partition);
+        }
+        clean(&partition).await;
+        assert_eq!(read_everything(&partition).await.len(), 2);
+        rig.clock.advance(2_000);
+        rig.store.hold_flushes();
+        partition.append(batch_of(&[record("a", "2", NOW)], Codec::None, |_| {}), Acks::Leader).unwrap();
+        roll(&partition);
+        let log =
+            LogToClean::find(partition.handle().unwrap().bytes.segments(), 0, 2, &rig.config, NOW + 2_000).unwrap();
+        assert_eq!(log.end, 2);
+        rig.store.release_flushes();
+        clean(&partition).await;
+        assert_eq!(shown(&read_everything(&partition).await), [(2, "a".to_owned(), Some("2".to_owned()))]);
+    }
+
+    #[tokio::test]
+    async fn compaction_runs_at_dirty_ratio_or_max_lag() {
+        let config = LogConfig { min_cleanable_dirty_ratio: 0.9, max_compaction_lag_ms: 5_000, ..compacted() };
+        let (rig, partition) = Rig::new(config).await;
+        let append = |value: &str| {
+            partition.append(batch_of(&[record("a", value, NOW)], Codec::None, |_| {}), Acks::All).unwrap();
+            roll(&partition);
+        };
+        append("1");
+        append("2");
+        clean(&partition).await;
+        assert_eq!(read_everything(&partition).await.len(), 1);
+        append("3");
+        clean(&partition).await;
+        assert_eq!(read_everything(&partition).await.len(), 2, "half is clean");
+        rig.clock.advance(6_000);
+        clean(&partition).await;
+        assert_eq!(read_everything(&partition).await.len(), 1);
+    }
+
+    #[tokio::test]
+    async fn compaction_runs_only_above_dirty_ratio() {
+        for (ratio, left) in [(0.5, 2), (0.49, 1)] {
+            let config = LogConfig { min_cleanable_dirty_ratio: ratio, ..compacted() };
+            let (_rig, partition) = Rig::new(config).await;
+            let append = |value: &str| {
+                partition.append(batch_of(&[record("a", value, NOW)], Codec::None, |_| {}), Acks::All).unwrap();
+                roll(&partition);
+            };
+            append("1");
+            append("2");
+            clean(&partition).await;
+            assert_eq!(read_everything(&partition).await.len(), 1, "all of it was dirty");
+            append("3");
+            clean(&partition).await;
+            assert_eq!(read_everything(&partition).await.len(), left, "half of it is dirty, {ratio} may be");
+        }
+    }
+
+    #[tokio::test]
+    async fn max_lag_applies_to_any_dirty_segment_with_timestamp() {
+        let config = LogConfig { min_cleanable_dirty_ratio: 1.0, max_compaction_lag_ms: 5_000, ..compacted() };
+        let (rig, partition) = Rig::new(config).await;
+        let append = |value: &str, timestamp| {
+            partition.append(batch_of(&[record("a", value, timestamp)], Codec::None, |_| {}), Acks::All).unwrap();
+            roll(&partition);
+        };
+        append("1", NO_TIMESTAMP);
+        append("2", NOW + 60_000);
+        clean(&partition).await;
+        assert_eq!(read_everything(&partition).await.len(), 2, "none is old");
+        append("3", NOW);
+        rig.clock.advance(5_000);
+        clean(&partition).await;
+        assert_eq!(read_everything(&partition).await.len(), 3);
+        rig.clock.advance(1);
+        clean(&partition).await;
+        assert_eq!(read_everything(&partition).await.len(), 1);
+    }
+
+    #[tokio::test]
+    async fn max_lag_applies_to_active_segment() {
+        let config = LogConfig {
+            min_cleanable_dirty_ratio: 1.0,
+            max_compaction_lag_ms: 5_000,
+            segment_bytes: 1 << 20,
+            ..compacted()
+        };
+        let (rig, partition) = Rig::new(config).await;
+        for timestamp in [NOW, NOW + 4_000] {
+            partition.append(batch_of(&[record("a", "1", timestamp)], Codec::None, |_| {}), Acks::All).unwrap();
+        }
+        rig.clock.advance(5_000);
+        clean(&partition).await;
+        assert_eq!(read_everything(&partition).await.len(), 2);
+        rig.clock.advance(1);
+        clean(&partition).await;
+        assert_eq!(
+            read_everything(&partition).await.len(),
+            1,
+            "the first record has exceeded the lag, the last one has not"
+        );
+    }
+
+    #[test]
+    fn segments_with_retention_are_grouped_only_with_those_of_similar_age() {
+        let segment =
+            |start, max_timestamp| LogSegment { offsets: start..start + 1, bytes: 10, max_timestamp, closed: true };
+        let segments = [segment(0, NOW), segment(1, NOW + 500), segment(2, NOW + 1_001), segment(3, NOW + 5_000)];
+        let sizes = |config: &LogConfig| {
+            group_segments(&segments, config, 40).iter().map(|group| group.len()).collect::<Vec<_>>()
+        };
+        let both =
+            LogConfig { cleanup: CleanupPolicy { delete: true, compact: true }, segment_ms: 1_000, ..compacted() };
+        assert_eq!(sizes(&both), [2, 1, 1]);
+        assert_eq!(sizes(&LogConfig { retention_ms: -1, ..both }), [4]);
+        assert_eq!(sizes(&LogConfig { segment_bytes: 30, ..compacted() }), [3, 1]);
+        let in_small_segments = group_segments(&segments, &compacted(), 25);
+        assert_eq!(in_small_segments.iter().map(|group| group.len()).collect::<Vec<_>>(), [2, 2]);
+    }
+
+    #[test]
+    fn min_lag_applies_only_to_dirty_segments() {
+        let segment = |offsets, max_timestamp, closed| LogSegment { offsets, bytes: 10, max_timestamp, closed };
+        let segments = || vec![segment(0..2, NOW, true), segment(2..3, NOW - 500, true), segment(3..4, NOW, false)];
+        let config = LogConfig { min_compaction_lag_ms: 500, ..compacted() };
+        let log = LogToClean::find(segments(), 2, 4, &config, NOW).unwrap();
+        assert_eq!((log.end, log.clean_bytes, log.dirty_bytes), (3, 10, 10));
+        assert_eq!(LogToClean::find(segments(), 0, 4, &config, NOW), None);
+    }
+
+    /// Last offset that a consumer can read.
+    async fn last_readable_offset(partition: &Partition) -> Offset {
+        let fetched = partition.fetch(0, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap();
+        let bytes = read_slice(fetched.slice).await.unwrap();
+        RecordBatches::new(&bytes).last().unwrap().unwrap().0.last_offset()
+    }
+
+    #[tokio::test]
+    async fn consumer_reaches_log_end_after_compaction_removed_last_records() {
+        let (_rig, partition) = Rig::new(LogConfig { delete_retention_ms: 0, ..compacted() }).await;
+        let append = |records: &[NewRecord]| {
+            partition.append(batch_of(records, Codec::None, |_| {}), Acks::All).unwrap();
+            roll(&partition);
+        };
+        append(&[record("a", "1", NOW), record("b", "1", NOW)]);
+        append(&[tombstone("a")]);
+        clean(&partition).await;
+        partition.handle().unwrap().tail.lock().cleaned = 0;
+        clean(&partition).await;
+        assert_eq!(shown(&read_everything(&partition).await), [(1, "b".to_owned(), Some("1".to_owned()))]);
+        assert_eq!((last_readable_offset(&partition).await, partition.bounds().log_end), (2, 3));
+        append(&[record("c", "1", NOW)]);
+        clean(&partition).await;
+        let fetched = partition.fetch(2, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap();
+        let bytes = read_slice(fetched.slice).await.unwrap();
+        let header = BatchHeader::parse(&bytes).unwrap();
+        assert_eq!((header.base_offset, header.count), (3, 1), "the empty batch is removed when there are later ones");
+    }
+
+    #[tokio::test]
+    async fn random_histories_agree_with_a_map() {
+        use rand::Rng;
+        for seed in 0..30 {
+            let mut rng = lockgate_seed::rng(seed);
+            let (mut rig, mut partition) = Rig::new(LogConfig { delete_retention_ms: 0, ..compacted() }).await;
+            let mut newest = std::collections::BTreeMap::new();
+            let mut offset = 0;
+            for step in 0..60 {
+                let records: Vec<_> = (0..rng.random_range(1..5))
+                    .map(|_| {
+                        let key = format!("k{}", rng.random_range(0..12));
+                        if rng.random_bool(0.2) { tombstone(&key) } else { record(&key, &format!("{step}"), NOW) }
+                    })
+                    .collect();
+                for record in &records {
+                    newest.insert(record.key.clone().unwrap(), (offset, record.value.clone()));
+                    offset += 1;
+                }
+                let codec = Codec::from_id(rng.random_range(0..5)).unwrap();
+                partition.append(batch_of(&records, codec, |_| {}), Acks::All).unwrap();
+                rig.clock.advance(1);
+                if rng.random_bool(0.2) {
+                    clean(&partition).await;
+                }
+                if rng.random_bool(0.1) {
+                    partition = rig.restart().await;
+                }
+            }
+            let mut left = std::collections::BTreeMap::new();
+            for record in read_everything(&partition).await {
+                left.insert(record.key.clone().unwrap(), (record.offset, record.value.clone()));
+            }
+            newest.retain(|_, (_, value)| value.is_some());
+            left.retain(|_, (_, value)| value.is_some());
+            assert_eq!(left, newest, "seed {seed}");
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! lz4 frames. Like Kafka's Java client, this reads only the first frame, requires independent blocks, and ignores
+//! content size and content checksum. Frames with linked blocks are still read from the log, because earlier versions
+//! of the broker stored them.
+
+use std::io::{self, Read, Write};
+
+use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
+use twox_hash::XxHash32;
+
+use super::invalid;
+
+const MAGIC: [u8; 4] = 0x184d_2204u32.to_le_bytes();
+/// Magic, flags and block size.
+const MIN_DESCRIPTOR_LEN: usize = 6;
+const CONTENT_SIZE_LEN: usize = 8;
+const CHECKSUM_LEN: usize = 4;
+/// A block of length 0.
+const END_MARK: [u8; 4] = [0; 4];
+
+const VERSION_BITS: u8 = 0b1100_0000;
+const VERSION: u8 = 0b0100_0000;
+const INDEPENDENT: u8 = 1 << 5;
+const BLOCK_CHECKSUMS: u8 = 1 << 4;
+const HAS_CONTENT_SIZE: u8 = 1 << 3;
+const CONTENT_CHECKSUM: u8 = 1 << 2;
+/// One reserved bit, and the one for a dictionary id.
+const RESERVED: u8 = 0b11;
+
+/// Bit of a block's length that marks uncompressed blocks.
+const STORED: u32 = 1 << 31;
+/// Maximum number of decompressed bytes per byte of a block.
+const MAX_RATIO: usize = 255;
+
+/// The frame header.
+struct Lz4FrameDescriptor {
+    len: usize,
+    max_block: usize,
+    block_checksums: bool,
+    content_checksum: bool,
+}
+
+impl Lz4FrameDescriptor {
+    fn read(frame: &[u8]) -> io::Result<Self> {
+        if !frame.starts_with(&MAGIC) {
+            return Err(invalid("not a valid lz4 frame"));
+        }
+        let cut = || invalid("the lz4 frame is truncated");
+        let Some(&[flags, sizes]) = frame.get(MAGIC.len()..MIN_DESCRIPTOR_LEN) else { return Err(cut()) };
+        if flags & VERSION_BITS != VERSION || flags & RESERVED != 0 {
+            return Err(invalid("the lz4 frame uses a dictionary, or a version that Kafka's clients do not read"));
+        }
+        if flags & INDEPENDENT == 0 {
+            return Err(invalid(
+                "the lz4 frame has linked blocks, which Kafka's clients do not read: set the producer's lz4 library to \
+                 independent blocks",
+            ));
+        }
+        let max_block = match sizes {
+            0x40 => 64 << 10,
+            0x50 => 256 << 10,
+            0x60 => 1 << 20,
+            0x70 => 4 << 20,
+            _ => return Err(invalid("the lz4 frame has an unknown block size")),
+        };
+        let end = MIN_DESCRIPTOR_LEN + if flags & HAS_CONTENT_SIZE != 0 { CONTENT_SIZE_LEN } else { 0 };
+        let checksum = frame.get(end).ok_or_else(cut)?;
+        if *checksum != (XxHash32::oneshot(0, &frame[MAGIC.len()..end]) >> 8) as u8 {
+            return Err(invalid("lz4 frame header checksum mismatch"));
+        }
+        Ok(Self {
+            len: end + 1,
+            max_block,
+            block_checksums: flags & BLOCK_CHECKSUMS != 0,
+            content_checksum: flags & CONTENT_CHECKSUM != 0,
+        })
+    }
+}
+
+/// Bytes that [`is_legacy_frame`] needs from the beginning of a frame.
+pub(crate) const START_LEN: usize = MAGIC.len() + 1;
+/// Bytes that [`is_legacy_frame`] needs from the end of a frame.
+pub(crate) const END_LEN: usize = END_MARK.len() + CHECKSUM_LEN;
+
+/// Whether earlier versions of the broker stored this frame although Kafka's Java client cannot read it: it has linked
+/// blocks, no end mark, or the format before frames. `start` and `end` are its first and last bytes.
+pub(crate) fn is_legacy_frame(start: &[u8], end: &[u8]) -> bool {
+    let has_checksum = start.get(MAGIC.len()).is_some_and(|flags| flags & CONTENT_CHECKSUM != 0);
+    let end = &end[..end.len().saturating_sub(if has_checksum { CHECKSUM_LEN } else { 0 })];
+    has_legacy_blocks(start) || !end.ends_with(&END_MARK)
+}
+
+fn has_legacy_blocks(start: &[u8]) -> bool {
+    !start.starts_with(&MAGIC) || start.get(MAGIC.len()).is_some_and(|flags| flags & INDEPENDENT == 0)
+}
+
+/// Refuses frames that Kafka's Java client cannot read. The blocks are not decompressed.
+pub(super) fn check(frame: &[u8]) -> io::Result<()> {
+    let descriptor = Lz4FrameDescriptor::read(frame)?;
+    let cut = || invalid("the lz4 frame is truncated");
+    let mut rest = &frame[descriptor.len..];
+    loop {
+        let (size, behind) = rest.split_first_chunk().ok_or_else(cut)?;
+        let size = u32::from_le_bytes(*size);
+        let len = (size & !STORED) as usize;
+        let checksum = if len == 0 { descriptor.content_checksum } else { descriptor.block_checksums };
+        rest = behind.get(len + if checksum { CHECKSUM_LEN } else { 0 }..).ok_or_else(cut)?;
+        // Kafka's Java client stops at a block that decompresses to nothing: one byte without literals.
+        if len == 0 || (size == 1 && behind[0] < 1 << 4) {
+            return Ok(());
+        }
+    }
+}
+
+/// Decompresses a frame, including the legacy ones that are refused today.
+pub(super) enum Lz4Frame<'a> {
+    Independent(Lz4Blocks<'a>),
+    Legacy(Box<FrameDecoder<&'a [u8]>>),
+}
+
+impl<'a> Lz4Frame<'a> {
+    pub(super) fn new(bytes: &'a [u8]) -> io::Result<Self> {
+        if has_legacy_blocks(bytes) {
+            return Ok(Self::Legacy(Box::new(FrameDecoder::new(bytes))));
+        }
+        let descriptor = Lz4FrameDescriptor::read(bytes)?;
+        let rest = &bytes[descriptor.len..];
+        Ok(Self::Independent(Lz4Blocks { rest, descriptor, buffer: Vec::new(), block: 0..0 }))
+    }
+}
+
+impl Read for Lz4Frame<'_> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Self::Independent(blocks) => blocks.read(buf),
+            Self::Legacy(decoder) => decoder.read(buf),
+        }
+    }
+}
+
+pub(super) struct Lz4Blocks<'a> {
+    rest: &'a [u8],
+    descriptor: Lz4FrameDescriptor,
+    buffer: Vec<u8>,
+    /// The part of the buffer that is still to be read.
+    block: std::ops::Range<usize>,
+}
+
+impl Read for Lz4Blocks<'_> {
+    /// An empty block ends the stream, as in Kafka's Java client.
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        if self.block.is_empty() {
+            self.next_block()?;
+        }
+        let read = (&self.buffer[self.block.clone()]).read(buf)?;
+        self.block.start += read;
+        Ok(read)
+    }
+}
+
+impl Lz4Blocks<'_> {
+    fn next_block(&mut self) -> io::Result<()> {
+        // Legacy frames may have no end mark.
+        let Some((size, rest)) = self.rest.split_first_chunk() else { return Ok(()) };
+        let size = u32::from_le_bytes(*size);
+        let len = (size & !STORED) as usize;
+        if len == 0 {
+            self.rest = &[];
+            return Ok(());
+        }
+        if len > self.descriptor.max_block {
+            return Err(invalid("an lz4 block exceeds the block size of its frame"));
+        }
+        let (block, mut rest) = rest.split_at_checked(len).ok_or_else(|| invalid("an lz4 block is truncated"))?;
+        if self.descriptor.block_checksums {
+            let (checksum, behind) = rest.split_first_chunk().ok_or_else(|| invalid("an lz4 block is truncated"))?;
+            if u32::from_le_bytes(*checksum) != XxHash32::oneshot(0, block) {
+                return Err(invalid("lz4 block checksum mismatch"));
+            }
+            rest = behind;
+        }
+        self.rest = rest;
+        let decompressed = if size & STORED != 0 {
+            self.buffer.clear();
+            self.buffer.extend_from_slice(block);
+            len
+        } else {
+            self.buffer.resize(self.descriptor.max_block.min(len.saturating_mul(MAX_RATIO)), 0);
+            lz4_flex::block::decompress_into(block, &mut self.buffer)
+                .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?
+        };
+        self.block = 0..decompressed;
+        Ok(())
+    }
+}
+
+pub(super) fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
+    let info = FrameInfo::new().block_mode(BlockMode::Independent).block_size(BlockSize::Max64KB);
+    let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
+    encoder.write_all(bytes)?;
+    encoder.finish().map_err(io::Error::other)
+}
+
+/// Linked blocks are the default of some lz4 libraries.
+#[cfg(any(test, feature = "testing"))]
+pub(crate) fn compress_linked(bytes: &[u8]) -> Vec<u8> {
+    let info = FrameInfo::new().block_mode(BlockMode::Linked).block_size(BlockSize::Max64KB);
+    let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
+    encoder.write_all(bytes).unwrap();
+    encoder.finish().unwrap()
+}

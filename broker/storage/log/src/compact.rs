@@ -1,0 +1,267 @@
+//! Decides what compaction keeps of one batch: a pure function of the batch, the newest offset of each key, and the
+//! time.
+//!
+//! The rules are Kafka's. Offsets never change. A tombstone is kept until the delete horizon, which its batch gets when
+//! it is first compacted and stores in the base timestamp. The same holds for the marker of a transaction without
+//! batches. Two batches are kept as empty headers if they lose all records: the last one of a producer, which has its
+//! sequence number, and the last one of the pass, because consumers must be able to reach the log end.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hash, Hasher};
+
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+
+use super::cleaned_transactions::CleanedTransactionMetadata;
+use super::codec::{self, Codec};
+use super::header::{BatchHeader, HEADER_LEN, NO_TIMESTAMP};
+use super::producer_state::LastRecord;
+use super::records::{self, RecordError, RecordView};
+use crate::store::Offset;
+
+/// Maximum number of keys in one pass: some 26 MiB. Nothing else in a pass grows with the data.
+pub(super) const MAX_KEYS: usize = 900_000;
+
+/// 128 bits of a key's SHA-256. Clients cannot construct keys that collide, which would lose records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct KeyHash(u64, u64);
+
+impl KeyHash {
+    fn of(key: &[u8]) -> Self {
+        let digest: [u8; 32] = Sha256::digest(key).into();
+        let part = |at: usize| u64::from_be_bytes(*digest[at..].first_chunk().expect("a digest has 32 bytes"));
+        Self(part(0), part(8))
+    }
+}
+
+impl Hash for KeyHash {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u64(self.0);
+    }
+}
+
+/// Uses a [`KeyHash`] as it is.
+#[derive(Default)]
+struct IdentityHasher(u64);
+
+impl Hasher for IdentityHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes.iter().fold(self.0, |hash, byte| hash.rotate_left(8) ^ u64::from(*byte));
+    }
+
+    fn write_u64(&mut self, hash: u64) {
+        self.0 = hash;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
+/// The newest offset of each key in the dirty part of a log, as in Kafka's `OffsetMap`.
+#[derive(Default)]
+pub(super) struct OffsetMap {
+    newest: HashMap<KeyHash, Offset, BuildHasherDefault<IdentityHasher>>,
+    /// One past the last offset of the batches that were added.
+    pub(super) end: Offset,
+}
+
+impl OffsetMap {
+    pub(super) fn is_full(&self) -> bool {
+        self.newest.len() >= MAX_KEYS
+    }
+
+    /// Adds the keys of a batch. Batches must be added in log order.
+    pub(super) fn add(
+        &mut self,
+        header: &BatchHeader,
+        batch: &[u8],
+        transaction_metadata: &mut CleanedTransactionMetadata,
+        buffer: &mut Vec<u8>,
+    ) -> Result<(), RecordError> {
+        if header.attributes.control() {
+            transaction_metadata.on_control_batch_read(header, batch);
+        } else if !transaction_metadata.on_batch_read(header) {
+            for record in records::views(records::plain(header, batch, buffer)?, header.count) {
+                let record = record?;
+                // A batch that was mirrored before its topic became compacted was not decompressed.
+                if !(0..=header.last_offset_delta).contains(&record.offset_delta) {
+                    return Err(RecordError::OffsetDelta(record.offset_delta));
+                }
+                if let Some(key) = record.key {
+                    self.newest.insert(KeyHash::of(key), header.offset(record.offset_delta));
+                }
+            }
+        }
+        // The CRC does not cover the base offset, so a damaged batch may have any.
+        self.end = header.last_offset().checked_add(1).ok_or(RecordError::BaseOffset(header.base_offset))?;
+        Ok(())
+    }
+
+    fn is_newest(&self, key: &[u8], offset: Offset) -> bool {
+        self.newest.get(&KeyHash::of(key)).is_none_or(|newest| offset >= *newest)
+    }
+}
+
+/// Everything that the decision on a batch depends on; the same for all batches of a pass.
+pub(super) struct CompactionRules {
+    pub(super) offset_map: OffsetMap,
+    pub(super) now_ms: i64,
+    pub(super) delete_retention_ms: i64,
+    /// The batch to keep for each producer.
+    pub(super) last_records: HashMap<i64, LastRecord>,
+}
+
+/// What compaction does with a batch.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum BatchRetention {
+    Retain,
+    Delete,
+    Replace(Bytes),
+}
+
+impl CompactionRules {
+    pub(super) fn apply(
+        &self,
+        header: &BatchHeader,
+        batch: &[u8],
+        transaction_metadata: &mut CleanedTransactionMetadata,
+        buffer: &mut Vec<u8>,
+    ) -> Result<BatchRetention, RecordError> {
+        let control = header.attributes.control();
+        let discard = if control {
+            transaction_metadata.on_control_batch_read(header, batch)
+        } else {
+            transaction_metadata.on_batch_read(header)
+        };
+        // The offset map does not cover this batch: the next pass will.
+        if header.last_offset() >= self.offset_map.end {
+            return Ok(BatchRetention::Retain);
+        }
+        if header.count == 0 {
+            return Ok(if self.retains_empty_batch(header) { BatchRetention::Retain } else { BatchRetention::Delete });
+        }
+        if control {
+            return self.retain_marker(header, batch, discard);
+        }
+        if discard {
+            return Ok(self.remove_records(header));
+        }
+        let plain = records::plain(header, batch, buffer)?;
+        let mut kept = 0;
+        let mut tombstones = false;
+        for record in records::views(plain, header.count) {
+            let record = record?;
+            if self.retains_record(header, &record) {
+                kept += 1;
+                tombstones |= record.value.is_none();
+            }
+        }
+        let horizon = (tombstones && !header.attributes.delete_horizon())
+            .then(|| self.now_ms.saturating_add(self.delete_retention_ms));
+        match kept {
+            0 => Ok(self.remove_records(header)),
+            _ if kept == header.count && horizon.is_none() => Ok(BatchRetention::Retain),
+            _ => {
+                let retains = |record: &RecordView<'_>| self.retains_record(header, record);
+                rebuild(header, plain, kept, horizon, retains).map(BatchRetention::Replace)
+            }
+        }
+    }
+
+    /// Keeps a marker for `delete.retention.ms` after the last batch of its transaction was removed.
+    fn retain_marker(&self, header: &BatchHeader, batch: &[u8], discard: bool) -> Result<BatchRetention, RecordError> {
+        if !discard {
+            return Ok(BatchRetention::Retain);
+        }
+        if header.attributes.delete_horizon() {
+            let expired = header.base_timestamp <= self.now_ms;
+            return Ok(if expired { self.remove_records(header) } else { BatchRetention::Retain });
+        }
+        let horizon = self.now_ms.saturating_add(self.delete_retention_ms);
+        let records = batch.get(HEADER_LEN..).unwrap_or_default();
+        rebuild(header, records, header.count, Some(horizon), |_| true).map(BatchRetention::Replace)
+    }
+
+    fn remove_records(&self, header: &BatchHeader) -> BatchRetention {
+        if self.retains_empty_batch(header) {
+            BatchRetention::Replace(empty_batch(header))
+        } else {
+            BatchRetention::Delete
+        }
+    }
+
+    fn retains_record(&self, header: &BatchHeader, record: &RecordView<'_>) -> bool {
+        let offset = header.offset(record.offset_delta);
+        let expired = || header.attributes.delete_horizon() && header.base_timestamp <= self.now_ms;
+        record.key.is_some_and(|key| self.offset_map.is_newest(key, offset)) && (record.value.is_some() || !expired())
+    }
+
+    fn retains_empty_batch(&self, header: &BatchHeader) -> bool {
+        header.last_offset() + 1 == self.offset_map.end || self.is_last_of_producer(header)
+    }
+
+    fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
+        match self.last_records.get(&header.producer_id) {
+            Some(LastRecord::Batch(last)) => *last == header.last_offset(),
+            Some(LastRecord::Marker(epoch)) => header.attributes.control() && *epoch == header.producer_epoch,
+            None => false,
+        }
+    }
+}
+
+/// The batch with only the records that `retains` selects; there are `count` of them.
+fn rebuild(
+    header: &BatchHeader,
+    plain: &[u8],
+    count: i32,
+    horizon: Option<i64>,
+    retains: impl Fn(&RecordView<'_>) -> bool,
+) -> Result<Bytes, RecordError> {
+    let mut rebuilt = BatchHeader { count, ..*header };
+    if let Some(horizon) = horizon {
+        rebuilt.attributes = header.attributes.with_delete_horizon();
+        rebuilt.base_timestamp = horizon;
+    }
+    let mut body = Vec::with_capacity(plain.len());
+    let mut max_timestamp = NO_TIMESTAMP;
+    for record in records::views(plain, header.count) {
+        let record = record?;
+        if retains(&record) {
+            let timestamp = header.base_timestamp.saturating_add(record.timestamp_delta);
+            max_timestamp = max_timestamp.max(timestamp);
+            let timestamp_delta = timestamp.saturating_sub(rebuilt.base_timestamp);
+            records::encode(&mut body, &RecordView { timestamp_delta, ..record });
+        }
+    }
+    if !header.attributes.log_append_time() {
+        rebuilt.max_timestamp = max_timestamp;
+    }
+    let codec = header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
+    Ok(seal_batch(rebuilt, &codec::compress(codec, &body)?))
+}
+
+/// An empty batch, which still has the offsets, epoch and sequence number.
+fn empty_batch(header: &BatchHeader) -> Bytes {
+    seal_batch(BatchHeader { count: 0, attributes: header.attributes.with_codec(Codec::None), ..*header }, &[])
+}
+
+fn seal_batch(mut header: BatchHeader, body: &[u8]) -> Bytes {
+    header.seal(body);
+    Bytes::from([&header.encode()[..], body].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::plain_batch;
+
+    #[test]
+    fn offset_map_refuses_batch_at_the_largest_offset() {
+        let batch = plain_batch(1);
+        let header = BatchHeader { base_offset: i64::MAX, ..BatchHeader::parse(&batch).unwrap() };
+        let mut transactions = CleanedTransactionMetadata::new(Vec::new());
+        let added = OffsetMap::default().add(&header, &batch, &mut transactions, &mut Vec::new());
+        assert!(matches!(added, Err(RecordError::BaseOffset(i64::MAX))), "{added:?}");
+    }
+}

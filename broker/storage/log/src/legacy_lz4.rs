@@ -1,0 +1,238 @@
+//! Recompresses stored lz4 batches that Kafka's Java client cannot read, when they are fetched: frames with linked
+//! blocks, or without an end mark. Earlier versions of the broker accepted them. All other batches are returned as they
+//! are stored.
+
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::LogError;
+use super::codec::{self, Codec, lz4};
+use super::handle::PartitionHandle;
+use super::header::{BatchHeader, HEADER_LEN, RecordBatches, crc_of};
+use super::partition::Partition;
+use super::records;
+use super::slices::{read_slice_blocking, run_blocking};
+use crate::store::{BatchSlice, ByteSource, FileRange, Offset, ReadRange, StoreError};
+
+/// Bytes that are read at a time to find batch headers in a file: one page.
+const READ_BYTES: usize = 4096;
+/// Maximum size of a fetch that is held in memory because some of its batches are recompressed.
+const MAX_RECOMPRESSED_BYTES: usize = 1 << 20;
+/// Ranges that are remembered. Consumers read old records in order, so that their ranges merge into few.
+const MAX_RANGES: usize = 1_000;
+
+/// Offsets without legacy lz4 frames, so that stored batches are checked only once after a start.
+pub(super) struct CheckedLz4Ranges {
+    /// Batches from here on were validated when they were appended.
+    checked_from: Offset,
+    /// Checked ranges below that, in order and with gaps between them.
+    checked_ranges: Mutex<Vec<Range<Offset>>>,
+}
+
+impl CheckedLz4Ranges {
+    pub(super) fn new(checked_from: Offset) -> Self {
+        Self { checked_from, checked_ranges: Mutex::default() }
+    }
+
+    pub(crate) fn covers(&self, offsets: &Range<Offset>) -> bool {
+        let end = offsets.end.min(self.checked_from);
+        offsets.start >= end || {
+            let seen = self.checked_ranges.lock();
+            let at = seen.partition_point(|range| range.end < end);
+            seen.get(at).is_some_and(|range| range.start <= offsets.start)
+        }
+    }
+
+    fn add(&self, mut offsets: Range<Offset>) {
+        let mut seen = self.checked_ranges.lock();
+        if seen.len() >= MAX_RANGES {
+            seen.clear();
+        }
+        let first = seen.partition_point(|range| range.end < offsets.start);
+        let behind = seen.partition_point(|range| range.start <= offsets.end);
+        for range in &seen[first..behind] {
+            offsets = offsets.start.min(range.start)..offsets.end.max(range.end);
+        }
+        seen.splice(first..behind, [offsets]);
+    }
+}
+
+impl Partition {
+    /// The slice that `read` returned, in a form that every client can read.
+    pub(super) async fn with_readable_lz4(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        read: ReadRange,
+        slice: BatchSlice,
+    ) -> Result<BatchSlice, LogError> {
+        let offsets = read.from..slice.next_offset;
+        if handle.checked_lz4.covers(&offsets) {
+            return Ok(slice);
+        }
+        // Headers in memory are checked faster than another thread wakes up.
+        let found = if slice.pieces.iter().all(|piece| matches!(piece, ByteSource::Memory(_))) {
+            has_legacy_lz4(&slice).map_err(read_failed)
+        } else {
+            let checked = slice.clone();
+            run_blocking(move || has_legacy_lz4(&checked).map_err(read_failed)).await
+        };
+        if !found.map_err(|error| self.read_error(handle, error))? {
+            handle.checked_lz4.add(offsets);
+            return Ok(slice);
+        }
+        let read = ReadRange { max_bytes: read.max_bytes.min(MAX_RECOMPRESSED_BYTES), ..read };
+        let slice = self.read(handle, read).await?;
+        run_blocking(move || recompress_legacy_lz4(slice, &read)).await.map_err(|error| self.read_error(handle, error))
+    }
+}
+
+fn read_failed(error: io::Error) -> StoreError {
+    StoreError::Rejected(format!("cannot read batch headers of a segment: {error}").into())
+}
+
+fn has_legacy_lz4(slice: &BatchSlice) -> io::Result<bool> {
+    for piece in &slice.pieces {
+        let found = match piece {
+            ByteSource::Memory(bytes) => {
+                RecordBatches::new(bytes).flatten().any(|(header, batch)| is_legacy_lz4(&header, batch))
+            }
+            ByteSource::File(range) => has_legacy_lz4_in_file(range)?,
+        };
+        if found {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn has_legacy_lz4_in_file(range: &FileRange) -> io::Result<bool> {
+    let mut buffer = [0; READ_BYTES];
+    // Position of the buffer's bytes in the range.
+    let mut window = 0..0;
+    let mut at = 0;
+    while at < range.len {
+        if (at + HEADER_LEN + lz4::START_LEN).min(range.len) > window.end {
+            window = at..range.len.min(at + READ_BYTES);
+            range.file.read_exact_at(&mut buffer[..window.len()], range.position + at as u64)?;
+        }
+        let batch = &buffer[at - window.start..window.len()];
+        // The client's CRC check reports damaged batches.
+        let Ok(header) = BatchHeader::parse(batch) else { return Ok(false) };
+        at += header.total_len();
+        if is_lz4(&header) && at <= range.len {
+            let mut end = [0; lz4::END_LEN];
+            range.file.read_exact_at(&mut end, range.position + (at - lz4::END_LEN) as u64)?;
+            if lz4::is_legacy_frame(&batch[HEADER_LEN..], &end) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+fn is_lz4(header: &BatchHeader) -> bool {
+    header.attributes.codec() == Some(Codec::Lz4) && header.count > 0
+}
+
+fn is_legacy_lz4(header: &BatchHeader, batch: &[u8]) -> bool {
+    is_lz4(header) && lz4::is_legacy_frame(&batch[HEADER_LEN..], batch)
+}
+
+/// The batches of a slice with independent lz4 blocks, as many as fit into `read.max_bytes`.
+fn recompress_legacy_lz4(slice: BatchSlice, read: &ReadRange) -> Result<BatchSlice, StoreError> {
+    let bytes = read_slice_blocking(&slice)?;
+    let mut rebuilt = Vec::with_capacity(bytes.len());
+    let mut next_offset = read.from;
+    for batch in RecordBatches::new(&bytes) {
+        let Ok((header, batch)) = batch else { return Ok(slice) };
+        let replaced = if is_legacy_lz4(&header, batch) { with_independent_blocks(&header, batch) } else { None };
+        let batch = replaced.as_deref().unwrap_or(batch);
+        let is_first = rebuilt.is_empty() && read.at_least_one;
+        if rebuilt.len() + batch.len() > read.max_bytes && !is_first {
+            return Ok(BatchSlice { pieces: vec![ByteSource::Memory(rebuilt.into())], next_offset });
+        }
+        rebuilt.extend_from_slice(batch);
+        next_offset = header.last_offset().saturating_add(1);
+    }
+    Ok(BatchSlice { pieces: vec![ByteSource::Memory(Bytes::from(rebuilt))], next_offset: slice.next_offset })
+}
+
+/// `None` for a damaged batch: its new CRC would hide the damage.
+fn with_independent_blocks(header: &BatchHeader, batch: &[u8]) -> Option<Vec<u8>> {
+    if crc_of(batch) != header.crc {
+        return None;
+    }
+    let mut buffer = Vec::new();
+    let plain = records::plain(header, batch, &mut buffer).ok()?;
+    let records = codec::compress(Codec::Lz4, plain).ok()?;
+    let mut header = *header;
+    header.seal(&records);
+    Some([&header.encode()[..], &records].concat())
+}
+
+#[cfg(test)]
+mod tests {
+
+    use rand::Rng;
+
+    use super::super::memory::MemoryStore;
+
+    use super::super::{IsolationLevel, read_slice};
+    use super::*;
+    use crate::testing::legacy_lz4::{check, linked, opened_with, values};
+
+    #[tokio::test]
+    async fn fetch_recompresses_legacy_lz4_frames() {
+        check(Arc::new(MemoryStore::default())).await;
+    }
+
+    #[tokio::test]
+    async fn fetch_returns_damaged_lz4_batch_unchanged() {
+        let mut batch = linked(&values(0)).to_vec();
+        *batch.last_mut().unwrap() ^= 1;
+        let partition = opened_with(Arc::new(MemoryStore::default()), &[batch.clone().into()]).await;
+        let slice = partition.fetch(0, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap().slice;
+        assert_eq!(read_slice(slice).await.unwrap()[12..], batch[12..]);
+    }
+
+    #[test]
+    fn checked_ranges_agree_with_a_model() {
+        let mut random = lockgate_seed::rng(3);
+        for _ in 0..200 {
+            let checked_lz4 = CheckedLz4Ranges::new(40);
+            let mut seen = [false; 50];
+            seen[40..].fill(true);
+            for _ in 0..20 {
+                let start = random.random_range(0..45);
+                let end = random.random_range(start..50);
+                let expected = seen[start..end].iter().all(|seen| *seen);
+                let offsets = start as Offset..end as Offset;
+                assert_eq!(
+                    checked_lz4.covers(&offsets),
+                    expected,
+                    "{offsets:?} of {:?}",
+                    checked_lz4.checked_ranges.lock()
+                );
+                if start < end && random.random_bool(0.5) {
+                    checked_lz4.add(offsets);
+                    seen[start..end].fill(true);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn recompression_passes_on_batch_with_damaged_base_offset() {
+        let mut batch = crate::testing::plain_batch(1).to_vec();
+        batch[..8].copy_from_slice(&i64::MAX.to_be_bytes());
+        let slice = BatchSlice { pieces: vec![ByteSource::Memory(batch.clone().into())], next_offset: 1 };
+        let read = ReadRange { from: 0, until: 1, max_bytes: 1 << 20, at_least_one: true };
+        let slice = recompress_legacy_lz4(slice, &read).unwrap();
+        assert_eq!((read_slice_blocking(&slice).unwrap().to_vec(), slice.next_offset), (batch, 1));
+    }
+}

@@ -1,0 +1,60 @@
+//! The batches that a repair stores in place of lost ones.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::EndMarker;
+use super::mirrored_batch::gap_batch;
+use super::transactions::PartitionTransactions;
+use crate::store::{Offset, StateEntry};
+
+/// The producers of the aborted transactions in a partition's state, by the offsets of their markers.
+pub fn aborted_producers(state: impl Iterator<Item = StateEntry>) -> BTreeMap<Offset, i64> {
+    let mut transactions = PartitionTransactions::default();
+    state.for_each(|entry| _ = transactions.restore(&entry));
+    transactions.aborted_transactions_from(0).iter().map(|aborted| (aborted.last, aborted.producer_id)).collect()
+}
+
+/// Empty batches, with their last offsets. Abort markers come back: without one, a consumer also drops the producer's later
+/// transactions.
+pub fn lost_batches(gap: Range<Offset>, aborted: &BTreeMap<Offset, i64>, timestamp: i64) -> Vec<(Offset, Bytes)> {
+    let empty = |offsets: Range<Offset>| {
+        (!offsets.is_empty()).then(|| (offsets.end - 1, Bytes::copy_from_slice(&gap_batch(offsets).encode())))
+    };
+    let (mut batches, mut next) = (Vec::new(), gap.start);
+    for (&offset, &producer_id) in aborted.range(gap.clone()) {
+        let marker = EndMarker { producer_id, producer_epoch: 0, coordinator_epoch: 0, commit: false, attempt: 0 };
+        let (mut header, body) = marker.batch(timestamp);
+        header.base_offset = offset;
+        batches.extend(empty(next..offset));
+        batches.push((offset, [&header.encode()[..], &body].concat().into()));
+        next = offset + 1;
+    }
+    batches.extend(empty(next..gap.end));
+    batches
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::header::BatchHeader;
+    use super::*;
+
+    #[test]
+    fn gap_has_all_its_offsets_and_only_its_abort_markers() {
+        let mut transactions = PartitionTransactions::default();
+        for (producer, marker, commit) in [(7, 9, false), (8, 12, false), (9, 14, true), (10, 19, false)] {
+            transactions.end(producer, 0, marker, commit);
+        }
+        let batches = lost_batches(10..20, &aborted_producers(transactions.entries()), 5);
+        let found = batches.iter().map(|(last, batch)| {
+            let header = BatchHeader::parse(batch).expect("a batch");
+            (header.base_offset, *last, EndMarker::read(&header, batch).map(|end| (end.producer_id, end.commit)))
+        });
+        assert_eq!(
+            Vec::from_iter(found),
+            [(10, 11, None), (12, 12, Some((8, false))), (13, 18, None), (19, 19, Some((10, false)))]
+        );
+    }
+}

@@ -1,0 +1,159 @@
+//! The log's background task: reopens failed partitions, and runs checkpoints, producer expiry, retention and
+//! compaction.
+//!
+//! [`LogManager::run_maintenance`] runs once per broker. It holds a partition's maintenance lock during each of these.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::LogError;
+use super::log_manager::LogManager;
+use super::partition::{Partition, ReopenBackoff};
+use crate::store::StoreError;
+
+/// Interval of checks for failed handles that were not reported.
+const FAILURE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// With many partitions, that interval is this for each, so that an idle broker stays idle.
+const FAILURE_CHECK_INTERVAL_PER_PARTITION: Duration = Duration::from_micros(500);
+/// Maximum time between checkpoints of a partition that is written to (ms).
+const CHECKPOINT_MS: u64 = 60_000;
+/// Partitions on a bucket whose retention or checkpoints run at the same time.
+const PARTITIONS_MAINTAINED_AT_ONCE: usize = 256;
+/// `producer.id.expiration.ms`.
+const PRODUCER_EXPIRATION_MS: i64 = 86_400_000;
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
+
+impl LogManager {
+    /// Maintains all partitions until `stop` is cancelled, with a pause of `interval` between the rounds.
+    pub async fn run_maintenance(self: Arc<Self>, interval: Duration, stop: CancellationToken) {
+        let reopening = self.reopen_failed_partitions(&stop);
+        let rounds = self.maintain_partitions(interval, &stop);
+        tokio::join!(reopening, rounds);
+    }
+
+    /// A loop of its own: compaction may take minutes, and a failed partition must not wait for it.
+    async fn reopen_failed_partitions(&self, stop: &CancellationToken) {
+        while !stop.is_cancelled() {
+            let partitions = self.all_partitions();
+            let mut pause = FAILURE_CHECK_INTERVAL.max(FAILURE_CHECK_INTERVAL_PER_PARTITION * partitions.len() as u32);
+            for partition in partitions {
+                if partition.needs_reopening() && !stop.is_cancelled() {
+                    partition.reopen_when_due().await;
+                    pause = MIN_BACKOFF;
+                }
+            }
+            tokio::select! {
+                () = stop.cancelled() => {}
+                () = self.failure_signal.notified() => {}
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+    }
+
+    async fn maintain_partitions(&self, interval: Duration, stop: &CancellationToken) {
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = tokio::time::sleep(interval) => {}
+            }
+            self.maintain_once(stop).await;
+        }
+    }
+
+    /// On a bucket, each trim and checkpoint waits for a flush of its shard, so many of them run at once and share one.
+    async fn maintain_once(&self, stop: &CancellationToken) {
+        let at_once = if self.has_shared_store() { PARTITIONS_MAINTAINED_AT_ONCE } else { 1 };
+        let partitions = self.all_partitions();
+        let running = || stream::iter(partitions.iter().take_while(|_| !stop.is_cancelled()));
+        running().for_each_concurrent(at_once, |partition| partition.expire()).await;
+        // One at a time: compaction needs memory for the keys of a partition.
+        running().for_each(|partition| partition.compact_when_due(stop)).await;
+        running().for_each_concurrent(at_once, |partition| partition.checkpoint_when_due()).await;
+    }
+}
+
+impl ReopenBackoff {
+    fn record_failure(&mut self) {
+        let wait = MIN_BACKOFF.saturating_mul(1 << self.attempts.min(16)).min(MAX_BACKOFF);
+        self.attempts += 1;
+        self.not_before = Some(Instant::now() + wait);
+    }
+}
+
+impl Partition {
+    async fn reopen_when_due(&self) {
+        // The lock is held by a compaction that is about to fail with the handle.
+        let Ok(mut maintenance) = self.maintenance.try_lock() else { return };
+        if maintenance.reopen.not_before.is_some_and(|moment| moment > Instant::now()) {
+            return;
+        }
+        let (id, failure) = (self.id(), self.failure_reason());
+        match self.reopen().await {
+            // It was sealed for a move or deleted meanwhile.
+            Ok(()) if self.handle().is_err() => {}
+            Ok(()) => {
+                maintenance.reopen = ReopenBackoff::default();
+                let (epoch, reason) = (self.leader_epoch(), failure.as_deref());
+                tracing::warn!(topic = %id.topic, partition = id.index, reason, epoch, "partition reopened");
+            }
+            // The partition's shard is moving to another broker.
+            Err(LogError::Store(StoreError::NotOwner(reason))) => {
+                maintenance.reopen.record_failure();
+                tracing::debug!(topic = %id.topic, partition = id.index, %reason, "partition owned by another broker");
+            }
+            Err(error) => {
+                maintenance.reopen.record_failure();
+                let reason = failure.as_deref();
+                tracing::warn!(topic = %id.topic, partition = id.index, reason, %error, "partition not reopened: it will be retried");
+            }
+        }
+    }
+
+    /// Runs everything that is due for this partition.
+    #[cfg(any(test, feature = "testing"))]
+    pub async fn maintain(&self, stop: &CancellationToken) {
+        self.expire().await;
+        self.compact_when_due(stop).await;
+        self.checkpoint_when_due().await;
+    }
+
+    /// Removes expired producers and segments.
+    async fn expire(&self) {
+        let mut maintenance = self.maintenance.lock().await;
+        let Ok(handle) = self.handle() else { return };
+        handle.tail.lock().producers.remove_expired(PRODUCER_EXPIRATION_MS, self.clock.expiry_now_ms());
+        self.log_failure(self.delete_old_segments(&mut maintenance).await, "retention");
+    }
+
+    async fn compact_when_due(&self, stop: &CancellationToken) {
+        let mut maintenance = self.maintenance.lock().await;
+        if self.handle().is_ok() {
+            self.log_failure(self.compact(&mut maintenance, stop).await, "compaction");
+        }
+    }
+
+    async fn checkpoint_when_due(&self) {
+        let mut maintenance = self.maintenance.lock().await;
+        let Ok(handle) = self.handle() else { return };
+        let end = handle.bounds().log_end;
+        let rolled =
+            handle.bytes.segments().last().is_some_and(|segment| segment.offsets.start > maintenance.segment_start);
+        // The difference is absolute, so that a clock that was set back does not stop checkpoints.
+        let old = self.clock.now_ms().abs_diff(maintenance.checkpointed_at) >= CHECKPOINT_MS;
+        if end > maintenance.checkpointed && (rolled || old) {
+            self.log_failure(self.checkpoint(&mut maintenance).await, "checkpoint");
+        }
+    }
+
+    fn log_failure(&self, result: Result<(), LogError>, what: &str) {
+        if let Err(error) = result {
+            let id = self.id();
+            tracing::warn!(topic = %id.topic, partition = id.index, %error, "{what} failed: it will be retried");
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Decides which partitions of a fetch are read ahead from the bucket, and how far.
+
+use std::time::Duration;
+
+use crate::limits::{MIN_FETCH_READ_AHEAD_BYTES, MIN_READ_AHEAD_BYTES};
+use crate::store::{ColdRead, Offset};
+
+/// Waiting partitions from which a small response lingers, and the time for each.
+const MIN_LINGER_PARTITIONS: usize = 64;
+const LINGER_PER_PARTITION: Duration = Duration::from_micros(100);
+const MAX_LINGER: Duration = Duration::from_millis(40);
+/// A response is small below this part of the fetch's limit.
+const SMALL_RESPONSE_DIVISOR: usize = 8;
+
+/// A partition of a fetch whose next records are in the bucket.
+pub struct ColdPartition {
+    /// Its place in the fetch.
+    pub at: usize,
+    pub next_offset: Offset,
+    pub has_records: bool,
+    pub read: ColdRead,
+}
+
+impl ColdPartition {
+    /// Whether the response has no records of it, because none are loaded.
+    pub fn is_waiting(&self) -> bool {
+        !self.has_records && self.read.is_missing
+    }
+}
+
+/// Starts loads until the next response is covered. `start` gets the size of a load, and returns the bytes that it started.
+///
+/// Returns the place of the first partition that has neither records nor a load.
+pub fn start_loads(
+    partitions: &[ColdPartition],
+    max_bytes: usize,
+    mut start: impl FnMut(&ColdPartition, usize) -> usize,
+) -> Option<usize> {
+    let limit = max_bytes.max(MIN_FETCH_READ_AHEAD_BYTES);
+    let share = limit.checked_div(partitions.len())?.max(MIN_READ_AHEAD_BYTES);
+    let mut ahead: usize = partitions.iter().map(|partition| partition.read.bytes_ahead).sum();
+    let waiting = partitions.iter().filter(|partition| partition.is_waiting());
+    for partition in waiting.chain(partitions.iter().filter(|partition| partition.has_records)) {
+        if ahead < limit {
+            ahead += start(partition, share);
+        } else if partition.is_waiting() && partition.read.bytes_ahead == 0 {
+            return Some(partition.at);
+        }
+    }
+    None
+}
+
+/// How long a response is held back. Each fetch visits all its partitions, so one fetch for each finished load would take more
+/// processor time than the loads do. These go on meanwhile, and the next response is larger.
+pub fn linger(partitions: &[ColdPartition], bytes: usize, max_bytes: usize) -> Duration {
+    let waiting = partitions.iter().filter(|partition| partition.is_waiting()).count();
+    if waiting < MIN_LINGER_PARTITIONS || bytes >= max_bytes / SMALL_RESPONSE_DIVISOR {
+        return Duration::ZERO;
+    }
+    MAX_LINGER.min(LINGER_PER_PARTITION * waiting as u32)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn partition(at: usize, has_records: bool, bytes_ahead: usize) -> ColdPartition {
+        ColdPartition { at, next_offset: 0, has_records, read: ColdRead { is_missing: true, bytes_ahead } }
+    }
+
+    /// Place and size of each load, and the result.
+    fn loads(partitions: &[ColdPartition], max_bytes: usize) -> (Vec<(usize, usize)>, Option<usize>) {
+        let mut loads = Vec::new();
+        let first_without_load = start_loads(partitions, max_bytes, |partition, bytes| {
+            if partition.read.bytes_ahead > 0 {
+                return 0;
+            }
+            loads.push((partition.at, bytes));
+            bytes
+        });
+        (loads, first_without_load)
+    }
+
+    #[test]
+    fn fetch_of_many_partitions_loads_only_what_one_response_can_return() {
+        let mut partitions: Vec<_> = (0..1_000).map(|at| partition(at, false, 0)).collect();
+        let (started, next) = loads(&partitions, 50 << 20);
+        assert_eq!((started.len(), started[0], next), (200, (0, MIN_READ_AHEAD_BYTES), Some(200)));
+        partitions[999].read.bytes_ahead = 49 << 20;
+        assert_eq!(loads(&partitions, 50 << 20).1, Some(4), "running loads count, also those of later partitions");
+    }
+
+    #[test]
+    fn only_small_responses_with_many_waiting_partitions_linger() {
+        let linger_ms = |waiting, has_records, bytes| {
+            let partitions: Vec<_> = (0..waiting).map(|at| partition(at, has_records, 0)).collect();
+            linger(&partitions, bytes, 48 << 20).as_millis()
+        };
+        assert_eq!([63, 300, 10_000].map(|waiting| linger_ms(waiting, false, 1)), [0, 30, 40]);
+        assert_eq!([linger_ms(300, false, 6 << 20), linger_ms(300, true, 1)], [0, 0]);
+    }
+
+    #[test]
+    fn partitions_without_records_are_loaded_first() {
+        let partitions = [partition(0, true, 0), partition(5, false, 0)];
+        assert_eq!(loads(&partitions, 16 << 20), (vec![(5, 8 << 20), (0, 8 << 20)], None));
+        assert_eq!(loads(&partitions, 0).0.len(), 2, "a small fetch makes progress");
+        assert_eq!(loads(&[], 1), (vec![], None));
+    }
+}

@@ -1,0 +1,218 @@
+//! Deletes old records: retention by time and size, and DeleteRecords. Both move the log start.
+//!
+//! Only durable records are deleted, and only after the state that was made from them is stored.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use kafka_protocol::ResponseError;
+
+use super::config::LogConfig;
+use super::handle::PartitionHandle;
+use super::partition::{MaintenanceState, Partition};
+use super::{LogError, refusal};
+use crate::store::{LogSegment, Offset};
+
+impl Partition {
+    /// Moves the log start to `before` (-1: to the high watermark) for DeleteRecords, and returns the new one.
+    pub async fn delete_records(&self, before: Offset) -> Result<Offset, LogError> {
+        if !self.config.load().cleanup.delete {
+            return Err(refusal(
+                ResponseError::PolicyViolation,
+                "cannot delete records: the topic's cleanup.policy does not include delete",
+            ));
+        }
+        let mut maintenance = self.maintenance.lock().await;
+        let handle = self.handle()?;
+        let bounds = handle.bounds();
+        let before = if before == -1 { bounds.high_watermark } else { before };
+        if !(0..=bounds.high_watermark).contains(&before) {
+            return Err(LogError::OffsetOutOfRange {
+                wanted: before,
+                start: bounds.log_start,
+                end: bounds.high_watermark,
+            });
+        }
+        self.move_log_start(&mut maintenance, &handle, before).await
+    }
+
+    /// Deletes segments that exceed the topic's `retention.ms` or `retention.bytes`.
+    pub(super) async fn delete_old_segments(&self, maintenance: &mut MaintenanceState) -> Result<(), LogError> {
+        let config = self.config.load_full();
+        if !config.cleanup.delete {
+            return Ok(());
+        }
+        let handle = self.handle()?;
+        let segments = handle.bytes.segments();
+        let high_watermark = handle.bounds().high_watermark;
+        let expired = expired_count(&segments, &config, self.clock.expiry_now_ms());
+        let durable = segments[..expired].iter().take_while(|segment| segment.offsets.end <= high_watermark).count();
+        let Some(last) = durable.checked_sub(1).map(|index| &segments[index]) else { return Ok(()) };
+        if !last.closed {
+            let _appending = handle.tail.lock();
+            // A batch was appended since, so the segment has not expired any more.
+            if handle.bytes.segments().last() != Some(last) {
+                return Ok(());
+            }
+            handle.bytes.roll().map_err(|error| self.store_error(&handle, error))?;
+        }
+        self.move_log_start(maintenance, &handle, last.offsets.end).await?;
+        Ok(())
+    }
+
+    pub(super) async fn move_log_start(
+        &self,
+        maintenance: &mut MaintenanceState,
+        handle: &Arc<PartitionHandle>,
+        before: Offset,
+    ) -> Result<Offset, LogError> {
+        let log_start = handle.bounds().log_start;
+        if before <= log_start {
+            return Ok(log_start);
+        }
+        // Deleted batches cannot be replayed, so the producer state that was made from them is stored first.
+        if before > maintenance.checkpointed {
+            self.checkpoint(maintenance).await?;
+        }
+        handle.pending_log_start.store(before, Ordering::Release);
+        let trimmed = handle.bytes.trim(before).await;
+        if trimmed.is_err() {
+            handle.pending_log_start.store(log_start, Ordering::Release);
+        }
+        trimmed.map_err(|error| self.store_error(handle, error))?;
+        debug_assert!(before <= handle.durable.borrow().end, "the log start does not pass the high watermark");
+        let previous = handle.log_start.fetch_max(before, Ordering::AcqRel);
+        debug_assert!(previous < before, "the log start only grows, and only under the maintenance lock");
+        handle.tail.lock().epochs.truncate_from_start(before);
+        handle.transactions.lock().forget_aborted_below(before);
+        Ok(before)
+    }
+}
+
+/// Number of the oldest segments that have expired.
+fn expired_count(segments: &[LogSegment], config: &LogConfig, now_ms: i64) -> usize {
+    expired_by_time(segments, config.retention_ms, now_ms).max(expired_by_size(segments, config.retention_bytes))
+}
+
+/// A segment without timestamps is as old as the next one that has some.
+fn expired_by_time(segments: &[LogSegment], retention_ms: i64, now_ms: i64) -> usize {
+    if retention_ms < 0 {
+        return 0;
+    }
+    let cutoff = now_ms.saturating_sub(retention_ms);
+    let old = segments.iter().take_while(|segment| segment.max_timestamp < cutoff).count();
+    segments[..old].iter().rposition(|segment| segment.max_timestamp >= 0).map_or(0, |index| index + 1)
+}
+
+/// Deletes no more than leaves at least `retention_bytes`, as Kafka does.
+fn expired_by_size(segments: &[LogSegment], retention_bytes: i64) -> usize {
+    let Ok(keep) = u64::try_from(retention_bytes) else { return 0 };
+    let total: u64 = segments.iter().map(|segment| segment.bytes).sum();
+    let mut excess = total.saturating_sub(keep);
+    segments
+        .iter()
+        .take_while(|segment| {
+            // Closed segments may be empty after compaction.
+            let goes = (segment.closed || segment.bytes > 0) && segment.bytes <= excess;
+            excess = excess.saturating_sub(segment.bytes);
+            goes
+        })
+        .count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::codec::Codec;
+    use super::super::tests::Rig;
+    use super::super::{Acks, CleanupPolicy, IsolationLevel};
+    use super::*;
+    use crate::testing::{NOW, batch_of, plain_batch, record};
+
+    fn segment(offsets: std::ops::Range<Offset>, bytes: u64, max_timestamp: i64) -> LogSegment {
+        LogSegment { offsets, bytes, max_timestamp, closed: true }
+    }
+
+    #[test]
+    fn retention_ms_deletes_old_segments_up_to_first_recent_one() {
+        let segments = [segment(0..5, 1, 10), segment(5..9, 1, -1), segment(9..12, 1, 20), segment(12..20, 1, -1)];
+        assert_eq!(expired_by_time(&segments, -1, 100), 0);
+        assert_eq!(expired_by_time(&segments, 95, 100), 0);
+        assert_eq!(expired_by_time(&segments, 85, 100), 1);
+        assert_eq!(expired_by_time(&segments, 70, 100), 3);
+    }
+
+    #[test]
+    fn retention_bytes_keeps_at_least_that_size() {
+        let segments = [segment(0..5, 10, 1), segment(5..9, 10, 1), segment(9..12, 10, 1)];
+        assert_eq!(expired_by_size(&segments, -1), 0);
+        assert_eq!(expired_by_size(&segments, 21), 0);
+        assert_eq!(expired_by_size(&segments, 20), 1);
+        assert_eq!(expired_by_size(&segments, 0), 3);
+    }
+
+    #[test]
+    fn retention_bytes_passes_over_empty_closed_segment() {
+        let segments = [segment(0..5, 0, -1), segment(5..9, 10, 1), segment(9..12, 10, 1)];
+        assert_eq!(expired_by_size(&segments, 10), 2);
+        assert_eq!(expired_by_size(&[LogSegment { closed: false, ..segment(0..0, 0, -1) }], 0), 0);
+    }
+
+    #[tokio::test]
+    async fn retention_ms_deletes_active_segment_when_all_records_expired() {
+        let len = plain_batch(1).len() as u64;
+        let config = LogConfig { retention_ms: 1_000, segment_bytes: 2 * len, ..LogConfig::default() };
+        let (mut rig, partition) = Rig::new(config).await;
+        for _ in 0..3 {
+            partition.append(plain_batch(1), Acks::All).unwrap();
+        }
+        partition.delete_old_segments(&mut *partition.maintenance.lock().await).await.unwrap();
+        assert_eq!(partition.bounds().log_start, 0);
+        rig.clock.advance(1_001);
+        partition.append(batch_of(&[record("k", "recent", NOW + 1_001)], Codec::None, |_| {}), Acks::All).unwrap();
+        partition.delete_old_segments(&mut *partition.maintenance.lock().await).await.unwrap();
+        assert_eq!(partition.bounds().log_start, 2, "a recent record keeps its segment");
+        rig.clock.advance(1_001);
+        partition.delete_old_segments(&mut *partition.maintenance.lock().await).await.unwrap();
+        assert_eq!(partition.bounds().log_start, 4);
+        let partition = rig.restart().await;
+        assert_eq!(partition.append(plain_batch(1), Acks::All).unwrap().base_offset, 4);
+    }
+
+    #[tokio::test]
+    async fn fetch_during_deletion_returns_offset_out_of_range() {
+        let len = plain_batch(2).len() as u64;
+        let (_rig, partition) = Rig::new(LogConfig { segment_bytes: len, ..LogConfig::default() }).await;
+        for _ in 0..3 {
+            partition.append(plain_batch(2), Acks::All).unwrap();
+        }
+        let handle = partition.handle().unwrap();
+        handle.pending_log_start.store(4, Ordering::Release);
+        handle.bytes.trim(4).await.unwrap();
+        assert_eq!(partition.bounds().log_start, 0, "the log start has not moved yet");
+        let error = partition.fetch(0, 1, true, IsolationLevel::ReadUncommitted).await.unwrap_err();
+        assert!(matches!(error, LogError::OffsetOutOfRange { wanted: 0, start: 4, end: 6 }), "{error}");
+        partition.fetch(4, 1, true, IsolationLevel::ReadUncommitted).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn retention_keeps_records_that_are_not_durable() {
+        let (rig, partition) = Rig::new(LogConfig { retention_ms: 1_000, ..LogConfig::default() }).await;
+        rig.store.hold_flushes();
+        partition.append(plain_batch(1), Acks::Leader).unwrap();
+        rig.clock.advance(2_000);
+        partition.delete_old_segments(&mut *partition.maintenance.lock().await).await.unwrap();
+        assert_eq!(partition.bounds().log_start, 0);
+    }
+
+    #[tokio::test]
+    async fn retention_and_delete_records_do_not_apply_to_compacted_topics() {
+        let cleanup = CleanupPolicy { delete: false, compact: true };
+        let (rig, partition) = Rig::new(LogConfig { cleanup, retention_ms: 1, ..LogConfig::default() }).await;
+        partition.append(plain_batch(1), Acks::All).unwrap();
+        rig.clock.advance(2_000);
+        partition.delete_old_segments(&mut *partition.maintenance.lock().await).await.unwrap();
+        assert_eq!(partition.bounds().log_start, 0);
+        let error = partition.delete_records(1).await.unwrap_err();
+        assert_eq!(error.code(), ResponseError::PolicyViolation);
+    }
+}

@@ -1,0 +1,134 @@
+//! Operations of the [`LogManager`] that name a shard. During a move, one broker may have both shards of a partition, and its id
+//! alone does not tell them apart.
+
+use std::sync::{Arc, Weak};
+
+use futures_util::{StreamExt, stream};
+
+use super::LogError;
+use super::config::LogConfig;
+use super::log_manager::{LogManager, MAX_CONCURRENT, close_deleted};
+use super::partition::{Partition, partition_options};
+use crate::store::{OpenPartition, PartitionId, PartitionOptions, StoreError};
+use crate::store::{PartitionMove, PartitionPlacement, ShardStore};
+
+/// One stay of a partition in one opening of a shard.
+pub(super) struct ShardLocation {
+    /// Weak, because dropping a shard ends it.
+    shard: Weak<dyn ShardStore>,
+    number: u32,
+    placement: PartitionPlacement,
+}
+
+impl ShardLocation {
+    pub(super) async fn open(&self, id: PartitionId, options: PartitionOptions) -> Result<OpenPartition, StoreError> {
+        let closed = || StoreError::NotOwner(format!("shard {} is not open here", self.number).into());
+        let shard = self.shard.upgrade().ok_or_else(closed)?;
+        shard.open(id, options, self.placement).await
+    }
+
+    /// Clients would ignore a leader with a lower epoch, and markers of its coordinators would be fenced.
+    pub(super) fn check_leader_epoch(&self, epoch: i32, stored: i32) -> Result<(), StoreError> {
+        if self.placement.last_move == 0 || epoch >= stored {
+            return Ok(());
+        }
+        let reason = format!("leader epoch {epoch} in shard {} is below the partition's last, {stored}", self.number);
+        Err(StoreError::Rejected(reason.into()))
+    }
+}
+
+impl Partition {
+    /// The shard that [`LogManager::open_in`] has opened it in.
+    pub fn shard(&self) -> Option<u32> {
+        self.location.as_ref().map(|location| location.number)
+    }
+
+    /// `None` unless it was opened in this opening of the shard.
+    fn placement_in(&self, shard: &dyn ShardStore) -> Option<PartitionPlacement> {
+        let location = self.location.as_ref().filter(|location| std::ptr::addr_eq(location.shard.as_ptr(), shard))?;
+        Some(location.placement)
+    }
+}
+
+impl LogManager {
+    /// Like [`open`](Self::open), in this shard. `NotLeader` if the shard has sealed the partition, or has it from another move
+    /// than `placement` names. It replaces the same partition of another shard, unless that has a higher leader epoch.
+    pub async fn open_in(
+        &self,
+        shard: Arc<dyn ShardStore>,
+        id: PartitionId,
+        config: Arc<LogConfig>,
+        placement: PartitionPlacement,
+        create: bool,
+    ) -> Result<Arc<Partition>, LogError> {
+        let _opening = self.opening_lock(id).lock().await;
+        let known = self.partitions.read().get(&id).cloned();
+        if let Some(partition) = known.filter(|known| known.placement_in(&*shard) == Some(placement)) {
+            partition.configure(config);
+            partition.handle()?;
+            return Ok(partition);
+        }
+        if create && placement.last_move == 0 {
+            match shard.create(id, partition_options(id, &config)).await {
+                // `Rejected`: it exists, or has moved away.
+                Ok(()) | Err(StoreError::Rejected(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let location = ShardLocation { shard: Arc::downgrade(&shard), number: shard.number(), placement };
+        let partition = Arc::new(self.open_stored(id, config, Some(location)).await);
+        let epoch = partition.handle()?.leader_epoch;
+        let mut partitions = self.partitions.write();
+        // This shard was taken over before the move, and does not know it yet.
+        if partitions.get(&id).is_some_and(|known| known.leader_epoch() > epoch) {
+            return Err(LogError::NotLeader);
+        }
+        if let Some(replaced) = partitions.insert(id, Arc::clone(&partition)) {
+            replaced.close();
+        }
+        Ok(partition)
+    }
+
+    /// Seals partitions in the source of their moves, and releases them. Returns a result for each move, when the bucket has the
+    /// seals. Repeating it changes nothing.
+    ///
+    /// It waits for no compaction and stores no checkpoint: the stored rows are complete after every append, as for a failover.
+    pub async fn seal(&self, shard: &dyn ShardStore, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
+        let release = |sealed: &PartitionMove| {
+            // The partition may have returned since.
+            let is_sealed = |open: &Partition| open.placement_in(shard).is_some_and(|at| at.last_move < sealed.number);
+            if let Some(partition) = self.remove_if(sealed.id, is_sealed) {
+                partition.close();
+            }
+        };
+        shard.seal(moves, &release).await
+    }
+
+    /// Like [`release`](Self::release), but only for partitions that are open in this shard.
+    pub fn release_from(&self, shard: &dyn ShardStore, ids: &[PartitionId]) {
+        for partition in ids.iter().filter_map(|id| self.remove_if(*id, |open| open.placement_in(shard).is_some())) {
+            partition.close();
+        }
+    }
+
+    /// Deletes everything that this shard has of these partitions, also their loans. Only for deleted topics.
+    pub async fn delete_from(&self, shard: &dyn ShardStore, ids: &[PartitionId]) -> Result<(), LogError> {
+        let deletions = stream::iter(ids.to_vec()).map(|id| self.delete_one_from(shard, id));
+        let results: Vec<_> = deletions.buffer_unordered(MAX_CONCURRENT).collect().await;
+        Ok(results.into_iter().collect::<Result<(), StoreError>>()?)
+    }
+
+    async fn delete_one_from(&self, shard: &dyn ShardStore, id: PartitionId) -> Result<(), StoreError> {
+        let _opening = self.opening_lock(id).lock().await;
+        if let Some(partition) = self.remove_if(id, |open| open.placement_in(shard).is_some()) {
+            close_deleted(&partition).await;
+        }
+        shard.delete(id).await
+    }
+
+    fn remove_if(&self, id: PartitionId, condition: impl Fn(&Partition) -> bool) -> Option<Arc<Partition>> {
+        let mut partitions = self.partitions.write();
+        partitions.get(&id).filter(|partition| condition(partition))?;
+        partitions.remove(&id)
+    }
+}

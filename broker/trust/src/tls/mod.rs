@@ -1,0 +1,303 @@
+//! TLS of listeners, with certificates from files or from the cluster's authority. Changed certificates apply to new
+//! connections.
+//!
+//! [`ListenerTls`] owns the current `ServerConfig` of a listener; every connection keeps the one that it started with.
+//! Client certificates are checked against the listener's own authorities, never against the cluster's: otherwise a
+//! stolen broker key would authenticate a client. The same authority may have signed both, so certificates of brokers are
+//! refused in any case.
+
+mod clients;
+mod identity;
+mod subject;
+
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use arc_swap::ArcSwap;
+use lockgate_auth::Principal;
+use lockgate_auth::mapping::{InvalidMappingRule, MappingRules};
+use lockgate_common::clock::Clock;
+use lockgate_common::pem;
+use lockgate_common::pem::PemError;
+use lockgate_common::{crypto, text};
+use lockgate_config::{ClientCertificates, ListenerSettings};
+use parking_lot::Mutex;
+use rcgen::CertifiedKey;
+use rustls::ServerConfig;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::danger::ClientCertVerifier;
+use thiserror::Error;
+use tokio_util::sync::CancellationToken;
+
+use crate::{ClusterTrust, IssuedCertificate, TrustError};
+
+pub use clients::with_refusal_reason;
+pub use subject::subject_rfc2253;
+
+use clients::ClientCertificateVerifier;
+
+/// Interval between checks of certificate files and of the broker's own certificate.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
+/// Delay before the next attempt after a failed renewal (milliseconds).
+const RETRY_DELAY_MS: i64 = 60_000;
+
+#[derive(Debug, Error)]
+pub enum TlsError {
+    #[error("cannot read {path}: {source}")]
+    Read { path: PathBuf, source: io::Error },
+    #[error("{path} cannot be used: {reason}")]
+    Unusable { path: PathBuf, reason: String },
+    #[error("certificate_file and key_file must be set together; omit both for the broker's own certificate")]
+    HalfPair,
+    #[error("client certificates are enabled, but client_ca_file is not set")]
+    NoClientAuthority,
+    #[error("{0} contains the cluster's own CA, which signs brokers only: use a separate CA for clients")]
+    ClusterAuthority(PathBuf),
+    #[error(transparent)]
+    Mapping(#[from] InvalidMappingRule),
+    #[error(transparent)]
+    Trust(#[from] TrustError),
+    #[error("TLS cannot be set up: {0}")]
+    Rustls(#[from] rustls::Error),
+}
+
+/// The certificates of a listener, and those that it accepts from clients.
+#[derive(Clone, Debug, Default)]
+pub struct ListenerTlsSettings {
+    /// PEM files with certificate chain and key. By default the broker creates its own certificate.
+    pub files: Option<(PathBuf, PathBuf)>,
+    /// PEM file with the authorities of client certificates, and whether clients need a certificate.
+    pub clients: Option<(PathBuf, bool)>,
+    pub mapping: MappingRules,
+}
+
+impl ListenerTlsSettings {
+    pub fn from_listener(listener: &ListenerSettings) -> Result<Self, TlsError> {
+        let files = match (&listener.certificate_file, &listener.key_file) {
+            (Some(certificate), Some(key)) => Some((certificate.clone(), key.clone())),
+            (None, None) => None,
+            _ => return Err(TlsError::HalfPair),
+        };
+        let authority = || listener.client_ca_file.clone().ok_or(TlsError::NoClientAuthority);
+        let clients = match listener.client_certificates {
+            ClientCertificates::None => None,
+            ClientCertificates::Optional => Some((authority()?, false)),
+            ClientCertificates::Required => Some((authority()?, true)),
+        };
+        Ok(Self { files, clients, mapping: MappingRules::parse(&listener.principal_mapping_rules)? })
+    }
+
+    fn paths(&self) -> impl Iterator<Item = &Path> {
+        let files = self.files.iter().flat_map(|(certificate, key)| [certificate, key]);
+        files.chain(self.clients.iter().map(|(authorities, _)| authorities)).map(PathBuf::as_path)
+    }
+}
+
+/// What the current configuration was built from, to find out when it is outdated.
+struct ReloadState {
+    files: Vec<Option<FileVersion>>,
+    renewal: Option<CertificateRenewal>,
+    expires_at_ms: i64,
+}
+
+/// When the broker's own certificate has to be renewed.
+struct CertificateRenewal {
+    /// Until then the certificate stays in use, unless the clock is set back to before its start (milliseconds since
+    /// 1970).
+    use_ms: Range<i64>,
+    /// The certificate is also renewed when another authority signs.
+    signer: CertificateDer<'static>,
+}
+
+/// TLS of one listener.
+pub struct ListenerTls {
+    settings: ListenerTlsSettings,
+    trust: Arc<ClusterTrust>,
+    clock: Arc<dyn Clock>,
+    current: ArcSwap<ServerConfig>,
+    reload_state: Mutex<ReloadState>,
+}
+
+impl ListenerTls {
+    pub fn new(
+        settings: ListenerTlsSettings,
+        trust: Arc<ClusterTrust>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Arc<Self>, TlsError> {
+        let files = file_versions(&settings);
+        let ListenerTlsConfig { config, renewal, expires_at_ms } = build(&settings, &trust)?;
+        let reload_state = Mutex::new(ReloadState { files, renewal, expires_at_ms });
+        Ok(Arc::new(Self { settings, trust, clock, current: ArcSwap::new(config), reload_state }))
+    }
+
+    /// The configuration for the next connection.
+    pub fn config(&self) -> Arc<ServerConfig> {
+        self.current.load_full()
+    }
+
+    /// Expiry of the current certificate, milliseconds since 1970.
+    pub fn expires_at_ms(&self) -> i64 {
+        self.reload_state.lock().expires_at_ms
+    }
+
+    /// Reads the files again, or renews the broker's own certificate. After an error the current configuration stays in
+    /// use.
+    pub fn reload(&self) -> Result<(), TlsError> {
+        let mut reload_state = self.reload_state.lock();
+        // The versions are read first, so that the next check finds files that change during the reload.
+        reload_state.files = file_versions(&self.settings);
+        match build(&self.settings, &self.trust) {
+            Ok(ListenerTlsConfig { config, renewal, expires_at_ms }) => {
+                reload_state.renewal = renewal;
+                reload_state.expires_at_ms = expires_at_ms;
+                self.current.store(config);
+                Ok(())
+            }
+            Err(error) => {
+                if let Some(renewal) = &mut reload_state.renewal {
+                    let now_ms = self.clock.now_ms();
+                    renewal.use_ms = now_ms..now_ms + RETRY_DELAY_MS;
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// Calls [`Self::reload`] if a file or the authority has changed, or if the broker's own certificate has to be
+    /// renewed. Returns whether it did.
+    pub fn reload_if_stale(&self) -> Result<bool, TlsError> {
+        let stale = {
+            let reload_state = self.reload_state.lock();
+            let is_outdated = |renewal: &CertificateRenewal| {
+                !renewal.use_ms.contains(&self.clock.now_ms()) || renewal.signer != self.trust.authority_certificate()
+            };
+            reload_state.files != file_versions(&self.settings)
+                || reload_state.renewal.as_ref().is_some_and(is_outdated)
+        };
+        if stale {
+            self.reload()?;
+        }
+        Ok(stale)
+    }
+
+    /// Checks the certificates at regular intervals until cancelled.
+    pub async fn watch(self: Arc<Self>, stop: CancellationToken) {
+        while stop.run_until_cancelled(tokio::time::sleep(RELOAD_INTERVAL)).await.is_some() {
+            let tls = self.clone();
+            match tokio::task::spawn_blocking(move || tls.reload_if_stale()).await {
+                Ok(Ok(false)) => {}
+                Ok(Ok(true)) => tracing::info!("certificates reloaded"),
+                Ok(Err(error)) => tracing::error!(%error, "certificates cannot be reloaded: keeping the current ones"),
+                Err(error) => tracing::error!(%error, "certificate reload interrupted: keeping the current ones"),
+            }
+        }
+    }
+
+    /// The principal of a client: the mapping rules applied to the subject of its certificate, or anonymous without a
+    /// certificate. `None` if no rule matches; the client is then refused.
+    pub fn principal(&self, certificates: Option<&[CertificateDer<'_>]>) -> Option<Principal> {
+        let Some(certificate) = certificates.and_then(<[_]>::first) else { return Some(Principal::anonymous()) };
+        let subject = subject_rfc2253(certificate)?;
+        self.settings.mapping.apply(&subject).map(|name| Principal::user(&name))
+    }
+}
+
+/// A configuration with a self-signed certificate, for health checks before the cluster's authority is known.
+pub fn provisional_config() -> Result<Arc<ServerConfig>, TlsError> {
+    let CertifiedKey { cert, signing_key } =
+        rcgen::generate_simple_self_signed(["localhost".to_owned()]).map_err(TrustError::from)?;
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    Ok(Arc::new(builder.with_no_client_auth().with_single_cert(vec![cert.der().clone()], signing_key.into())?))
+}
+
+/// Modification time, inode and length of a file. The time alone is not enough: an atomic replacement may keep the time
+/// of its source.
+type FileVersion = (SystemTime, u64, u64);
+
+fn file_versions(settings: &ListenerTlsSettings) -> Vec<Option<FileVersion>> {
+    let version = |path: &Path| {
+        let found = std::fs::metadata(path).ok()?;
+        Some((found.modified().ok()?, found.ino(), found.len()))
+    };
+    settings.paths().map(version).collect()
+}
+
+/// A new configuration, with the renewal and the expiry of its certificate (milliseconds since 1970).
+struct ListenerTlsConfig {
+    config: Arc<ServerConfig>,
+    renewal: Option<CertificateRenewal>,
+    expires_at_ms: i64,
+}
+
+fn build(settings: &ListenerTlsSettings, trust: &ClusterTrust) -> Result<ListenerTlsConfig, TlsError> {
+    let provider = Arc::new(crypto::provider());
+    let (chain, key, renewal) = match &settings.files {
+        Some((certificate, key)) => (read_certificates(certificate)?, read_key(key)?, None),
+        None => {
+            let IssuedCertificate { certificate, key, intermediates, use_ms, signer } =
+                trust.issue_server_certificate()?;
+            let chain = [vec![certificate], intermediates].concat();
+            (chain, key, Some(CertificateRenewal { use_ms, signer }))
+        }
+    };
+    let builder = ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
+    let builder = match &settings.clients {
+        Some((authorities, required)) => {
+            builder.with_client_cert_verifier(client_verifier(authorities, *required, trust, provider.clone())?)
+        }
+        None => builder.with_no_client_auth(),
+    };
+    let expires_at_ms = chain.first().map_or(0, |certificate| certificate_expiry_ms(certificate));
+    let config = match &settings.files {
+        Some((certificate, key_file)) => {
+            builder.with_cert_resolver(identity::from_files(chain, key, (certificate, key_file), &provider)?)
+        }
+        None => builder.with_single_cert(chain, key)?,
+    };
+    Ok(ListenerTlsConfig { config: Arc::new(config), renewal, expires_at_ms })
+}
+
+/// Expiry of a certificate, milliseconds since 1970.
+pub fn certificate_expiry_ms(certificate: &CertificateDer<'_>) -> i64 {
+    use x509_parser::prelude::{FromDer, X509Certificate};
+    X509Certificate::from_der(certificate).map_or(0, |(_, parsed)| parsed.validity().not_after.timestamp() * 1000)
+}
+
+fn client_verifier(
+    path: &Path,
+    required: bool,
+    trust: &ClusterTrust,
+    provider: Arc<CryptoProvider>,
+) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let listed = read_certificates(path)?;
+    if listed.contains(&trust.authority_certificate()) {
+        return Err(TlsError::ClusterAuthority(path.to_owned()));
+    }
+    let verifier = ClientCertificateVerifier::new(path, listed, required, provider);
+    Ok(Arc::new(verifier.map_err(|reason| TlsError::Unusable { path: path.to_owned(), reason })?))
+}
+
+fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    pem::certificates(&read(path)?).map_err(|error| pem_error(path, error))
+}
+
+fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
+    pem::private_key(&read(path)?).map_err(|error| pem_error(path, error))
+}
+
+fn pem_error(path: &Path, error: PemError) -> TlsError {
+    TlsError::Unusable { path: path.to_owned(), reason: error.to_string() }
+}
+
+fn read(path: &Path) -> Result<String, TlsError> {
+    text::read(path).map_err(|source| TlsError::Read { path: path.to_owned(), source })
+}
+
+#[cfg(test)]
+mod tests;
