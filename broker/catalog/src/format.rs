@@ -1,57 +1,39 @@
-//! The formats that a cluster enters at their first use, so that a cluster that does not use them can still be downgraded.
+//! The catalog's part in the activation of [`Feature`]s: the stored format, and the requests for features at their first use.
+
+use lockgate_common::features::{Activation, Feature};
 
 use super::{CatalogImage, CatalogRecord};
 
-/// These ask all brokers to activate a format. They are stored as broker configs that no request shows, which earlier releases keep.
-pub(crate) const FORMAT_7_REQUEST: &str = "lockgate.format.7.requested";
-pub(crate) const FORMAT_8_REQUEST: &str = "lockgate.format.8.requested";
+impl CatalogRecord {
+    /// The record that switches to a feature's format, for good. Earlier releases stop at it.
+    pub fn format_of(feature: Feature) -> Option<Self> {
+        [Self::Format5, Self::Format6, Self::Format7, Self::Format8].into_iter().nth(usize::from(feature.format()? - 5))
+    }
 
-/// A format includes the earlier ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
-    Mirrors = 7,
-    ShareGroups = 8,
+    /// The record that asks all brokers for a feature, or withdraws that.
+    pub fn request_for(feature: Feature, is_requested: bool) -> Option<Self> {
+        let Activation::FirstUse(name) = feature.activation() else { return None };
+        Some(Self::BrokerConfig { name: name.to_owned(), value: is_requested.then(|| "true".to_owned()) })
+    }
 }
 
-impl Format {
-    pub fn is_entered(self, image: &CatalogImage) -> bool {
-        match self {
-            Self::Mirrors => image.has_format_7,
-            Self::ShareGroups => image.has_format_8,
-        }
-    }
-
-    pub fn is_requested(self, image: &CatalogImage) -> bool {
-        match self {
-            Self::Mirrors => image.is_format_7_requested,
-            Self::ShareGroups => image.is_format_8_requested,
-        }
-    }
-
-    /// The record that enters the format. Earlier releases stop at it.
-    pub fn record(self) -> CatalogRecord {
-        match self {
-            Self::Mirrors => CatalogRecord::Format7,
-            Self::ShareGroups => CatalogRecord::Format8,
-        }
-    }
-
-    /// The record that sets or withdraws the request for the format.
-    pub fn request(self, is_requested: bool) -> CatalogRecord {
-        let name = match self {
-            Self::Mirrors => FORMAT_7_REQUEST,
-            Self::ShareGroups => FORMAT_8_REQUEST,
-        };
-        CatalogRecord::BrokerConfig { name: name.to_owned(), value: is_requested.then(|| "true".to_owned()) }
-    }
+pub(crate) fn requested_by(config: &str) -> Option<Feature> {
+    Feature::ALL.iter().copied().find(|one| matches!(one.activation(), Activation::FirstUse(name) if name == config))
 }
 
 impl CatalogImage {
+    /// Whether stored data may use this feature. False for one without a format.
+    pub fn has_format(&self, feature: Feature) -> bool {
+        feature.format().is_some_and(|format| format <= self.format)
+    }
+
+    pub fn stored_features(&self) -> impl Iterator<Item = Feature> {
+        Feature::ALL.iter().copied().filter(|feature| self.has_format(*feature))
+    }
+
     pub(crate) fn format_snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
-        let records = [Format::Mirrors, Format::ShareGroups].into_iter().flat_map(|format| {
-            [format.is_entered(self).then(|| format.record()), format.is_requested(self).then(|| format.request(true))]
-        });
-        records.flatten()
+        let requests = self.requested_features.iter().filter_map(|one| CatalogRecord::request_for(*one, true));
+        self.stored_features().filter_map(CatalogRecord::format_of).chain(requests)
     }
 }
 
@@ -70,16 +52,34 @@ mod tests {
     #[test]
     fn request_is_a_record_of_earlier_releases_and_format_8_includes_the_earlier_formats() {
         let mut image = CatalogImage::default();
-        image.apply(&Format::ShareGroups.request(true));
-        assert_eq!(json!(Format::ShareGroups.request(true))["type"], "broker-config");
+        image.apply(&CatalogRecord::request_for(Feature::ShareGroups, true).unwrap());
+        assert_eq!(json!(CatalogRecord::request_for(Feature::ShareGroups, true).unwrap())["type"], "broker-config");
         let mut image = from_snapshot(&image);
-        assert!(image.is_format_8_requested && image.broker_configs.is_empty() && !image.has_format_8);
+        assert!(
+            image.requested_features.contains(&Feature::ShareGroups)
+                && image.broker_configs.is_empty()
+                && !image.has_format(Feature::ShareGroups)
+        );
 
-        image.apply(&Format::ShareGroups.record());
-        image.apply(&Format::ShareGroups.request(false));
+        image.apply(&CatalogRecord::Format8);
+        image.apply(&CatalogRecord::request_for(Feature::ShareGroups, false).unwrap());
         assert_eq!(json!(CatalogRecord::Format8), json!({"type": "format-8"}));
         let image = from_snapshot(&image);
-        assert!(image.has_format_5 && image.has_format_6 && image.has_format_7 && image.has_format_8);
-        assert!(!image.is_format_8_requested);
+        assert!(
+            image.has_format(Feature::DataObjects)
+                && image.has_format(Feature::PartitionMoves)
+                && image.has_format(Feature::Mirrors)
+                && image.has_format(Feature::ShareGroups)
+        );
+        assert!(!image.requested_features.contains(&Feature::ShareGroups));
+    }
+
+    #[test]
+    fn every_format_has_its_record() {
+        for (feature, format) in Feature::with_formats() {
+            let (mut image, record) = (CatalogImage::default(), CatalogRecord::format_of(feature).unwrap());
+            image.apply(&record);
+            assert_eq!((json!(record), image.format), (json!({"type": format!("format-{format}")}), format));
+        }
     }
 }

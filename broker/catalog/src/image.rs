@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
+use lockgate_common::features::Feature;
 use lockgate_log::store::PartitionId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -100,18 +101,11 @@ pub struct CatalogImage {
     /// The first producer id that is not allocated yet.
     pub next_producer_id: i64,
     pub schema_ids: SchemaIds,
-    /// Whether shards may write data objects, and topics may choose what acknowledges their records.
-    pub has_format_5: bool,
-    /// Whether the catalog and the shards may have records of moves.
-    pub has_format_6: bool,
+    /// The highest format that a record has switched to; 0 before format 5.
+    pub format: u8,
+    /// What requests wait for all brokers to activate.
+    pub requested_features: Vec<Feature>,
     pub moves: Moves,
-    /// Whether partitions may have gaps, and the catalog mirrors and restorable topics.
-    pub has_format_7: bool,
-    /// Whether a request waits for all brokers to activate format 7.
-    pub is_format_7_requested: bool,
-    /// Whether `__consumer_offsets` may have records of share groups.
-    pub has_format_8: bool,
-    pub is_format_8_requested: bool,
     pub mirrors: Arc<BTreeMap<String, Arc<Mirror>>>,
     /// When each mirror last reached its source. Apart from `mirrors`, because it changes regularly.
     pub mirror_contacts: Arc<BTreeMap<Uuid, i64>>,
@@ -157,11 +151,9 @@ impl CatalogImage {
             CatalogRecord::BrokerConfig { name, value } if name == schema_ids::CONFIG_NAME => {
                 self.schema_ids.apply(value.as_deref());
             }
-            CatalogRecord::BrokerConfig { name, value } if name == format::FORMAT_7_REQUEST => {
-                self.is_format_7_requested = value.is_some();
-            }
-            CatalogRecord::BrokerConfig { name, value } if name == format::FORMAT_8_REQUEST => {
-                self.is_format_8_requested = value.is_some();
+            CatalogRecord::BrokerConfig { name, value } if let Some(feature) = format::requested_by(name) => {
+                self.requested_features.retain(|other| *other != feature);
+                self.requested_features.extend(value.as_ref().map(|_| feature));
             }
             CatalogRecord::BrokerConfig { name, value } => {
                 let configs = Arc::make_mut(&mut self.broker_configs);
@@ -173,12 +165,10 @@ impl CatalogImage {
             CatalogRecord::GroupConfig { group, name, value } => self.set_group_config(group, name, value.as_deref()),
             CatalogRecord::ClientQuota { entity, key, value } => self.set_quota(entity, *key, *value),
             CatalogRecord::DataShards { count } => self.data_shards = self.data_shards.max(*count),
-            CatalogRecord::Format5 => self.has_format_5 = true,
-            CatalogRecord::Format6 => (self.has_format_5, self.has_format_6) = (true, true),
-            CatalogRecord::Format7 => (self.has_format_5, self.has_format_6, self.has_format_7) = (true, true, true),
-            CatalogRecord::Format8 => {
-                (self.has_format_5, self.has_format_6, self.has_format_7, self.has_format_8) = (true, true, true, true);
-            }
+            CatalogRecord::Format5 => self.format = self.format.max(5),
+            CatalogRecord::Format6 => self.format = self.format.max(6),
+            CatalogRecord::Format7 => self.format = self.format.max(7),
+            CatalogRecord::Format8 => self.format = self.format.max(8),
             CatalogRecord::Mirror(mirror) => {
                 Arc::make_mut(&mut self.mirrors).insert(mirror.name.clone(), Arc::new(Mirror::clone(mirror)));
             }
@@ -255,8 +245,6 @@ impl CatalogImage {
     /// The records that rebuild this image.
     pub fn snapshot(&self) -> Vec<CatalogRecord> {
         let mut records = vec![CatalogRecord::SnapshotStart];
-        records.extend(self.has_format_5.then_some(CatalogRecord::Format5));
-        records.extend(self.has_format_6.then_some(CatalogRecord::Format6));
         records.extend(self.format_snapshot());
         records.push(CatalogRecord::ProducerIds { next: self.next_producer_id });
         records.extend((self.data_shards > 0).then_some(CatalogRecord::DataShards { count: self.data_shards }));
@@ -309,6 +297,6 @@ mod tests {
         assert!(!image.snapshot().contains(&CatalogRecord::Format5), "earlier releases read all other snapshots");
         image.apply(&CatalogRecord::Format5);
         image.snapshot().iter().for_each(|record| image.apply(record));
-        assert!(image.has_format_5);
+        assert!(image.has_format(Feature::DataObjects));
     }
 }

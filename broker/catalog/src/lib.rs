@@ -45,7 +45,6 @@ use kafka_protocol::ResponseError;
 use thiserror::Error;
 use tokio::sync::watch;
 
-pub use format::Format;
 pub use image::{Acls, CatalogImage, ScramCredential, ScramMechanism, Topic, UserCredentials};
 pub use lockgate_common::names::{InvalidTopicName, TopicName};
 pub use partition_log::{CATALOG_PARTITION, PartitionCatalogLog};

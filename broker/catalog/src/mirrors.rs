@@ -158,10 +158,10 @@ impl CatalogImage {
 
 #[cfg(test)]
 mod tests {
+    use lockgate_common::features::Feature;
     use serde_json::json;
 
     use super::*;
-    use crate::Format;
     use crate::shards::tests::topic;
 
     fn mirror() -> Mirror {
@@ -185,7 +185,11 @@ mod tests {
             restored.apply(&serde_json::from_value(json!(record)).expect("a record"));
         }
         assert_eq!(restored, image);
-        assert!(image.has_format_5 && image.has_format_6 && !format!("{image:?}").contains("hunter2"));
+        assert!(
+            image.has_format(Feature::DataObjects)
+                && image.has_format(Feature::PartitionMoves)
+                && !format!("{image:?}").contains("hunter2")
+        );
 
         image.apply(&CatalogRecord::MirrorDeleted { id: mirror().id });
         assert!(image.mirrors.is_empty() && image.mirror_contacts.is_empty());
@@ -197,10 +201,14 @@ mod tests {
         assert_eq!(json!(CatalogRecord::Format7), json!({"type": "format-7"}));
         assert_eq!(json!(topic(1, &[1])).get("mirror"), None);
         let mut image = CatalogImage::default();
-        image.apply(&Format::Mirrors.request(true));
+        image.apply(&CatalogRecord::request_for(Feature::Mirrors, true).unwrap());
         image.snapshot().iter().for_each(|record| image.apply(record));
-        assert!(image.is_format_7_requested && image.broker_configs.is_empty() && !image.has_format_7);
-        assert_eq!(json!(Format::Mirrors.request(true))["type"], "broker-config");
+        assert!(
+            image.requested_features.contains(&Feature::Mirrors)
+                && image.broker_configs.is_empty()
+                && !image.has_format(Feature::Mirrors)
+        );
+        assert_eq!(json!(CatalogRecord::request_for(Feature::Mirrors, true).unwrap())["type"], "broker-config");
     }
 
     #[test]

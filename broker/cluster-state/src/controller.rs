@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use lockgate_common::features::Activation;
+
 use super::assignment::{Assignment, AssignmentPhase, Assignments};
 use super::catalog_replication::CatalogReplication;
 use super::event::Effect;
@@ -33,7 +35,7 @@ pub(super) struct ControllerState {
     /// From then on, features can be activated: all running brokers have had time to register.
     activate_features_at: ActiveTime,
     /// The same for the features that no setting asks for. They wait for brokers that are rolled back.
-    delayed_features: [(Feature, ActiveTime); 3],
+    delayed_features: Vec<(Feature, ActiveTime)>,
     /// The active features, which the next view shows.
     features: FeatureSet,
     /// The first controller of a cluster does not have to wait for brokers.
@@ -77,6 +79,7 @@ impl ControllerState {
         let all_registered_at = if is_first { at.active_time } else { at.active_time + timing.failover_ms };
         let place_shards_at = at.active_time + timing.heartbeat_ms;
         let activate_features_at = at.active_time + timing.failover_ms;
+        let delayed = Feature::ALL.iter().filter(|feature| feature.activation() == Activation::Delayed);
         let delayed_until = if is_first { activate_features_at } else { at.active_time + timing.rollback_ms };
         let named = predecessor.filter(|(predecessor, _)| predecessor.epoch == view.controller);
         let predecessor_leases_end = named.as_ref().map_or(all_registered_at, |(_, since)| *since + timing.failover_ms);
@@ -87,8 +90,7 @@ impl ControllerState {
             all_registered_at,
             place_shards_at,
             activate_features_at,
-            delayed_features: [Feature::BucketCheck, Feature::DataObjects, Feature::PartitionMoves]
-                .map(|feature| (feature, delayed_until)),
+            delayed_features: delayed.map(|feature| (*feature, delayed_until)).collect(),
             features: view.features,
             is_first,
             registry: BrokerRegistry::default(),

@@ -18,46 +18,7 @@
 use std::fmt;
 
 use lockgate_common::extensions::ActiveVersions;
-
-macro_rules! features {
-    ($($(#[$doc:meta])* $variant:ident = $bit:literal, $name:literal;)*) => {
-        /// A feature that needs all brokers. The number is its bit in messages between brokers, and is never reused.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Feature {
-            $($(#[$doc])* $variant = $bit,)*
-        }
-
-        impl Feature {
-            /// All features that this release supports.
-            pub const ALL: &[Self] = &[$(Self::$variant),*];
-
-            fn name(self) -> &'static str {
-                match self {
-                    $(Self::$variant => $name,)*
-                }
-            }
-        }
-    };
-}
-
-features! {
-    /// Shards can have journal members. Sent as protocol version 2.
-    Journal = 0, "journal";
-    /// The catalog can have ACLs of the schema registry's subjects. Sent as catalog version 2.
-    SubjectAcls = 1, "subject-acls";
-    /// All brokers prove that they use the same bucket, and the controller responds to liveness requests.
-    BucketCheck = 2, "bucket-check";
-    /// Format 5: shards write data objects, and each topic chooses what acknowledges its records.
-    DataObjects = 3, "data-objects";
-    /// Format 6: partitions move between shards.
-    PartitionMoves = 4, "partition-moves";
-    /// Format 7: mirrors, gaps in partitions, and deleted topics that can be restored. Brokers want it from its first use on.
-    Mirrors = 5, "mirrors";
-    /// ACLs of `Group:` principals, which earlier releases would ignore. Brokers want it at its first use.
-    GroupAcls = 6, "group-acls";
-    /// Format 8: share groups, their records in `__consumer_offsets` and their requests between brokers. Wanted at its first use.
-    ShareGroups = 7, "share-groups";
-}
+pub use lockgate_common::features::Feature;
 
 /// The features that are sent as versions: [`Feature::Journal`] of the protocol, [`Feature::SubjectAcls`] of the catalog.
 const VERSIONED: FeatureSet = FeatureSet(1 << Feature::Journal as u32 | 1 << Feature::SubjectAcls as u32);

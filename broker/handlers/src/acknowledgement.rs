@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use lockgate_catalog::topic_config::acknowledge::{BUCKET, JOURNAL, NAME, wants_journal};
 use lockgate_catalog::{CatalogImage, Topic};
+use lockgate_common::features::Feature;
 use lockgate_config::{Acknowledgement, Config};
 
 /// The synonym under which DescribeConfigs shows the default.
@@ -50,7 +51,7 @@ pub(super) fn check_change(
              restart them one by one",
         );
     }
-    if !image.has_format_5 {
+    if !image.has_format(Feature::DataObjects) {
         return refuse(
             "brokers of an earlier release would ignore it; upgrade all brokers, and retry when the cluster has \
              switched to format 5, 15 minutes after the last upgrade",

@@ -9,6 +9,7 @@ use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::share_config::DEAD_LETTER_COPIES;
+use lockgate_common::features::Feature;
 
 use super::cluster::CoordinatorKey;
 use super::configs::ConfigsError;
@@ -20,7 +21,7 @@ const MAY_READ: &[u8] = &[1];
 
 impl Services {
     pub(super) async fn check_copied_topics(&self, access: &Access, group: &str) -> Result<(), ConfigsError> {
-        if !self.cluster.catalog.image().has_format_8 {
+        if !self.cluster.catalog.image().has_format(Feature::ShareGroups) {
             return Ok(());
         }
         let may_read = match (self.group_coordinator_location(group), &self.cluster.peers) {

@@ -48,7 +48,8 @@ impl ClusterServices {
         if self.membership.is_single_broker() {
             return Err(MoveError::SingleBroker);
         }
-        let is_active = self.membership.is_active(Feature::PartitionMoves) || self.catalog.image().has_format_6;
+        let is_active = self.membership.is_active(Feature::PartitionMoves)
+            || self.catalog.image().has_format(Feature::PartitionMoves);
         if is_active { Ok(()) } else { Err(MoveError::NotActive) }
     }
 
@@ -85,7 +86,7 @@ impl ClusterServices {
             let mut plan = MovePlan::new(image, now_ms);
             let result = decide(image, &mut plan);
             let records = plan.into_records();
-            let switches = !image.has_format_6 && !records.is_empty();
+            let switches = !image.has_format(Feature::PartitionMoves) && !records.is_empty();
             Ok::<_, Infallible>((records, (result, switches)))
         });
         let (result, switched) = changed.await.map_err(|ChangeError::Catalog(error)| error)?;

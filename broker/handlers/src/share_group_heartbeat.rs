@@ -4,6 +4,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_common::features::Feature;
 use lockgate_coordinator::group::{ConsumerHeartbeatResponse, GroupError, ShareHeartbeatRequest};
 
 use super::cluster::CoordinatorKey;
@@ -59,11 +60,14 @@ impl Services {
     /// Comes before a request that may create a share group, whose records need format 8. That rules out a downgrade,
     /// so a request for another kind of group, or at the wrong broker, does not switch to it.
     pub(super) async fn prepare_share_group(&self, group: &str) -> Result<(), GroupError> {
-        if self.cluster.catalog.image().has_format_8 {
+        if self.cluster.catalog.image().has_format(Feature::ShareGroups) {
             return Ok(());
         }
         self.cluster.as_coordinator_sync(CoordinatorKey::Group(group), || self.groups.check_share_group_id(group))?;
-        self.cluster.enter_format_8().await.map_err(|error| GroupError { code: error.code, message: error.reason })
+        self.cluster
+            .require_feature(Feature::ShareGroups)
+            .await
+            .map_err(|error| GroupError { code: error.code, message: error.reason })
     }
 }
 

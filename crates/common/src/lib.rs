@@ -3,6 +3,7 @@
 pub mod clock;
 pub mod crypto;
 pub mod extensions;
+pub mod features;
 pub mod hcl;
 pub mod limits;
 pub mod names;

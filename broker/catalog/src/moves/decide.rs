@@ -1,5 +1,6 @@
 //! The records that start, redirect and finish moves. These are pure functions of an image.
 
+use lockgate_common::features::Feature;
 use lockgate_log::store::PartitionId;
 use thiserror::Error;
 
@@ -144,7 +145,7 @@ impl MovePlan {
 
     /// The first record about a move switches the cluster to format 6.
     fn push(&mut self, record: CatalogRecord) {
-        let switch = (!self.image.has_format_6).then_some(CatalogRecord::Format6);
+        let switch = (!self.image.has_format(Feature::PartitionMoves)).then_some(CatalogRecord::Format6);
         for record in switch.into_iter().chain([record]) {
             self.image.apply(&record);
             self.records.push(record);

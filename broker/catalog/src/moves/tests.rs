@@ -1,5 +1,6 @@
 use std::collections::BTreeMap;
 
+use lockgate_common::features::Feature;
 use serde_json::json;
 
 use super::MoveCause::{Balancer, Cancellation, Reassignment, Rebalance};
@@ -62,7 +63,11 @@ fn partition_is_in_its_source_until_the_move_has_finished() {
     assert_eq!(image, self::image(), "a request that moves nothing keeps the format");
     assert_eq!(start(&mut image, 3, Balancer, 10), Ok(()));
     assert_eq!((running(&image), image.shard_of(ID)), (Some((1, 1, 3, Balancer)), Some(1)));
-    assert!(image.has_format_6 && image.has_format_5 && image.moves.has_running(TOPIC));
+    assert!(
+        image.has_format(Feature::PartitionMoves)
+            && image.has_format(Feature::DataObjects)
+            && image.moves.has_running(TOPIC)
+    );
     let placement = finish(&mut image, 7, 2, 20);
     assert_eq!(
         placement,

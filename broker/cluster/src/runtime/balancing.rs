@@ -14,6 +14,7 @@ use lockgate_catalog::moves::{MoveCause, MoveRequest};
 use lockgate_cluster_state::balancer::{Balancer, BalancerTiming, Cluster, Decision, LoadReports, Move};
 use lockgate_cluster_state::{Epoch, Event};
 use lockgate_common::clock::Clock;
+use lockgate_common::features::Feature;
 use lockgate_handlers::{ClusterServices, ControlError, MoveError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedMutexGuard};
@@ -88,7 +89,7 @@ impl Balancing {
         let (mut versions, mut reported) = (self.cluster.catalog.watch(), Arc::default());
         loop {
             let image = self.cluster.catalog.image();
-            if image.has_format_6 && !Arc::ptr_eq(&reported, &image.shard_loads) {
+            if image.has_format(Feature::PartitionMoves) && !Arc::ptr_eq(&reported, &image.shard_loads) {
                 reported = image.shard_loads.clone();
                 self.handle.send_event(Event::ShardSizes(Arc::new(input::shard_sizes(&image))));
             }

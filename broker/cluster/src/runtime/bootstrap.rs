@@ -13,6 +13,7 @@ use lockgate_cluster_state::{
     Address, BrokerFeatures, CATALOG_SHARD, ClusterTiming, Feature, Identity, Incarnation, ListenerAddress,
 };
 use lockgate_common::clock::Clock;
+use lockgate_common::features::Activation;
 use lockgate_config::Config;
 use lockgate_handlers::ClusterServices;
 use lockgate_handlers::acknowledgement::allows_journals;
@@ -228,9 +229,7 @@ fn features(config: &Config) -> BrokerFeatures {
     let is_wanted = |feature: &Feature| match feature {
         Feature::Journal => allows_journals(config),
         Feature::SubjectAcls => config.schema_registry.enabled,
-        Feature::BucketCheck | Feature::DataObjects | Feature::PartitionMoves => true,
-        // The first use requests them through the catalog.
-        Feature::Mirrors | Feature::GroupAcls | Feature::ShareGroups => false,
+        _ => feature.activation() == Activation::Delayed,
     };
     let all = Feature::ALL.iter().copied();
     BrokerFeatures { supported: all.clone().collect(), wanted: all.filter(is_wanted).collect() }

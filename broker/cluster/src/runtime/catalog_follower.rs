@@ -7,8 +7,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use lockgate_catalog::Catalog;
 use lockgate_catalog::replication::{CatalogProposal, ControllerClient, ProposeError};
-use lockgate_cluster_state::{Address, Event, Feature};
-use lockgate_handlers::are_group_acls_requested;
+use lockgate_cluster_state::{Address, Event};
 use tokio_util::sync::CancellationToken;
 
 use crate::rpc::PeerMesh;
@@ -51,19 +50,8 @@ impl CatalogFollower {
             let version = *versions.borrow_and_update();
             if self.catalog.is_usable() {
                 let image = self.catalog.image();
-                let stored = [
-                    image.has_format_5.then_some(Feature::DataObjects),
-                    image.has_format_6.then_some(Feature::PartitionMoves),
-                    image.has_format_7.then_some(Feature::Mirrors),
-                    image.has_format_8.then_some(Feature::ShareGroups),
-                ];
-                let requested = [
-                    image.is_format_7_requested.then_some(Feature::Mirrors),
-                    image.is_format_8_requested.then_some(Feature::ShareGroups),
-                    are_group_acls_requested(&image).then_some(Feature::GroupAcls),
-                ];
-                self.handle.send_event(Event::FeaturesRequested(requested.into_iter().flatten().collect()));
-                self.handle.send_event(Event::FeaturesStored(stored.into_iter().flatten().collect()));
+                self.handle.send_event(Event::FeaturesRequested(image.requested_features.iter().copied().collect()));
+                self.handle.send_event(Event::FeaturesStored(image.stored_features().collect()));
                 self.handle.send_event(Event::DataShards { count: image.data_shards });
                 self.handle.send_event(Event::CatalogApplied { version });
             }

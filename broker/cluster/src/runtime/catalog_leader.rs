@@ -19,7 +19,7 @@ use lockgate_trust::ClusterTrust;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use self::format::{mark_format_6, mark_formats_7_and_8, switch_format};
+use self::format::switch_format;
 use super::moves::Mover;
 use crate::runtime::driver::{DriverHandle, DriverStatus};
 
@@ -70,23 +70,28 @@ impl CatalogLeader {
             tracing::warn!(%error, "catalog not opened by the new controller, retrying");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        let switch = async { tokio::join!(self.switch_format_when_active(shard), self.mark_later_formats(shard)) };
-        tokio::join!(switch, self.publish_addresses(), self.move_partitions(shard));
+        let mark_later = async {
+            for feature in Feature::ALL {
+                if feature.format() > Feature::PartitionMoves.format() {
+                    self.mark_format(shard, *feature).await;
+                }
+            }
+        };
+        let moves = async {
+            self.mark_format(shard, Feature::PartitionMoves).await;
+            self.mover.run().await;
+        };
+        tokio::join!(self.switch_format_when_active(shard), mark_later, self.publish_addresses(), moves);
     }
 
-    async fn mark_later_formats(&self, shard: &Shard) {
-        while let Err(error) = mark_formats_7_and_8(&self.catalog, shard).await {
+    /// Waits until the catalog has the feature's format, and switches its shard.
+    async fn mark_format(&self, shard: &Shard, feature: Feature) {
+        // The sender lives as long as the catalog.
+        _ = self.catalog.watch().wait_for(|_| self.catalog.image().has_format(feature)).await;
+        while let Err(error) = shard.enable_format(feature).await {
             tracing::warn!(%error, "format not switched, retrying");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-    }
-
-    async fn move_partitions(&self, shard: &Shard) {
-        while let Err(error) = mark_format_6(&self.catalog, shard).await {
-            tracing::warn!(%error, "format not switched, retrying");
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-        self.mover.run().await;
     }
 
     async fn switch_format_when_active(&self, shard: &Shard) {

@@ -16,6 +16,7 @@ use lockgate_catalog::moves::{PartitionMove, Placement};
 use lockgate_catalog::retained::RetainedTopic;
 use lockgate_catalog::topic_config::TopicDefaults;
 use lockgate_catalog::{Catalog, CatalogImage, Topic, TopicName};
+use lockgate_common::features::Feature;
 use lockgate_config::Config;
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
@@ -141,8 +142,8 @@ impl ShardServer {
         open_partitions: &mut OpenPartitions,
     ) -> bool {
         let image = self.catalog.image();
-        if image.has_format_5
-            && let Err(error) = shard.enable_data_objects().await
+        if image.has_format(Feature::DataObjects)
+            && let Err(error) = shard.enable_format(Feature::DataObjects).await
         {
             tracing::warn!(shard = shard.number(), %error, "shard format not switched, retrying");
             return false;

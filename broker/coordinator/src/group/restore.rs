@@ -10,6 +10,7 @@ use std::sync::Arc;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::retained::{id_alias, parse_id_alias};
+use lockgate_common::features::Feature;
 
 use super::coordinator::{GroupCoordinator, GroupEntry};
 use super::offsets::TopicPartition;
@@ -116,7 +117,7 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
         let image = self.catalog.image();
-        if !image.has_format_7 || group.offsets_placed_at == Some(image.version) || group.is_dead() {
+        if !image.has_format(Feature::Mirrors) || group.offsets_placed_at == Some(image.version) || group.is_dead() {
             return Ok(());
         }
         if group.has_misplaced_offsets(&image) {

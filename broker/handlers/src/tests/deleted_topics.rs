@@ -6,6 +6,7 @@ use kafka_protocol::messages::DescribeClusterRequest;
 use lockgate_catalog::mirrors::{TopicMirror, TopicMirrorState};
 use lockgate_catalog::{CatalogRecord, Topic, TopicName};
 use lockgate_common::extensions::DELETED_TOPICS_TAG;
+use lockgate_common::features::Feature;
 use lockgate_common::limits::PARTITIONS_PER_BROKER;
 use lockgate_config::Config;
 use serde_json::{Value, json};
@@ -46,7 +47,7 @@ async fn deletion_is_refused_while_an_earlier_release_runs() {
     let error = delete(&broker).await.expect_err("it could not be restored").to_string();
     assert!(error.contains("not deleted") && error.contains("finish the upgrade"), "{error}");
     let image = broker.services.cluster.catalog.image();
-    assert!(image.topic("orders").is_some() && !image.has_format_7);
+    assert!(image.topic("orders").is_some() && !image.has_format(Feature::Mirrors));
 }
 
 #[tokio::test]

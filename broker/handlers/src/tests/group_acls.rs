@@ -7,7 +7,6 @@ use lockgate_cluster_state::Feature;
 
 use super::moves::set_view;
 use super::test_broker::TestBroker;
-use crate::are_group_acls_requested;
 
 /// The error messages, empty for a created ACL.
 async fn create(broker: &TestBroker, acls: &[(&'static str, Permission)]) -> Vec<String> {
@@ -32,10 +31,17 @@ async fn acl_of_a_group_requests_its_feature_and_needs_all_brokers() {
     let acls = [("Group:a:ops", Permission::Allow), ("User:a", Permission::Deny), ("Group:a:dev", Permission::Allow)];
     let errors = create(&broker, &acls).await;
     assert!(errors[0].contains("finish the upgrade") && errors[1].is_empty() && errors[2] == errors[0], "{errors:?}");
-    assert_eq!((catalog.image().acls.len(), are_group_acls_requested(&catalog.image())), (1, false));
+    assert_eq!(
+        (catalog.image().acls.len(), catalog.image().requested_features.contains(&Feature::GroupAcls)),
+        (1, false)
+    );
 
     let activate = async {
-        catalog.watch().wait_for(|_| are_group_acls_requested(&catalog.image())).await.expect("a catalog");
+        catalog
+            .watch()
+            .wait_for(|_| catalog.image().requested_features.contains(&Feature::GroupAcls))
+            .await
+            .expect("a catalog");
         set_view(&broker, |view| view.features = [Feature::GroupAcls].into_iter().collect());
     };
     assert_eq!(tokio::join!(create(&broker, &acls), activate).0, ["", "", ""]);

@@ -20,8 +20,13 @@ use crate::{NewTopic, add_mirrored_partitions, configs, create_mirrored_topics};
 async fn format_7_is_requested_at_its_first_use_and_needs_all_brokers() {
     let broker = TestBroker::new().await;
     let cluster = &broker.services.cluster;
-    let state = || (cluster.catalog.image().is_format_7_requested, cluster.catalog.image().has_format_7);
-    let refused = cluster.enter_format_7().await.expect_err("a broker does not want the feature");
+    let state = || {
+        (
+            cluster.catalog.image().requested_features.contains(&Feature::Mirrors),
+            cluster.catalog.image().has_format(Feature::Mirrors),
+        )
+    };
+    let refused = cluster.require_feature(Feature::Mirrors).await.expect_err("a broker does not want the feature");
     assert!(refused.reason.contains("finish the upgrade"), "{}", refused.reason);
     assert_eq!(state(), (false, false));
 
@@ -29,7 +34,7 @@ async fn format_7_is_requested_at_its_first_use_and_needs_all_brokers() {
         cluster.catalog.watch().wait_for(|_| state().0).await.expect("a catalog");
         set_view(&broker, |view| view.features = [Feature::Mirrors].into_iter().collect());
     };
-    assert_eq!(tokio::join!(cluster.enter_format_7(), activate).0, Ok(()));
+    assert_eq!(tokio::join!(cluster.require_feature(Feature::Mirrors), activate).0, Ok(()));
     assert_eq!(state(), (false, true));
 }
 
@@ -37,9 +42,14 @@ async fn format_7_is_requested_at_its_first_use_and_needs_all_brokers() {
 async fn format_8_needs_its_own_feature_on_all_brokers() {
     let broker = TestBroker::new().await;
     let cluster = &broker.services.cluster;
-    let state = || (cluster.catalog.image().is_format_8_requested, cluster.catalog.image().has_format_8);
+    let state = || {
+        (
+            cluster.catalog.image().requested_features.contains(&Feature::ShareGroups),
+            cluster.catalog.image().has_format(Feature::ShareGroups),
+        )
+    };
     set_view(&broker, |view| view.features = [Feature::Mirrors].into_iter().collect());
-    let refused = cluster.enter_format_8().await.expect_err("a broker does not want the feature");
+    let refused = cluster.require_feature(Feature::ShareGroups).await.expect_err("a broker does not want the feature");
     assert_eq!((refused.code, state()), (ResponseError::UnsupportedVersion, (false, false)));
     assert!(refused.reason.starts_with("share groups need a release with format 8"), "{}", refused.reason);
 
@@ -47,7 +57,11 @@ async fn format_8_needs_its_own_feature_on_all_brokers() {
         cluster.catalog.watch().wait_for(|_| state().0).await.expect("a catalog");
         set_view(&broker, |view| view.features = [Feature::ShareGroups].into_iter().collect());
     };
-    let (first, second, ()) = tokio::join!(cluster.enter_format_8(), cluster.enter_format_8(), activate);
+    let (first, second, ()) = tokio::join!(
+        cluster.require_feature(Feature::ShareGroups),
+        cluster.require_feature(Feature::ShareGroups),
+        activate
+    );
     assert_eq!((first, second, state()), (Ok(()), Ok(()), (false, true)));
 }
 

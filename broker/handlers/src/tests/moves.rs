@@ -88,7 +88,7 @@ async fn reassignment_needs_alter_on_the_cluster_and_the_feature() {
     let response = broker.request(1, request(&[(0, Some(&[2]))])).await;
     assert_eq!(response.error_code, ResponseError::InvalidRequest.code());
     assert!(response.error_message.is_some_and(|message| message.contains("15 minutes")));
-    assert!(!broker.services.cluster.catalog.image().has_format_6);
+    assert!(!broker.services.cluster.catalog.image().has_format(Feature::PartitionMoves));
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 use lockgate_auth::Session;
 use lockgate_catalog::retained::TopicDeletion;
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
+use lockgate_common::features::Feature;
 use lockgate_log::store::PartitionId;
 use uuid::Uuid;
 
@@ -27,7 +28,7 @@ pub(crate) async fn delete_topic(services: &Services, id: Uuid, session: &Sessio
         // A deletion that is refused must not rule out a downgrade.
         let topic = topic.ok_or(TopicError::Unknown)?;
         check(&topic, &services.cluster.catalog.image())?;
-        services.cluster.enter_format_7().await.map_err(TopicError::NotRetained)?;
+        services.cluster.require_feature(Feature::Mirrors).await.map_err(TopicError::NotRetained)?;
     }
     let _lock = lock_topic_changes(services).await;
     let changed = services.cluster.catalog.change(|image| {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use lockgate_catalog::{CatalogError, Topic};
+use lockgate_common::features::Feature;
 use lockgate_handlers::Services;
 
 use super::transitions::{FAILOVER_SEALED, end_topic, follow_mirrors};
@@ -13,7 +14,7 @@ pub(super) async fn run(services: &Services) {
     let mut versions = catalog.watch();
     loop {
         versions.mark_unchanged();
-        let is_done = match catalog.image().has_format_7 && catalog.leads() {
+        let is_done = match catalog.image().has_format(Feature::Mirrors) && catalog.leads() {
             true => step(services).await.unwrap_or_else(|error| {
                 tracing::warn!(%error, "state of mirrored topics not stored, retrying");
                 false

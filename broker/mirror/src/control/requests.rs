@@ -8,6 +8,7 @@ use lockgate_auth::Access;
 use lockgate_catalog::mirrors::Mirror;
 use lockgate_catalog::{CatalogImage, ChangeError};
 use lockgate_common::extensions::{MirrorRequest, MirrorSecrets, MirrorSpec, MirrorState, MirrorStatus};
+use lockgate_common::features::Feature;
 use lockgate_handlers::ControlError;
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -167,7 +168,7 @@ impl Caller<'_> {
             }
         }
         if !dry_run {
-            services.cluster.enter_format_7().await?;
+            services.cluster.require_feature(Feature::Mirrors).await?;
             let resource = format!("Mirror:{}{}", mirror.name, source_detail(&mirror.spec));
             let create = |image: &CatalogImage| {
                 validate::new_name(image, &mirror.name).map(|()| vec![mirror.clone().into_record()])

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use lockgate_cluster_state::Address;
+use lockgate_common::features::Feature;
 use lockgate_coordinator::group::MirroredOffset;
 use lockgate_handlers::{LeaderLocation, Services};
 use serde::{Deserialize, Serialize};
@@ -52,7 +53,7 @@ pub(super) async fn store_offsets(
     let mut results = BTreeMap::new();
     // Before any request, because a broker of an earlier release would store start offsets as committed ones.
     if groups.iter().any(|group| group.is_share && !group.offsets.is_empty())
-        && let Err(error) = services.cluster.enter_format_8().await
+        && let Err(error) = services.cluster.require_feature(Feature::ShareGroups).await
     {
         let refused = groups.extract_if(.., |group| group.is_share);
         results.extend(refused.map(|group| (group.group, Err(error.reason.clone()))));

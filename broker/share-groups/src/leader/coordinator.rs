@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
+use lockgate_common::features::Feature;
 use lockgate_log::store::PartitionId;
 use uuid::Uuid;
 
@@ -63,7 +64,7 @@ pub(super) async fn load_states(
     loads: Vec<ShareStateLoad>,
 ) -> Result<Vec<Result<LoadedShareState, ResponseError>>, ResponseError> {
     // Brokers of earlier releases do not know the request.
-    if !broker.parts().catalog.image().has_format_8 {
+    if !broker.parts().catalog.image().has_format(Feature::ShareGroups) {
         return Err(ResponseError::GroupIdNotFound);
     }
     let count = loads.len();

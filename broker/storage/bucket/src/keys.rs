@@ -21,6 +21,7 @@
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use lockgate_common::features::Feature;
 use lockgate_log::store::{Offset, PartitionOptions};
 use slatedb::{PrefixExtractor, PrefixTarget};
 
@@ -36,10 +37,8 @@ const BATCH_KEY_LEN: usize = PREFIX_LEN + 12;
 const KIND_SHARD: u8 = 0;
 /// These follow [`KIND_SHARD`].
 const JOURNAL_MEMBERS: u8 = 1;
-const FORMAT_5: u8 = 2;
-const FORMAT_6: u8 = 3;
-const FORMAT_7: u8 = 4;
-const FORMAT_8: u8 = 5;
+/// Format 5 has the byte 2, and so on.
+const FORMAT_OFFSET: u8 = 3;
 const KIND_PARTITION: u8 = 1;
 const KIND_SEGMENT: u8 = 2;
 const KIND_STATE: u8 = 3;
@@ -180,31 +179,11 @@ pub(super) fn journal_members() -> Bytes {
     key.freeze()
 }
 
-/// Older releases refuse to open a shard with this key, because they would send pointers to consumers.
-pub(super) fn format_5() -> Bytes {
+/// The header of a feature's format. Earlier releases refuse to open a shard with it: they would send pointers to consumers,
+/// serve a partition that has moved away, or hold a catalog that they cannot read.
+pub(super) fn format(feature: Feature) -> Bytes {
     let mut key = meta_key(KIND_SHARD, 1);
-    key.put_u8(FORMAT_5);
-    key.freeze()
-}
-
-/// Older releases refuse to open a shard with this key, because they would serve a partition that has moved away.
-pub(super) fn format_6() -> Bytes {
-    let mut key = meta_key(KIND_SHARD, 1);
-    key.put_u8(FORMAT_6);
-    key.freeze()
-}
-
-/// Older releases refuse to open a shard with this key. As controllers, they would hold a catalog that they cannot read.
-pub(super) fn format_7() -> Bytes {
-    let mut key = meta_key(KIND_SHARD, 1);
-    key.put_u8(FORMAT_7);
-    key.freeze()
-}
-
-/// Like [`format_7`], for releases without share groups.
-pub(super) fn format_8() -> Bytes {
-    let mut key = meta_key(KIND_SHARD, 1);
-    key.put_u8(FORMAT_8);
+    key.put_u8(feature.format().expect("only features with a format have a header") - FORMAT_OFFSET);
     key.freeze()
 }
 
@@ -267,10 +246,7 @@ pub(super) fn object(name: ObjectName) -> Bytes {
 pub(super) enum ShardKey {
     Shard,
     JournalMembers,
-    Format5,
-    Format6,
-    Format7,
-    Format8,
+    Format(Feature),
     Partition(PartitionNumber),
     Segment(PartitionNumber, Offset),
     State(PartitionNumber),
@@ -293,10 +269,8 @@ impl ShardKey {
         match *kind {
             KIND_SHARD if rest.is_empty() => Some(Self::Shard),
             KIND_SHARD if *rest == [JOURNAL_MEMBERS] => Some(Self::JournalMembers),
-            KIND_SHARD if *rest == [FORMAT_5] => Some(Self::Format5),
-            KIND_SHARD if *rest == [FORMAT_6] => Some(Self::Format6),
-            KIND_SHARD if *rest == [FORMAT_7] => Some(Self::Format7),
-            KIND_SHARD if *rest == [FORMAT_8] => Some(Self::Format8),
+            KIND_SHARD => Feature::with_formats()
+                .find_map(|(feature, format)| (*rest == [format - FORMAT_OFFSET]).then_some(Self::Format(feature))),
             KIND_PARTITION => Some(Self::Partition(u32::from_be_bytes(rest.try_into().ok()?))),
             KIND_SEGMENT => parse_number_and_offset(rest).map(|(number, start)| Self::Segment(number, start)),
             KIND_STATE => Some(Self::State(u32::from_be_bytes(rest.get(..4)?.try_into().ok()?))),
@@ -340,10 +314,10 @@ mod tests {
         for (key, parsed) in [
             (shard(), ShardKey::Shard),
             (journal_members(), ShardKey::JournalMembers),
-            (format_5(), ShardKey::Format5),
-            (format_6(), ShardKey::Format6),
-            (format_7(), ShardKey::Format7),
-            (format_8(), ShardKey::Format8),
+            (format(Feature::DataObjects), ShardKey::Format(Feature::DataObjects)),
+            (format(Feature::PartitionMoves), ShardKey::Format(Feature::PartitionMoves)),
+            (format(Feature::Mirrors), ShardKey::Format(Feature::Mirrors)),
+            (format(Feature::ShareGroups), ShardKey::Format(Feature::ShareGroups)),
             (partition(7), ShardKey::Partition(7)),
             (segment(7, 9), ShardKey::Segment(7, 9)),
             (state(7, b"p123"), ShardKey::State(7)),
@@ -364,10 +338,10 @@ mod tests {
         let hex = |key: Bytes| key.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         assert_eq!(hex(shard()), "000000000000");
         assert_eq!(hex(journal_members()), "00000000000001");
-        assert_eq!(hex(format_5()), "00000000000002");
-        assert_eq!(hex(format_6()), "00000000000003");
-        assert_eq!(hex(format_7()), "00000000000004");
-        assert_eq!(hex(format_8()), "00000000000005");
+        assert_eq!(hex(format(Feature::DataObjects)), "00000000000002");
+        assert_eq!(hex(format(Feature::PartitionMoves)), "00000000000003");
+        assert_eq!(hex(format(Feature::Mirrors)), "00000000000004");
+        assert_eq!(hex(format(Feature::ShareGroups)), "00000000000005");
         assert_eq!(hex(partition(258)), "00000000000100000102");
         assert_eq!(hex(segment(258, 3)), "000000000002000001020000000000000003");
         assert_eq!(hex(state(258, b"ab")), "000000000003000001026162");

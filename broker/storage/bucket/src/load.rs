@@ -1,8 +1,9 @@
 //! Opening a shard: one scan over its headers returns all partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use lockgate_common::features::Feature;
 use lockgate_log::store::{Offset, StoreError};
 use slatedb::Db;
 
@@ -17,10 +18,7 @@ use super::{corrupt, unknown};
 #[derive(Default)]
 struct ShardHeaders {
     next_number: PartitionNumber,
-    has_format_5: bool,
-    has_format_6: bool,
-    has_format_7: bool,
-    has_format_8: bool,
+    formats: HashSet<Feature>,
     partitions: BTreeMap<PartitionNumber, (PartitionRow, Vec<BucketSegment>)>,
 }
 
@@ -50,10 +48,7 @@ impl ShardHeaders {
     fn add(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         match ShardKey::parse(key)? {
             ShardKey::Shard => self.next_number = ShardRow::decode(value)?.next_number,
-            ShardKey::Format5 => self.has_format_5 = (FORMAT_ROW == value).then_some(true)?,
-            ShardKey::Format6 => self.has_format_6 = (FORMAT_ROW == value).then_some(true)?,
-            ShardKey::Format7 => self.has_format_7 = (FORMAT_ROW == value).then_some(true)?,
-            ShardKey::Format8 => self.has_format_8 = (FORMAT_ROW == value).then_some(true)?,
+            ShardKey::Format(feature) => _ = self.formats.insert((FORMAT_ROW == value).then_some(feature)?),
             ShardKey::Partition(number) => {
                 self.partitions.insert(number, (PartitionRow::decode(value)?, Vec::new()));
             }
@@ -72,10 +67,7 @@ impl ShardHeaders {
         let mut partitions = ShardPartitions {
             next_number: self.next_number,
             loaded: true,
-            has_format_5: self.has_format_5,
-            has_format_6: self.has_format_6,
-            has_format_7: self.has_format_7,
-            has_format_8: self.has_format_8,
+            formats: self.formats.clone(),
             ..ShardPartitions::default()
         };
         for (number, (row, mut segments)) in self.partitions {

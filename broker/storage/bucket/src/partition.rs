@@ -370,9 +370,9 @@ impl PartitionLog {
 
     /// The prefix for a batch that is appended now. Its time span is never earlier than that of the records before, so that the
     /// order of offsets is also the order of time spans.
-    pub(super) fn prefix_at(&self, now_ms: i64, has_format_5: bool, merges: &FailingMerges) -> SegmentPrefix {
+    pub(super) fn prefix_at(&self, now_ms: i64, has_data_objects: bool, merges: &FailingMerges) -> SegmentPrefix {
         let class = RetentionClass::of(&self.options);
-        let class = if has_format_5 { class.with_short_time_spans() } else { class };
+        let class = if has_data_objects { class.with_short_time_spans() } else { class };
         let latest = self.segments.iter().rev().map(|segment| segment.row.prefix).find(|prefix| prefix.class == class);
         let time_span = class.time_span(now_ms).max(latest.map_or(0, |prefix| prefix.time_span));
         let mut prefix = SegmentPrefix { class, time_span };

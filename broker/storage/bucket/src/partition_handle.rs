@@ -53,8 +53,8 @@ impl BucketPartitionHandle {
                 self.shard.memory.undurable_bytes()
             )));
         }
-        let (now_ms, has_format_5) = (self.shard.clock.now_ms(), self.shard.objects.are_enabled());
-        let prefix = log.prefix_at(now_ms, has_format_5, &self.shard.registry.failing_merges);
+        let (now_ms, has_data_objects) = (self.shard.clock.now_ms(), self.shard.objects.are_enabled());
+        let prefix = log.prefix_at(now_ms, has_data_objects, &self.shard.registry.failing_merges);
         let AppendOps { ops, end, bytes } = log.append(self.partition.number, batch, bytes, now_ms, prefix);
         let (partition, may_use_objects) = (self.partition.clone(), log.may_use_objects());
         let callback = WriteCallback::Appended(AppendedBatch { partition, end, bytes, is_internal, may_use_objects });

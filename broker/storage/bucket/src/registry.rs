@@ -1,8 +1,9 @@
 //! The partitions of an open shard, by id and by number.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
+use lockgate_common::features::Feature;
 use lockgate_log::store::{Offset, PartitionId};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -31,11 +32,8 @@ pub(super) struct ShardPartitions {
     /// False until the headers were read. SlateDB compacts as soon as it is open, and must not drop the data of partitions that
     /// are not known yet.
     pub(super) loaded: bool,
-    /// The headers said that the shard has format 5.
-    pub(super) has_format_5: bool,
-    pub(super) has_format_6: bool,
-    pub(super) has_format_7: bool,
-    pub(super) has_format_8: bool,
+    /// The features whose format has a header.
+    pub(super) formats: HashSet<Feature>,
     /// Writer epoch of the opening that read the headers.
     pub(super) writer_epoch: u64,
 }

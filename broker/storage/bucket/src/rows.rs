@@ -16,7 +16,7 @@ const SEALED_FLAG: u8 = 2;
 const IMPORTED_FLAG: u8 = 4;
 /// Bytes of a segment's row in version 2.
 pub(super) const SEGMENT_ROW_LEN: usize = 48;
-/// Value of [`super::keys::format_5`] and [`super::keys::format_6`].
+/// Value of [`super::keys::format`].
 pub(super) const FORMAT_ROW: Bytes = Bytes::from_static(&[VERSION]);
 
 /// Data of a whole shard.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either, select};
 use lockgate_bucket::Bucket;
+use lockgate_common::features::Feature;
 use lockgate_log::store::StoreError;
 use object_store::path::Path;
 use slatedb::compactor::CompactorBuilder;
@@ -124,8 +125,12 @@ impl Shard {
         progress.watch(number, 2 * settings.open_timeout, recovering).await??;
         let (partitions, written_ms) = progress.watch(number, settings.open_timeout, load_partitions(&db)).await??;
         clock.observe(written_ms).map_err(|error| unknown(format_args!("shard {number}: {error}")))?;
-        let objects =
-            DataObjects::new(bucket.store.clone(), &shard_path(bucket, number), epoch as u32, partitions.has_format_5);
+        let objects = DataObjects::new(
+            bucket.store.clone(),
+            &shard_path(bucket, number),
+            epoch as u32,
+            partitions.formats.contains(&Feature::DataObjects),
+        );
         *registry.write() = ShardPartitions { writer_epoch, ..partitions };
         let (command_sender, commands) = mpsc::unbounded_channel();
         let (pending_sender, pending) = mpsc::unbounded_channel();
@@ -182,14 +187,21 @@ impl Shard {
         self.context.memory.undurable_bytes()
     }
 
-    /// Switches the shard to format 5 for good: it writes data objects, and earlier releases refuse to open it.
-    pub async fn enable_data_objects(&self) -> Result<(), StoreError> {
-        if !self.context.objects.are_enabled() {
-            let header = WriteOp::Put(keys::format_5(), FORMAT_ROW);
+    /// Switches the shard to a feature's format for good. A seal or an import does this by itself.
+    pub async fn enable_format(&self, feature: Feature) -> Result<(), StoreError> {
+        if !self.has_format(feature) {
+            let header = WriteOp::Put(keys::format(feature), FORMAT_ROW);
             self.context.write_durably(vec![header], WriteRoute::Journal)?.await?;
-            self.context.objects.enable();
+            if feature == Feature::DataObjects {
+                self.context.objects.enable();
+            }
+            self.context.registry.write().formats.insert(feature);
         }
         Ok(())
+    }
+
+    pub fn has_format(&self, feature: Feature) -> bool {
+        self.context.registry.read().formats.contains(&feature)
     }
 
     /// Reads the manifest to check that no other broker has taken over the shard. Returns a time at which this broker was the

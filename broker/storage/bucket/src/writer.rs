@@ -280,14 +280,14 @@ impl ShardWriter {
     /// Starts the uploads of the group, and passes it on.
     fn end_group(&mut self, flush: bool) {
         self.end_write();
-        let has_format_5 = self.shard.objects.are_enabled();
+        let has_data_objects = self.shard.objects.are_enabled();
         if self.group.has_left_out {
             // Members get an empty write, so that their numbers have no gap. Earlier releases could not recover one.
-            self.number_write(has_format_5.then_some(&[]), false);
+            self.number_write(has_data_objects.then_some(&[]), false);
         }
         let Group { mut ops, candidates, batches, batch_bytes, readable, durable, .. } =
             std::mem::take(&mut self.group);
-        let objects = match has_format_5 && batch_bytes >= MIN_OBJECT_BYTES {
+        let objects = match has_data_objects && batch_bytes >= MIN_OBJECT_BYTES {
             true => move_into_objects(&mut ops, &candidates, &mut self.last_object),
             false => Vec::new(),
         };

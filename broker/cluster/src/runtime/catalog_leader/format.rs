@@ -1,4 +1,4 @@
-//! The switch of a cluster to formats 5 to 8, which the controller stores in the catalog.
+//! The switch of a cluster to a format, which the controller stores in the catalog.
 //!
 //! The record comes first, and then the header of each shard. Active features are forgotten when all brokers stop: the
 //! record activates the feature again, and the header of shard 0 keeps an earlier release from becoming controller.
@@ -8,6 +8,7 @@
 use std::convert::Infallible;
 
 use lockgate_catalog::{Catalog, CatalogImage, CatalogRecord};
+use lockgate_common::features::Feature;
 use lockgate_store_bucket::Shard;
 
 /// Switches the catalog and its shard if that is due. `is_active`: all brokers support format 5.
@@ -20,27 +21,10 @@ pub(super) async fn switch_format(catalog: &Catalog, shard: &Shard, is_active: b
         let format = switched.await.map_err(|error| anyhow::anyhow!("{error}"))?;
         tracing::info!(format, "cluster switched format");
     }
-    if catalog.image().has_format_5 {
-        shard.enable_data_objects().await?;
+    if catalog.image().has_format(Feature::DataObjects) {
+        shard.enable_format(Feature::DataObjects).await?;
     }
     Ok(())
-}
-
-/// Waits until the catalog has format 6, and switches its shard.
-pub(super) async fn mark_format_6(catalog: &Catalog, shard: &Shard) -> anyhow::Result<()> {
-    let mut versions = catalog.watch();
-    while !catalog.image().has_format_6 {
-        versions.changed().await?;
-    }
-    Ok(shard.enable_format_6().await?)
-}
-
-/// Switches the shard to each of these formats when the catalog has it.
-pub(super) async fn mark_formats_7_and_8(catalog: &Catalog, shard: &Shard) -> anyhow::Result<()> {
-    catalog.watch().wait_for(|_| catalog.image().has_format_7).await?;
-    shard.enable_format_7().await?;
-    catalog.watch().wait_for(|_| catalog.image().has_format_8).await?;
-    Ok(shard.enable_format_8().await?)
 }
 
 fn next_format(image: &CatalogImage) -> (CatalogRecord, u32) {
@@ -49,7 +33,7 @@ fn next_format(image: &CatalogImage) -> (CatalogRecord, u32) {
 
 /// A cluster without data shards is new: no broker has served a client, so there is nothing to roll back to.
 fn is_due(image: &CatalogImage, is_active: bool) -> bool {
-    !image.has_format_5 && (is_active || image.data_shards == 0)
+    !image.has_format(Feature::DataObjects) && (is_active || image.data_shards == 0)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use lockgate_common::features::Feature;
 use lockgate_log::store::CATALOG_PARTITION;
 use lockgate_log::store::{Offset, PartitionId, StoreError};
 use uuid::Uuid;
@@ -154,7 +155,7 @@ impl ShardScan {
             }
             for import in imports {
                 *self.headers.partition(self.headers.next_number) = import;
-                self.headers.others.insert(keys::format_6(), FORMAT_ROW);
+                self.headers.others.insert(keys::format(Feature::PartitionMoves), FORMAT_ROW);
             }
         }
         let mut served = BTreeSet::new();

@@ -38,6 +38,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use lockgate_bucket::Bucket;
+use lockgate_common::features::Feature;
 pub use lockgate_log::store::{MoveNumber, PartitionMove, PartitionPlacement};
 
 use lockgate_log::store::StoreError;
@@ -89,41 +90,6 @@ impl Shard {
             Ok(self.context.with_call_timeout(self.context.answer(request)).await?.encode())
         })
     }
-
-    /// Switches the shard to format 6 for good, which earlier releases refuse to open. A seal or an import does this by itself.
-    pub async fn enable_format_6(&self) -> Result<(), StoreError> {
-        if !self.has_format_6() {
-            self.context.write_durably(vec![format_6_op()], WriteRoute::Journal)?.await?;
-            self.context.registry.write().has_format_6 = true;
-        }
-        Ok(())
-    }
-
-    /// Switches the catalog's shard to format 7 for good, which earlier releases refuse to open.
-    pub async fn enable_format_7(&self) -> Result<(), StoreError> {
-        if !self.context.registry.read().has_format_7 {
-            self.context.write_durably(vec![WriteOp::Put(keys::format_7(), FORMAT_ROW)], WriteRoute::Journal)?.await?;
-            self.context.registry.write().has_format_7 = true;
-        }
-        Ok(())
-    }
-
-    /// The same for format 8.
-    pub async fn enable_format_8(&self) -> Result<(), StoreError> {
-        if !self.context.registry.read().has_format_8 {
-            self.context.write_durably(vec![WriteOp::Put(keys::format_8(), FORMAT_ROW)], WriteRoute::Journal)?.await?;
-            self.context.registry.write().has_format_8 = true;
-        }
-        Ok(())
-    }
-
-    pub fn has_format_6(&self) -> bool {
-        self.context.registry.read().has_format_6
-    }
-}
-
-fn format_6_op() -> WriteOp {
-    WriteOp::Put(keys::format_6(), FORMAT_ROW)
 }
 
 /// A row, and the move that has made or sealed it.
@@ -184,7 +150,7 @@ impl ShardContext {
         if ops.is_empty() {
             return None;
         }
-        ops.push(format_6_op());
+        ops.push(WriteOp::Put(keys::format(Feature::PartitionMoves), FORMAT_ROW));
         // The journal may lack earlier writes of these partitions.
         Some(self.write_durably(ops, WriteRoute::Withheld))
     }
@@ -201,7 +167,7 @@ impl ShardContext {
             None => self.wait_durable().await?,
         }
         rows.iter().for_each(|(partition, number)| partition.advance_durable_move(*number));
-        self.registry.write().has_format_6 = true;
+        self.registry.write().formats.insert(Feature::PartitionMoves);
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
+use lockgate_common::features::Feature;
 use lockgate_log::store::conformance::gaps::gap;
 use lockgate_log::store::conformance::{append, batch, new_id, options, read_all, wait_durable};
 use lockgate_log::store::{FlushTiming, Store, StoreError};
@@ -126,7 +127,7 @@ async fn journal_acknowledges_neither_a_seal_nor_an_import() {
         let journal = Arc::new(TestJournal { shard: Arc::downgrade(shard), writes: Mutex::default() });
         shard.attach_journal(journal.clone());
         test_store.hold(true);
-        while shard.context.db.get(super::super::keys::format_6()).await.expect("read").is_none() {
+        while shard.context.db.get(super::super::keys::format(Feature::PartitionMoves)).await.expect("read").is_none() {
             assert!(step.as_mut().now_or_never().is_none());
             shard.context.wait_readable().await.expect("the writer has taken the rows");
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
+use lockgate_common::features::Feature;
 use lockgate_log::store::{Offset, StoreError};
 use object_store::ObjectStoreExt;
 use parking_lot::Mutex;
@@ -57,7 +58,8 @@ impl Shard {
 
 /// Sweeps at intervals until the shard is closed.
 pub(crate) async fn run_sweep(shard: Arc<ShardContext>, stop: CancellationToken) {
-    let mut sweeper = Sweeper::new(shard.settings.garbage_age, shard.registry.read().has_format_5);
+    let mut sweeper =
+        Sweeper::new(shard.settings.garbage_age, shard.registry.read().formats.contains(&Feature::DataObjects));
     let (swept, mut last_warning) = (OpenShard::new(shard.clone()), None::<Instant>);
     let sweeping = async {
         loop {

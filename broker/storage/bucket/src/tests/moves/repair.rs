@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use lockgate_common::features::Feature;
 use lockgate_log::store::header::StoredBatchHeader;
 use object_store::path::Path;
 use object_store::{ObjectStoreExt, PutPayload};
@@ -22,7 +23,7 @@ fn sized(offset: Offset) -> Bytes {
 async fn filled() -> (Cluster, [PartitionId; 2], Objects) {
     let mut cluster = Cluster::new(3, manual_settings()).await;
     let (ids, options) = ([new_id(), new_id()], PartitionOptions { retention_ms: -1, ..options(1 << 20) });
-    cluster.shard(1).enable_data_objects().await.expect("enabled");
+    cluster.shard(1).enable_format(Feature::DataObjects).await.expect("enabled");
     for id in ids {
         cluster.catalog.lock().insert(id, (1, PartitionPlacement::default()));
         cluster.shard(1).create(id, &options).await.expect("created");
