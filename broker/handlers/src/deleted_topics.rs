@@ -6,29 +6,25 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use lockgate_auth::Session;
 use lockgate_catalog::retained::RetainedTopic;
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic, TopicName};
-use lockgate_common::extensions::{DELETED_TOPICS_TAG, DeletedTopicStatus, DeletedTopicsRequest};
+use lockgate_common::extensions::{DeletedTopicStatus, DeletedTopicsRequest};
 use uuid::Uuid;
 
 pub use self::expiry::purge_deleted_topics;
 use super::topics::{self, TopicError};
 use super::{ControlError, Services, configs};
 
-/// The topics that the request concerned, as JSON.
-pub(super) async fn respond_to_field(
+/// The topics that the request concerned.
+pub(super) async fn respond(
     services: &Services,
     session: &Arc<Session>,
-    field: &[u8],
-) -> Result<Bytes, ControlError> {
-    let request = serde_json::from_slice(field).map_err(|error| {
-        invalid(format!("tagged field {DELETED_TOPICS_TAG} is not a valid request for this release: {error}"))
-    })?;
+    request: DeletedTopicsRequest,
+) -> Result<Vec<DeletedTopicStatus>, ControlError> {
     let audit = services.clients.authorizer.audit().clone();
-    let concerned = match request {
+    Ok(match request {
         DeletedTopicsRequest::List => {
             audit.log_read(session, "ListDeletedTopics");
             let mut all: Vec<_> = services.cluster.catalog.image().retained.values().map(status).collect();
@@ -45,8 +41,7 @@ pub(super) async fn respond_to_field(
             });
             vec![purged.await?]
         }
-    };
-    Ok(serde_json::to_vec(&concerned).expect("strings and numbers serialize to JSON").into())
+    })
 }
 
 async fn restore(

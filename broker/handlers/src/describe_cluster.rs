@@ -5,11 +5,11 @@ use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest, requests_cluster_status};
-use lockgate_common::extensions::{CONSOLE_TAG, DAMAGE_TAG, DELETED_TOPICS_TAG, LOGS_TAG, MIRROR_TAG, REGISTRY_TAG};
+use lockgate_common::extensions::{CONSOLE_TAG, REGISTRY_TAG};
 
 use super::cluster_control::with_result;
 use super::relay::relay_field;
-use super::{RequestContext, RequestHandler, Services, damage, deleted_topics, mirrors, stored_logs};
+use super::{RequestContext, RequestHandler, Services, commands};
 
 /// Types of endpoints (KIP-919). Version 0 has no type and means brokers.
 const BROKERS: i8 = 1;
@@ -53,17 +53,10 @@ impl RequestHandler for DescribeClusterRequest {
                 Ok(services.console.clone().respond_to_field(services, &context.session, field).await),
             );
         }
-        if let Some(field) = request.unknown_tagged_fields.get(&DELETED_TOPICS_TAG) {
-            return with_result(response, deleted_topics::respond_to_field(services, &context.session, field).await);
-        }
-        if let Some(field) = request.unknown_tagged_fields.get(&DAMAGE_TAG) {
-            return with_result(response, damage::respond_to_field(services, &context.session, &access, field).await);
-        }
-        if let Some(field) = request.unknown_tagged_fields.get(&LOGS_TAG) {
-            return with_result(response, stored_logs::read_page(services.admin.stored_logs.as_ref(), field).await);
-        }
-        if let Some(field) = request.unknown_tagged_fields.get(&MIRROR_TAG) {
-            return with_result(response, mirrors::respond_to_field(services, &access, field).await);
+        for (tag, field) in &request.unknown_tagged_fields {
+            if let Some(result) = commands::respond(services, &access, *tag, field).await {
+                return with_result(response, result);
+            }
         }
         if let Some((error, message)) = endpoint_type_error(request.endpoint_type) {
             return response.with_error_code(error.code()).with_error_message(Some(StrBytes::from_string(message)));

@@ -14,6 +14,7 @@ mod api_versions;
 mod back_pressure;
 mod cluster;
 mod cluster_control;
+mod commands;
 mod configs;
 pub mod console;
 mod consumer_group_describe;

@@ -36,52 +36,6 @@ impl From<CatalogError> for ControlError {
     }
 }
 
-/// Answers the request in [`MIRROR_TAG`].
-pub(super) async fn respond_to_field(
-    services: &Services,
-    access: &Access,
-    field: &[u8],
-) -> Result<Bytes, ControlError> {
-    let request = parse(field)?;
-    if let Some(operation) = operation_on_cluster(&request)
-        && !access.allows(operation, ResourceType::Cluster, CLUSTER_NAME)
-    {
-        let reason = format!("this request about mirrors needs {operation:?} on the cluster");
-        return Err(ControlError { code: ResponseError::ClusterAuthorizationFailed, reason });
-    }
-    let statuses = services.mirrors.respond(access, request).await?;
-    Ok(serde_json::to_vec(&statuses).expect("strings and numbers serialize to JSON").into())
-}
-
-fn parse(field: &[u8]) -> Result<MirrorRequest, ControlError> {
-    serde_json::from_slice(field).map_err(|error| {
-        // Other messages quote the value, which may be a secret.
-        let text = error.to_string();
-        let detail = match ["unknown field", "missing field"].iter().any(|start| text.starts_with(start)) {
-            true => text,
-            false => format!("unexpected value at line {} column {}", error.line(), error.column()),
-        };
-        let reason = format!("tagged field {MIRROR_TAG} is not a valid mirror request for this release: {detail}");
-        ControlError { code: ResponseError::InvalidRequest, reason }
-    })
-}
-
-/// Origins show only topics that the caller may describe, and nothing of a mirror's spec.
-fn operation_on_cluster(request: &MirrorRequest) -> Option<Operation> {
-    use MirrorRequest::*;
-    match request {
-        Origins => None,
-        List | Status { .. } => Some(Operation::Describe),
-        Create { .. }
-        | Update { .. }
-        | Pause { .. }
-        | Resume { .. }
-        | Promote { .. }
-        | Failover { .. }
-        | Delete { .. } => Some(Operation::Alter),
-    }
-}
-
 /// Creates topics that refuse producers from the start. An error of one topic does not affect the others.
 pub async fn create_mirrored_topics(
     services: &Services,
@@ -142,17 +96,4 @@ fn refuse(topic: &Topic, action: &str, advice: &str) -> Result<(), String> {
     topic.active_mirror().map_or(Ok(()), |origin| {
         Err(format!("cannot {action} topic '{}': mirror '{}' fills it; {advice}", topic.name, origin.mirror_name))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn invalid_request_is_not_quoted() {
-        let error = parse(br#"{"update": {"name": "m", "spec": {}, "secrets": "hunter2"}}"#).expect_err("no object");
-        assert!(error.reason.contains("line 1 column") && !error.reason.contains("hunter2"), "{}", error.reason);
-        let error = parse(br#"{"update": {"spec": {"source": {"command": "x"}}}}"#).expect_err("no such field");
-        assert!(error.reason.contains("unknown field `command`"), "{}", error.reason);
-    }
 }

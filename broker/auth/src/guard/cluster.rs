@@ -19,12 +19,8 @@ impl AuthorizeRequest for DescribeClusterRequest {
     type Denied = ();
 
     /// Every authenticated client may list the brokers, as with Metadata. Their status needs Describe on the cluster.
-    /// Their logs need Alter, since they name all users, addresses and topics. So do deleted topics, which have no ACLs, and
-    /// checks of the bucket.
+    /// Lockgate's commands have their own guards.
     fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
-        if [LOGS_TAG, DAMAGE_TAG, DELETED_TOPICS_TAG].iter().any(|tag| self.unknown_tagged_fields.contains_key(tag)) {
-            require_on_cluster(access, Operation::Alter)?;
-        }
         if requests_cluster_status(self) { require_on_cluster(access, Operation::Describe) } else { Ok(()) }
     }
 }

@@ -1,6 +1,6 @@
 //! Checks and repairs of the bucket of a Lockgate cluster.
 
-use lockgate_common::extensions::{DAMAGE_TAG, DamageProgress, DamageRequest};
+use lockgate_common::extensions::{DamageProgress, DamageRequest};
 
 use super::client::{Admin, Api};
 use crate::error::Result;
@@ -11,7 +11,6 @@ const DAMAGE: Api = Api::read("for a check or repair", 0, 1);
 impl Admin {
     /// Starts a check or a repair, or waits some seconds for its end. Needs Alter on the cluster, and a repair a super user.
     pub async fn check_or_repair(&self, request: &DamageRequest) -> Result<DamageProgress> {
-        let progress = self.send_query(DAMAGE, DAMAGE_TAG, serde_json::json!(request).to_string().into()).await?;
-        self.decode_json(DAMAGE, &progress).await
+        self.command(DAMAGE, request).await
     }
 }

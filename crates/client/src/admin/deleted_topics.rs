@@ -1,6 +1,6 @@
 //! Deleted topics that a Lockgate cluster keeps for a grace period. All calls need Alter on the cluster.
 
-use lockgate_common::extensions::{DELETED_TOPICS_TAG, DeletedTopicStatus, DeletedTopicsRequest};
+use lockgate_common::extensions::{DeletedTopicStatus, DeletedTopicsRequest};
 
 use super::client::{Admin, Api};
 use crate::error::Result;
@@ -12,26 +12,17 @@ const PURGE: Api = Api::write("to purge a topic", 0, 1);
 impl Admin {
     /// By name, and then by the time of the deletion.
     pub async fn list_deleted_topics(&self) -> Result<Vec<DeletedTopicStatus>> {
-        self.send_for_deleted_topics(LIST, DeletedTopicsRequest::List).await
+        self.command(LIST, &DeletedTopicsRequest::List).await
     }
 
     /// Restores the topic with this id, under its own name unless `name` is given.
     pub async fn restore_topic(&self, id: &str, name: Option<&str>) -> Result<()> {
         let request = DeletedTopicsRequest::Restore { id: id.to_owned(), name: name.map(str::to_owned) };
-        self.send_for_deleted_topics(RESTORE, request).await.map(drop)
+        self.command(RESTORE, &request).await.map(drop)
     }
 
     /// Ends the grace period of the deleted topic with this id.
     pub async fn purge_topic(&self, id: &str) -> Result<()> {
-        self.send_for_deleted_topics(PURGE, DeletedTopicsRequest::Purge { id: id.to_owned() }).await.map(drop)
-    }
-
-    async fn send_for_deleted_topics(
-        &self,
-        api: Api,
-        request: DeletedTopicsRequest,
-    ) -> Result<Vec<DeletedTopicStatus>> {
-        let topics = self.send_query(api, DELETED_TOPICS_TAG, serde_json::json!(request).to_string().into()).await?;
-        self.decode_json(api, &topics).await
+        self.command(PURGE, &DeletedTopicsRequest::Purge { id: id.to_owned() }).await.map(drop)
     }
 }

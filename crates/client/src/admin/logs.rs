@@ -1,6 +1,6 @@
 //! The logs that the brokers of a Lockgate cluster keep in its bucket.
 
-use lockgate_common::extensions::{LOGS_TAG, LogPage, LogQuery};
+use lockgate_common::extensions::{LogPage, LogQuery};
 
 use super::client::{Admin, Api};
 use crate::error::Result;
@@ -10,7 +10,6 @@ const LOGS: Api = Api::read("for logs", 0, 1);
 impl Admin {
     /// One page of the entries of all brokers. Needs Alter on the cluster.
     pub async fn read_logs(&self, query: &LogQuery) -> Result<LogPage> {
-        let page = self.send_query(LOGS, LOGS_TAG, serde_json::json!(query).to_string().into()).await?;
-        self.decode_json(LOGS, &page).await
+        self.command(LOGS, query).await
     }
 }

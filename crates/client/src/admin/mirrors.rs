@@ -1,7 +1,7 @@
 //! Mirrors of a Lockgate cluster. Changes return before they have taken effect; the status shows their progress.
 
 use lockgate_common::extensions::{
-    MIRROR_TAG, MirrorRequest, MirrorSasl, MirrorSecrets, MirrorSource, MirrorState, MirrorStatus, MirrorTls,
+    MirrorRequest, MirrorSasl, MirrorSecrets, MirrorSource, MirrorState, MirrorStatus, MirrorTls,
 };
 
 use super::client::{Admin, Api};
@@ -18,8 +18,7 @@ impl Admin {
             MirrorRequest::Create { .. } | MirrorRequest::Delete { .. } => NOT_REPEATABLE,
             _ => REPEATABLE,
         };
-        let response = self.send_query(api, MIRROR_TAG, serde_json::json!(request).to_string().into()).await?;
-        self.decode_json(api, &response).await
+        self.command(api, request).await
     }
 
     /// All mirrors with their topics, without partitions.

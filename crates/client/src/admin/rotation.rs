@@ -51,6 +51,6 @@ impl Admin {
 
     async fn rotate(&self, rotation: &Rotation) -> Result<bytes::Bytes> {
         let field = serde_json::to_vec(rotation).expect("plain names always become JSON");
-        self.send_command(ROTATE, ROTATION_TAG, field.into()).await
+        self.send_in_elect_leaders(ROTATE, ROTATION_TAG, field.into()).await
     }
 }

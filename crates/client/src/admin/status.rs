@@ -7,8 +7,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{DescribeClusterRequest, ElectLeadersRequest};
 use lockgate_common::extensions::{
-    CONSOLE_TAG, ClusterStatus, FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, REGISTRY_TAG, RELAY_TAG, RebalancePlan,
-    RebalanceRequest,
+    CONSOLE_TAG, ClusterStatus, Command, FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, REGISTRY_TAG, RELAY_TAG,
+    RebalancePlan, RebalanceRequest,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -36,25 +36,25 @@ impl Admin {
     pub async fn drain_broker(&self, broker: i32, drain: bool) -> Result<()> {
         let mut field = broker.to_be_bytes().to_vec();
         field.push(u8::from(drain));
-        self.send_command(DRAIN, LOCKGATE_TAG, field.into()).await.map(drop)
+        self.send_in_elect_leaders(DRAIN, LOCKGATE_TAG, field.into()).await.map(drop)
     }
 
     /// Declares the machine of a broker lost that cannot be reached, with the writes that only its memory had.
     pub async fn forget_broker(&self, address: &str) -> Result<()> {
-        self.send_command(FORGET, FORGET_TAG, address.to_owned().into()).await.map(drop)
+        self.send_in_elect_leaders(FORGET, FORGET_TAG, address.to_owned().into()).await.map(drop)
     }
 
     /// Has the controller plan moves of partitions, and start them unless it is a dry run. Returns before they have finished.
     /// The error is transient while the cluster is not settled.
     pub async fn rebalance(&self, dry_run: bool) -> Result<RebalancePlan> {
         let field = serde_json::json!(RebalanceRequest { dry_run }).to_string();
-        let plan = self.send_command(REBALANCE, REBALANCE_TAG, field.into()).await?;
+        let plan = self.send_in_elect_leaders(REBALANCE, REBALANCE_TAG, field.into()).await?;
         self.decode_json(REBALANCE, &plan).await
     }
 
     /// Sends a tagged field of ElectLeaders, for no partition. Returns the field of the response. Lockgate authorizes it like a change
     /// of leaders.
-    pub(super) async fn send_command(&self, api: Api, tag: i32, field: Bytes) -> Result<Bytes> {
+    pub(super) async fn send_in_elect_leaders(&self, api: Api, tag: i32, field: Bytes) -> Result<Bytes> {
         // An empty list of partitions: null would mean all.
         let request = ElectLeadersRequest::default().with_timeout_ms(0).with_unknown_tagged_field(tag, field);
         let mut response = self.call(api, &request).await?;
@@ -87,6 +87,11 @@ impl Admin {
         let mut response = self.call(api, &request).await?;
         check_code(response.error_code, response.error_message)?;
         self.require_field(api, response.unknown_tagged_fields.remove(&LOCKGATE_TAG)).await
+    }
+
+    pub(super) async fn command<C: Command>(&self, api: Api, command: &C) -> Result<C::Response> {
+        let response = self.send_query(api, C::TAG, serde_json::json!(command).to_string().into()).await?;
+        self.decode_json(api, &response).await
     }
 
     /// Sends a request to the broker's console.

@@ -3,6 +3,7 @@
 //! Other brokers and clients ignore tagged fields that they do not know. `docs/protocol-extensions.md` describes each.
 
 mod balancing;
+mod command;
 mod damage;
 mod deleted_topics;
 mod logs;
@@ -11,6 +12,7 @@ mod rotation;
 mod status;
 
 pub use balancing::{BalancerStatus, BrokerTraffic, MoveStatus, PlannedMove, RebalancePlan, RebalanceRequest};
+pub use command::{Command, Guard};
 pub use damage::{
     DamageProgress, DamageReport, DamageRequest, DamageTask, DamagedObject, DamagedShard, NoticedDamage,
     UnreadableRecords,

@@ -1,0 +1,72 @@
+//! The envelope of Lockgate's own commands: JSON in a tagged field of DescribeCluster, and JSON in the response.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::*;
+
+/// Who may send a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Guard {
+    Authenticated,
+    DescribeCluster,
+    AlterCluster,
+    SuperUser,
+}
+
+pub trait Command: Serialize + DeserializeOwned + Send + Sync {
+    const TAG: i32;
+    /// What messages say that it is about.
+    const SUBJECT: &str;
+    /// Checked before the command is parsed.
+    const GUARD: Guard;
+    type Response: Serialize + DeserializeOwned;
+
+    /// What its content needs besides.
+    fn further_guard(&self) -> Guard {
+        Guard::Authenticated
+    }
+}
+
+/// Logs name all users, addresses and topics.
+impl Command for LogQuery {
+    const TAG: i32 = LOGS_TAG;
+    const SUBJECT: &str = "logs";
+    const GUARD: Guard = Guard::AlterCluster;
+    type Response = LogPage;
+}
+
+/// Deleted topics have no ACLs.
+impl Command for DeletedTopicsRequest {
+    const TAG: i32 = DELETED_TOPICS_TAG;
+    const SUBJECT: &str = "deleted topics";
+    const GUARD: Guard = Guard::AlterCluster;
+    type Response = Vec<DeletedTopicStatus>;
+}
+
+impl Command for DamageRequest {
+    const TAG: i32 = DAMAGE_TAG;
+    const SUBJECT: &str = "damage";
+    const GUARD: Guard = Guard::AlterCluster;
+    type Response = DamageProgress;
+
+    fn further_guard(&self) -> Guard {
+        if self.start.is_some_and(|task| task.repair) { Guard::SuperUser } else { Guard::Authenticated }
+    }
+}
+
+impl Command for MirrorRequest {
+    const TAG: i32 = MIRROR_TAG;
+    const SUBJECT: &str = "mirrors";
+    const GUARD: Guard = Guard::Authenticated;
+    type Response = Vec<MirrorStatus>;
+
+    fn further_guard(&self) -> Guard {
+        match self {
+            // It shows only topics that the caller may describe, and nothing of a mirror's spec.
+            Self::Origins => Guard::Authenticated,
+            Self::List | Self::Status { .. } => Guard::DescribeCluster,
+            _ => Guard::AlterCluster,
+        }
+    }
+}
