@@ -27,8 +27,7 @@ use crate::terminal;
 
 /// Time between log messages of an apply that waits.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-const FIRST_RETRY_DELAY: Duration = Duration::from_millis(250);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+type Backoff = lockgate_common::Backoff<250, 5_000>;
 /// Time in which a new jump host publishes its key, after it has answered for the first time.
 const HOST_KEY_DELAY: Duration = Duration::from_secs(60);
 /// Failed starts stay in the bucket. One from this long before a wait has nothing to do with it.
@@ -318,7 +317,7 @@ impl Session {
         configured: &ConfiguredCluster,
         since: Instant,
     ) -> Result<ClusterConnection, ConnectionFailure> {
-        let mut pause = FIRST_RETRY_DELAY;
+        let mut backoff = Backoff::default();
         let mut logged: Option<Instant> = None;
         let mut unknown_host_since: Option<Instant> = None;
         loop {
@@ -333,7 +332,7 @@ impl Session {
             if !is_transient {
                 return Err(ConnectionFailure::new(error));
             }
-            let limit = configured.wait_limit();
+            let (limit, pause) = (configured.wait_limit(), backoff.next_delay());
             if since.elapsed() + pause >= limit {
                 let cluster_existed = !configured.creates_or_updates.load(Ordering::SeqCst);
                 let advice = if cluster_existed { TimeoutAdvice::default() } else { configured.timeout_advice().await };
@@ -346,7 +345,7 @@ impl Session {
                 logged = Some(Instant::now());
             }
             tokio::select! {
-                () = tokio::time::sleep(pause) => pause = (pause * 2).min(MAX_RETRY_DELAY),
+                () = tokio::time::sleep(pause) => {}
                 () = self.stop.cancelled() => return Err(ConnectionFailure::new(error)),
             }
         }

@@ -17,9 +17,7 @@ pub(crate) const DEAD_LETTER_READ_BYTES: usize = 1 << 20;
 pub(crate) const DEAD_LETTER_WRITES: usize = 32;
 /// Time for storing one of them, as a producer's default.
 pub(crate) const DEAD_LETTER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Pause after a failure. It doubles up to the longest.
-pub(crate) const DEAD_LETTER_FIRST_PAUSE: Duration = Duration::from_millis(100);
-pub(crate) const DEAD_LETTER_LONGEST_PAUSE: Duration = Duration::from_secs(5);
+pub(crate) type DeadLetterBackoff = lockgate_common::Backoff<100, 5_000>;
 /// Failures in a row without a warning. The first attempts also fail in an ordinary failover.
 pub(crate) const DEAD_LETTER_QUIET_FAILURES: u32 = 3;
 /// A warning about dead letters is repeated after this time, for this many pairs of group and reason.

@@ -60,10 +60,11 @@ impl Bucket {
     }
 }
 
+type Backoff = lockgate_common::Backoff<100, 2_000>;
+
 /// Bounds how long one request is repeated before its error shows. The callers repeat it as long as it makes sense to them.
 fn retry_config() -> RetryConfig {
-    let backoff =
-        BackoffConfig { init_backoff: Duration::from_millis(100), max_backoff: Duration::from_secs(2), base: 2.0 };
+    let backoff = BackoffConfig { init_backoff: Backoff::FIRST, max_backoff: Backoff::LONGEST, base: 2.0 };
     RetryConfig { backoff, max_retries: 4, retry_timeout: Duration::from_secs(20) }
 }
 

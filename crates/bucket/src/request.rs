@@ -14,14 +14,13 @@ pub(super) struct TextResponse {
 /// Only for requests that may be carried out twice. The response may have any status.
 pub(super) async fn send_with_retries(client: &HttpClient, request: &HttpRequest) -> Result<TextResponse, HttpError> {
     let config = retry_config();
-    let (deadline, mut pause) = (Instant::now() + config.retry_timeout, config.backoff.init_backoff);
+    let (deadline, mut backoff) = (Instant::now() + config.retry_timeout, super::Backoff::default());
     for _ in 0..config.max_retries {
         let response = send(client, request).await;
         if response.as_ref().is_ok_and(|response| !is_transient(response.status)) || Instant::now() >= deadline {
             return response;
         }
-        sleep(pause).await;
-        pause = pause.mul_f64(config.backoff.base).min(config.backoff.max_backoff);
+        sleep(backoff.next_delay()).await;
     }
     send(client, request).await
 }

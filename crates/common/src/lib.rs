@@ -1,5 +1,6 @@
 //! What the broker, the command line and the provider share. It depends on none of our other crates.
 
+mod backoff;
 pub mod clock;
 pub mod crypto;
 pub mod extensions;
@@ -12,4 +13,5 @@ mod secret;
 pub mod text;
 pub mod version;
 
+pub use backoff::Backoff;
 pub use secret::Secret;

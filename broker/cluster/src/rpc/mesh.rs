@@ -30,7 +30,7 @@ use super::{ASK_TIMEOUT, MARKER_TIMEOUT, PeerError};
 
 /// First and longest pause between attempts to reach a broker. Well below the failover time of 6 s, so that a broker
 /// that returns is reached in time.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
+type Backoff = lockgate_common::Backoff<50, 500>;
 
 /// Messages to a failed broker end sooner. A longer outage is a closed port or a wrong address, and gets a warning.
 const LASTING_OUTAGE: Duration = Duration::from_secs(20);
@@ -362,21 +362,17 @@ impl Shared {
 /// Logs an outage of a broker, and increases the pause between attempts.
 #[derive(Default)]
 struct PeerOutage {
-    pause: Option<Duration>,
+    backoff: Backoff,
     /// The last failure, and when the next warning is due.
     failing: Option<(Instant, Instant)>,
 }
 
 impl PeerOutage {
     fn next_pause(&mut self, to: &Address, reason: &str) -> Duration {
-        let pause = match self.pause {
-            None => {
-                tracing::info!(%to, reason, "broker unreachable, retrying");
-                BACKOFF.0
-            }
-            Some(pause) => (pause * 2).min(BACKOFF.1),
-        };
-        self.pause = Some(pause);
+        if self.backoff.failures == 0 {
+            tracing::info!(%to, reason, "broker unreachable, retrying");
+        }
+        let pause = self.backoff.next_delay();
         let now = Instant::now();
         let continued = self.failing.filter(|(last, _)| now - *last < OUTAGE_GAP);
         let mut warn_at = continued.map_or(now + LASTING_OUTAGE, |(_, warn_at)| warn_at);
@@ -390,7 +386,7 @@ impl PeerOutage {
 
     fn ended(&mut self, to: &Address) {
         self.failing = None;
-        if self.pause.take().is_some() {
+        if std::mem::take(&mut self.backoff).failures > 0 {
             tracing::info!(%to, "broker reachable again");
         }
     }

@@ -32,7 +32,7 @@ use crate::limits;
 use crate::rpc::{MoveBatch, MoveStep, StepResults};
 
 /// First and longest pause before a failed move is tried again. The partition may be sealed, and producers wait.
-const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
+type Backoff = lockgate_common::Backoff<50, 500>;
 /// A failover is over within this time. A move that fails for longer gets a warning, which is repeated at this interval.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -96,7 +96,7 @@ impl Mover {
 
     /// Returns when none of the moves is in progress: they have finished, or their topics were deleted.
     async fn finish_batch(&self, mut batch: MoveBatch, shared: &Shared) {
-        let (mut pause, mut warn_at) = (RETRY_PAUSES.0, Instant::now() + WARNING_INTERVAL);
+        let (mut backoff, mut warn_at) = (Backoff::default(), Instant::now() + WARNING_INTERVAL);
         loop {
             let result = self.attempt(&batch, shared).await;
             let image = self.catalog.image();
@@ -113,8 +113,7 @@ impl Mover {
                     tracing::debug!(partitions, from, to, %error, "partition move failed, retrying");
                 }
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(RETRY_PAUSES.1);
+            sleep(backoff.next_delay()).await;
         }
     }
 

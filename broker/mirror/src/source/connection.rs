@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::limits::{SOURCE_BACKOFF, SOURCE_CALL_TIMEOUT, SOURCE_EXCESS_BYTES, SOURCE_PARALLEL_REQUESTS};
+use super::limits::{SOURCE_CALL_TIMEOUT, SOURCE_EXCESS_BYTES, SOURCE_PARALLEL_REQUESTS};
 use super::metadata::{METADATA, cluster_id_of, metadata_request};
 use super::settings::SourceSettings;
 use super::{Backoff, Result, SourceError, printable};
@@ -174,7 +174,7 @@ impl SourceConnection {
                 let start = Instant::now();
                 let connected = Box::pin(self.connect(&mut state.attempts)).await;
                 // A source that ends each connection at once must not have us spend all time on logins.
-                state.not_before = Some(Instant::now() + (4 * start.elapsed()).min(SOURCE_BACKOFF.1));
+                state.not_before = Some(Instant::now() + (4 * start.elapsed()).min(Backoff::LONGEST));
                 connected.inspect_err(|_| state.failed())?
             }
         };

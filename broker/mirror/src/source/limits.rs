@@ -15,7 +15,7 @@ pub const SOURCE_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// A request other than Fetch, with the waits for a connection and for the source's quotas.
 pub const SOURCE_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The first and the longest pause after a failure.
-pub const SOURCE_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+pub type Backoff = lockgate_common::Backoff<100, 5_000>;
 /// Brokers of a source. Each may get a connection.
 pub const SOURCE_BROKERS: usize = 1_000;
 /// Connections that are kept for requests other than Fetch. Each takes a file descriptor.

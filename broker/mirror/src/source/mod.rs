@@ -4,7 +4,6 @@
 //! no text of the source reaches an error without [`printable`].
 
 mod address;
-mod backoff;
 mod configs;
 mod connection;
 mod error;
@@ -31,13 +30,13 @@ use lockgate_common::extensions::{MirrorSecrets, MirrorSource};
 use lockgate_config::MirrorCredential;
 use parking_lot::Mutex;
 
-pub use backoff::Backoff;
 pub use configs::SourceConfig;
 pub use connection::SourceConnection;
 use connection::{Api, Dialer};
 pub use error::{Result, SourceError, code_name, printable};
 pub use groups::{GroupOffset, SourceGroup};
 pub use kafka_protocol::ResponseError;
+pub use limits::Backoff;
 pub use metadata::{SourceMetadata, SourcePartition, SourceTopic};
 pub use offsets::{EpochEnd, ListedOffset, OffsetQuery};
 use settings::SourceSettings;

@@ -18,9 +18,8 @@ use tokio::sync::Semaphore;
 use self::batch::{BatchSettings, Letters};
 use super::Broker;
 use crate::limits::{
-    DEAD_LETTER_BATCH_BYTES, DEAD_LETTER_FIRST_PAUSE, DEAD_LETTER_LONGEST_PAUSE, DEAD_LETTER_QUIET_FAILURES,
-    DEAD_LETTER_READ_BYTES, DEAD_LETTER_TIMEOUT, DEAD_LETTER_WARNING_INTERVAL, DEAD_LETTER_WARNINGS,
-    DEAD_LETTER_WRITES,
+    DEAD_LETTER_BATCH_BYTES, DEAD_LETTER_QUIET_FAILURES, DEAD_LETTER_READ_BYTES, DEAD_LETTER_TIMEOUT,
+    DEAD_LETTER_WARNING_INTERVAL, DEAD_LETTER_WARNINGS, DEAD_LETTER_WRITES, DeadLetterBackoff,
 };
 use crate::state::DeadLetterRange;
 
@@ -52,9 +51,9 @@ pub(super) async fn write(
     due: &[DeadLetterRange],
 ) {
     let mut writer = Writer { broker, group, topic, partition, due: due.iter().cloned().collect(), halvings: 0 };
-    let mut failures = 0u32;
+    let mut backoff = DeadLetterBackoff::default();
     while !writer.due.is_empty() {
-        if !writer.is_state_stored(failures > 0).await {
+        if !writer.is_state_stored(backoff.failures > 0).await {
             // A return would archive the records.
             return std::future::pending().await;
         }
@@ -62,20 +61,19 @@ pub(super) async fn write(
         let config = broker.parts().settings.of(group, &broker.parts().catalog.image());
         let Some(config) = config.dead_letters else { return };
         let Err(error) = writer.write_batch(&config).await else {
-            (failures, writer.halvings) = (0, 0);
+            (backoff.failures, writer.halvings) = (0, 0);
             continue;
         };
         // The topic's codec can make a batch larger.
         writer.halvings += u32::from(matches!(error, WriteError::Append(ResponseError::MessageTooLarge)));
-        failures = failures.saturating_add(1);
-        if failures > DEAD_LETTER_QUIET_FAILURES && may_warn(group, error.to_string()) {
+        let pause = backoff.next_delay();
+        if backoff.failures > DEAD_LETTER_QUIET_FAILURES && may_warn(group, error.to_string()) {
             let (topic, partition, dead_letter_topic) = (topic.name.as_str(), partition.id().index, &config.topic);
             tracing::warn!(group, topic, partition, dead_letter_topic, %error, "dead letters not stored");
         }
-        let pause = DEAD_LETTER_FIRST_PAUSE.saturating_mul(2u32.saturating_pow(failures - 1));
         // A corrected config ends the pause, but a busy catalog must not cause a stream of attempts.
-        let changed = async { tokio::join!(tokio::time::sleep(DEAD_LETTER_FIRST_PAUSE), catalog_changes.changed()) };
-        _ = tokio::time::timeout(pause.min(DEAD_LETTER_LONGEST_PAUSE), changed).await;
+        let changed = async { tokio::join!(tokio::time::sleep(DeadLetterBackoff::FIRST), catalog_changes.changed()) };
+        _ = tokio::time::timeout(pause, changed).await;
     }
 }
 

@@ -4,15 +4,12 @@
 //! every 409 as [`Error::AlreadyExists`]. Without this module, an owner would wrongly conclude that it is fenced, and a new
 //! owner would skip a number of the write-ahead log.
 
-use std::time::Duration;
-
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt, Result};
 
-/// Pause after the first attempt. Each further one is twice as long.
-const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(25);
-/// After this pause the error is returned, and the layers above retry.
-const LAST_RETRY_PAUSE: Duration = Duration::from_millis(400);
+type Backoff = lockgate_common::Backoff<25, 400>;
+/// Then the error is returned, and the layers above retry.
+const MAX_RETRIES: u32 = 5;
 
 /// Repeats `put`, which creates an object only if it is absent, while the store refuses it without having the object.
 ///
@@ -22,7 +19,7 @@ pub(super) async fn create_if_absent<T, F>(store: &dyn ObjectStore, location: &P
 where
     F: Future<Output = Result<T>>,
 {
-    let mut pause = FIRST_RETRY_PAUSE;
+    let mut backoff = Backoff::default();
     loop {
         let refusal = match put().await {
             Err(error @ Error::AlreadyExists { .. }) => error,
@@ -30,13 +27,13 @@ where
         };
         match store.head(location).await {
             Ok(_) => return Err(refusal),
-            Err(Error::NotFound { .. }) if pause <= LAST_RETRY_PAUSE => {}
+            Err(Error::NotFound { .. }) if backoff.failures < MAX_RETRIES => {}
             Err(Error::NotFound { .. }) => return Err(Error::Generic { store: "bucket", source: refusal.into() }),
             // Without a response it is not known whether the object exists.
             Err(error) => return Err(error),
         }
+        let pause = backoff.next_delay();
         tracing::debug!(%location, ?pause, "creation of absent object refused, retrying");
         tokio::time::sleep(pause).await;
-        pause *= 2;
     }
 }

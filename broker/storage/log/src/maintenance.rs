@@ -25,8 +25,7 @@ const CHECKPOINT_MS: u64 = 60_000;
 const PARTITIONS_MAINTAINED_AT_ONCE: usize = 256;
 /// `producer.id.expiration.ms`.
 const PRODUCER_EXPIRATION_MS: i64 = 86_400_000;
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+pub(super) type Backoff = lockgate_common::Backoff<100, 10_000>;
 
 impl LogManager {
     /// Maintains all partitions until `stop` is cancelled, with a pause of `interval` between the rounds.
@@ -44,7 +43,7 @@ impl LogManager {
             for partition in partitions {
                 if partition.needs_reopening() && !stop.is_cancelled() {
                     partition.reopen_when_due().await;
-                    pause = MIN_BACKOFF;
+                    pause = Backoff::FIRST;
                 }
             }
             tokio::select! {
@@ -79,9 +78,7 @@ impl LogManager {
 
 impl ReopenBackoff {
     fn record_failure(&mut self) {
-        let wait = MIN_BACKOFF.saturating_mul(1 << self.attempts.min(16)).min(MAX_BACKOFF);
-        self.attempts += 1;
-        self.not_before = Some(Instant::now() + wait);
+        self.not_before = Some(Instant::now() + self.delays.next_delay());
     }
 }
 

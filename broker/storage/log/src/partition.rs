@@ -106,7 +106,7 @@ pub(super) struct MaintenanceState {
 /// Delays the next attempt to open a partition.
 #[derive(Debug, Default)]
 pub(super) struct ReopenBackoff {
-    pub(super) attempts: u32,
+    pub(super) delays: super::maintenance::Backoff,
     pub(super) not_before: Option<tokio::time::Instant>,
 }
 

@@ -1,7 +1,6 @@
 //! Uploads a data object.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use object_store::{ObjectStoreExt, PutPayload};
 use tokio_util::task::AbortOnDropHandle;
@@ -9,8 +8,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::super::context::ShardContext;
 use super::select::NewObject;
 
-const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(100);
-const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
+type Backoff = lockgate_common::Backoff<100, 1_000>;
 
 /// A running upload. It is cancelled when it is dropped.
 pub(crate) struct Upload(AbortOnDropHandle<Result<(), String>>);
@@ -30,16 +28,15 @@ impl Upload {
 /// Needs no condition: only this owner uses the name, and always for the same bytes.
 async fn upload(shard: &ShardContext, object: NewObject) -> Result<(), String> {
     let (path, payload) = (shard.objects.path(object.name), PutPayload::from_iter(object.batches));
-    let (mut retries, mut pause) = (0, FIRST_RETRY_PAUSE);
+    let mut backoff = Backoff::default();
     loop {
         match shard.objects.store.put(&path, payload.clone()).await {
             Ok(_) => return Ok(()),
-            Err(error) if retries == shard.settings.max_retries => {
+            Err(error) if backoff.failures == shard.settings.max_retries => {
                 return Err(format!("uploading {path} failed: {error}"));
             }
             Err(error) => tracing::debug!(%path, %error, "data object not uploaded, retrying"),
         }
-        tokio::time::sleep(pause).await;
-        (retries, pause) = (retries + 1, MAX_RETRY_PAUSE.min(pause * 2));
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
