@@ -13,7 +13,7 @@ mod systemd;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use lockgate_cli::{EXIT_USAGE, GlobalArgs, NO_CLUSTER, Output, block_on, report, until_interrupted};
 
 /// A broker that speaks the Kafka protocol, and the tools to run it.
@@ -64,7 +64,7 @@ fn parse(args: &[OsString]) -> Result<Cli, clap::Error> {
         Ok(ServeCli { global, command: ServeCommand::Serve(serve) }) => {
             Ok(Cli { global, command: Command::Serve(serve) })
         }
-        Err(_) => Cli::try_parse_from(args),
+        Err(_) => command().try_get_matches_from(args).and_then(|matches| Cli::from_arg_matches(&matches)),
     }
 }
 
@@ -99,7 +99,14 @@ pub fn run() -> ExitCode {
 
 /// The command tree, from which man pages, completions and `docs/cli.md` are generated.
 pub fn command() -> clap::Command {
-    Cli::command()
+    Cli::command().mut_subcommands(|group| {
+        let names: Vec<_> =
+            group.get_subcommands().filter(|one| !one.is_hide_set()).map(|one| one.get_name()).collect();
+        match group.get_about().filter(|_| !names.is_empty()).map(|about| format!("{about}: {}", names.join(", "))) {
+            Some(about) => group.about(about),
+            None => group,
+        }
+    })
 }
 
 #[cfg(test)]

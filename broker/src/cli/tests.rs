@@ -146,3 +146,11 @@ fn serve_is_parsed_as_with_the_whole_tree() {
         assert_eq!(text(super::parse(&args)), text(clap::Parser::try_parse_from(&args)), "{line}");
     }
 }
+
+#[test]
+fn help_lists_the_commands_of_each_group() {
+    let help = command().term_width(200).render_help().to_string();
+    let line = |group| help.lines().find(|line| line.trim_start().starts_with(group)).unwrap();
+    assert!(line("topic").contains("restore") && line("cluster").contains("rebalance"), "{help}");
+    assert!(line("acl").ends_with("ACLs: list, create, delete") && line("serve").ends_with("Run the broker"), "{help}");
+}

@@ -63,10 +63,10 @@ pub struct GlobalArgs {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// The cluster as a whole: status, check, repair, ca, metrics-token, rotate-ca, rotate-password
+    /// The cluster as a whole
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Brokers of a cluster: drain, resume, forget
+    /// Brokers of a cluster
     #[command(subcommand)]
     Broker(broker::BrokerCommand),
     /// Print the logs that the brokers of a cluster keep in its bucket
@@ -79,41 +79,41 @@ pub enum Command {
     /// Includes brokers that no longer exist. Needs log.bucket = true on the brokers, and Alter on the cluster. With
     /// --json each line is one object.
     Audit(logs::AuditArgs),
-    /// Topics: list, describe, create, delete, alter, delete-records
+    /// Topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// ACLs: list, create, delete
+    /// ACLs
     #[command(subcommand)]
     Acl(acl::AclCommand),
-    /// Users and their SCRAM passwords: list, create, delete
+    /// Users and their SCRAM passwords
     #[command(subcommand)]
     User(user::UserCommand),
     /// Print the connection settings of an application, for Java or librdkafka
     ///
     /// With a cluster URL, the right to read its public/ is enough.
     ClientConfig(client_config::ClientConfigArgs),
-    /// Quotas of users, client ids and addresses: list, set, remove
+    /// Quotas of users, client ids and addresses
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
-    /// Consumer groups and share groups: list, describe, delete, reset-offsets, delete-offsets
+    /// Consumer groups and share groups
     #[command(subcommand)]
     Group(group::GroupCommand),
-    /// Transactions: list, describe, producers, abort
+    /// Transactions
     #[command(subcommand)]
     Transaction(transaction::TransactionCommand),
-    /// Configs of topics, brokers and groups: describe, set, delete
+    /// Configs of topics, brokers and groups
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Schemas in the registry: list, get, register, check, delete, take-over
+    /// Schemas in the registry
     #[command(subcommand)]
     Schema(schema::SchemaCommand),
-    /// Mirrors of other clusters: create, alter, list, status, pause, resume, promote, failover, wait, delete
+    /// Mirrors of other clusters
     #[command(subcommand)]
     Mirror(mirror::MirrorCommand),
-    /// Export a cluster's objects as configuration: terraform
+    /// Export a cluster's objects as configuration
     #[command(subcommand)]
     Export(export::ExportCommand),
-    /// Brokers on your own hosts, over SSH: plan, apply, upgrade, restart, remove, status, logs, support-bundle
+    /// Brokers on your own hosts, over SSH
     Fleet(fleet::FleetArgs),
     /// Write a Terraform configuration for a cluster in AWS, Azure or Google Cloud
     Init(init::InitArgs),
