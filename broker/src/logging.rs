@@ -55,6 +55,10 @@ fn filter(level: &str, keeps_audit: bool) -> Result<EnvFilter, LoggingError> {
     if keeps_audit && !level.contains(AUDIT_TARGET) {
         directives.push(format!("{AUDIT_TARGET}=info"));
     }
+    // Spans cost time and change the form of log lines, so they come only with debug messages.
+    if ["debug", "trace"].iter().any(|name| level.to_lowercase().contains(name)) {
+        directives.insert(0, "lockgate::span=debug".to_owned());
+    }
     let refuse = |error: ParseError| LoggingError::Filter { level: level.to_owned(), reason: error.to_string() };
     EnvFilter::builder().parse(directives.join(",")).map_err(refuse)
 }
@@ -215,5 +219,27 @@ mod tests {
         });
         let text = String::from_utf8(written.0.lock().clone()).expect("logs are text");
         assert!(text.contains("kept") && !text.contains("left out"), "{text}");
+    }
+
+    #[test]
+    fn spans_come_with_debug_messages_and_select_them() {
+        let lines = |level: &str| {
+            let written = WrittenLog::default();
+            let writer = written.clone();
+            let settings = LogSettings { format: LogFormat::Text, level: level.to_owned(), ..LogSettings::default() };
+            let (subscriber, _level) = subscriber(&settings, None, move || writer.clone(), false).unwrap();
+            tracing::subscriber::with_default(subscriber, || {
+                for shard in [3, 4] {
+                    let _span = lockgate_store_bucket::Shard::span(shard).entered();
+                    tracing::info!("event");
+                    tracing::debug!("detail");
+                }
+            });
+            let text = String::from_utf8(written.0.lock().clone()).unwrap();
+            (text.matches("shard{shard=3}").count(), text.matches("shard{shard=4}").count(), text.lines().count())
+        };
+        assert_eq!(lines("info"), (0, 0, 2));
+        assert_eq!(lines("info,lockgate_auth=debug"), (1, 1, 2));
+        assert_eq!(lines("info,[shard{shard=3}]=debug"), (2, 1, 3));
     }
 }

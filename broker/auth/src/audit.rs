@@ -73,6 +73,7 @@ impl AuditLog {
         let Some(suppressed) = self.admit_entry(session.principal.as_str(), session.host) else { return };
         tracing::warn!(
             target: "lockgate::audit",
+            parent: None,
             principal = %printable(session.principal.as_str(), NAME_CHARACTERS),
             host = %session.host,
             listener = %session.listener,
@@ -91,6 +92,7 @@ impl AuditLog {
         let Some(suppressed) = self.admit_entry(claimed, host) else { return };
         tracing::warn!(
             target: "lockgate::audit",
+            parent: None,
             principal = %printable(claimed, NAME_CHARACTERS),
             host = %host,
             listener = %listener,
@@ -104,6 +106,7 @@ impl AuditLog {
     pub fn log_change(&self, session: &Session, operation: &str, resource: &str) {
         tracing::info!(
             target: "lockgate::audit",
+            parent: None,
             principal = %printable(session.principal.as_str(), NAME_CHARACTERS),
             host = %session.host,
             listener = %session.listener,
@@ -117,6 +120,7 @@ impl AuditLog {
     pub fn log_read(&self, session: &Session, operation: &str) {
         tracing::info!(
             target: "lockgate::audit",
+            parent: None,
             principal = %printable(session.principal.as_str(), NAME_CHARACTERS),
             host = %session.host,
             listener = %session.listener,
@@ -130,6 +134,7 @@ impl AuditLog {
         let moved = &finished.moved;
         tracing::info!(
             target: "lockgate::audit",
+            parent: None,
             topic = finished.topic.as_str(),
             partition = moved.index,
             from_shard = moved.from,

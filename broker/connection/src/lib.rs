@@ -27,6 +27,7 @@ use kafka_protocol::protocol::StrBytes;
 use thiserror::Error;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use lockgate_auth::Principal;
 use lockgate_common::limits;
@@ -87,7 +88,8 @@ pub async fn serve(
 ) {
     let (host, listener) = (info.host, Arc::clone(&info.listener));
     let mut connection = Connection::new(transport, info, services, memory);
-    match connection.run(stop).await {
+    let span = tracing::debug_span!(target: "lockgate::span", "connection", %host, listener = &*listener);
+    match connection.run(stop).instrument(span).await {
         Ok(()) => tracing::debug!(%host, listener = &*listener, "connection ended"),
         Err(CloseReason::Io(error)) => tracing::debug!(%host, listener = &*listener, %error, "connection lost"),
         // Clients that are not authenticated must not be able to fill the log. The audit log limits its entries.

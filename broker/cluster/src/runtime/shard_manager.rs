@@ -12,6 +12,7 @@ use lockgate_store_bucket::Shard;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use super::catalog_leader::CatalogLeader;
 use super::shard_server::ShardServer;
@@ -106,7 +107,7 @@ impl ShardManager {
                 }
             };
             tokio::select! {
-                () = serving => {}
+                () = serving.instrument(Shard::span(shard.number())) => {}
                 () = shard.search_regularly() => {}
             }
         });

@@ -21,6 +21,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tracing::Instrument;
 
 use super::acknowledger::run_acknowledger;
 use super::cold::filter::filter_policies;
@@ -145,15 +146,17 @@ impl Shard {
         let writer =
             ShardWriter::new(context.clone(), db.subscribe().borrow().durable_seq, group_sender, pending_sender);
         let tasks = TaskTracker::new();
-        tasks.spawn(run_acknowledger(context.clone(), db.subscribe(), pending));
-        tasks.spawn(fail_on_panic(context.clone(), writer.run(commands, stop.clone())));
-        tasks.spawn(fail_on_panic(context.clone(), run_committer(context.clone(), groups, stop.clone())));
-        tasks.spawn(run_flusher(context.clone(), stop.clone()));
-        tasks.spawn(run_memtable_flusher(context.clone(), memtable_interval, stop.clone()));
-        tasks.spawn(run_manifest_refresher(context.clone(), stop.clone()));
-        tasks.spawn(run_floor(context.clone(), wal_ids, stop.clone()));
-        tasks.spawn(run_sweep(context.clone(), stop.clone()));
-        tasks.spawn(run_loans(context.clone(), stop.clone()));
+        let span = Self::span(number);
+        let spawn = |task: BoxFuture<'static, ()>| tasks.spawn(task.instrument(span.clone()));
+        spawn(Box::pin(run_acknowledger(context.clone(), db.subscribe(), pending)));
+        spawn(Box::pin(fail_on_panic(context.clone(), writer.run(commands, stop.clone()))));
+        spawn(Box::pin(fail_on_panic(context.clone(), run_committer(context.clone(), groups, stop.clone()))));
+        spawn(Box::pin(run_flusher(context.clone(), stop.clone())));
+        spawn(Box::pin(run_memtable_flusher(context.clone(), memtable_interval, stop.clone())));
+        spawn(Box::pin(run_manifest_refresher(context.clone(), stop.clone())));
+        spawn(Box::pin(run_floor(context.clone(), wal_ids, stop.clone())));
+        spawn(Box::pin(run_sweep(context.clone(), stop.clone())));
+        spawn(Box::pin(run_loans(context.clone(), stop.clone())));
         let stopped = stop.clone();
         tasks.spawn(async move {
             stopped.cancelled().await;
@@ -180,6 +183,11 @@ impl Shard {
     /// How long the oldest record that is not durable has been waiting. More than a few seconds mean that the store stalls.
     pub fn undurable_age(&self) -> Option<Duration> {
         self.context.memory.undurable_age()
+    }
+
+    /// Names the shard in the log lines of a task.
+    pub fn span(shard: u32) -> tracing::Span {
+        tracing::debug_span!(target: "lockgate::span", parent: None, "shard", shard)
     }
 
     /// Memory of records that are not durable yet (bytes).
