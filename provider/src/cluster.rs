@@ -266,7 +266,7 @@ fn checked_upserts(user: &str, set: &[NewCredential]) -> Result<Vec<ScramUpsert>
 
 fn collision_error(name: &str, other: &str) -> Error {
     let message = format!("topic '{name}' collides with '{other}': names may not differ in '.' and '_' only");
-    Error::Broker(BrokerError { code: ErrorCode::InvalidTopic, message: Some(message) })
+    Error::Broker(BrokerError { code: ErrorCode::InvalidTopicException, message: Some(message) })
 }
 
 #[async_trait]

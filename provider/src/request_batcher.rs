@@ -191,7 +191,7 @@ mod tests {
                 return Err(broker_error(ErrorCode::ClusterAuthorizationFailed));
             }
             let result = |item: TestItem| match item.0 {
-                "invalid" => Err(broker_error(ErrorCode::InvalidTopic)),
+                "invalid" => Err(broker_error(ErrorCode::InvalidTopicException)),
                 name => Ok(format!("made {name}")),
             };
             Ok(items.into_iter().map(result).collect())

@@ -61,9 +61,9 @@ pub(super) async fn offsets(
 
 /// Whether a broker has failed or a partition moves, which the cluster resolves by itself.
 fn is_failover(error: &Error) -> bool {
-    use ErrorCode::{BrokerNotAvailable, LeaderNotAvailable, NotLeaderForPartition};
+    use ErrorCode::{BrokerNotAvailable, LeaderNotAvailable, NotLeaderOrFollower};
     matches!(error, Error::Connection { .. } | Error::Unreachable { .. })
-        || matches!(error.code(), Some(BrokerNotAvailable | LeaderNotAvailable | NotLeaderForPartition))
+        || matches!(error.code(), Some(BrokerNotAvailable | LeaderNotAvailable | NotLeaderOrFollower))
 }
 
 /// Milliseconds since 1970. Prints a warning if the user seems to have given seconds.

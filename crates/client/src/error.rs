@@ -6,11 +6,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use kafka_protocol::protocol::StrBytes;
-use krafka::KrafkaError;
-use krafka::error::ErrorCode;
 use lockgate_bucket::UrlError;
 use lockgate_ssh::SshError;
 
+use crate::ErrorCode;
 use crate::connection::{ConnectionError, KerberosLogin, MskLogin, TokenLogin};
 use crate::tunnel::TunnelError;
 
@@ -134,7 +133,7 @@ impl Error {
             | Self::Connection { .. } => true,
             Self::Ssh(error) => error.may_pass(),
             Self::ClusterUrl(error) => error.transient,
-            Self::Broker(error) => error.code.is_retriable() && !self.is_not_found(),
+            Self::Broker(error) => is_retriable(error.code) && !self.is_not_found(),
             _ => false,
         }
     }
@@ -162,26 +161,31 @@ impl std::fmt::Display for BrokerError {
     }
 }
 
+/// A code of a response. 0 is none of the named ones.
+pub(crate) fn error_code(code: i16) -> ErrorCode {
+    ErrorCode::try_from_code(code).unwrap_or(ErrorCode::Unknown(code))
+}
+
+/// Also the errors that Kafka's clients handle by themselves, and therefore do not count as retriable.
+fn is_retriable(code: ErrorCode) -> bool {
+    use ErrorCode::*;
+    code.is_retriable()
+        || matches!(code, BrokerNotAvailable | NewLeaderElected | OperationNotAttempted | RebalanceInProgress)
+        || matches!(code, FencedMemberEpoch | StaleMemberEpoch | ConcurrentTransactions)
+        || matches!(code, OutOfOrderSequenceNumber | UnknownProducerId)
+}
+
 /// Fails when a response has an error code. `message` is the broker's own, if there is one.
 pub(crate) fn check_code(code: i16, message: Option<StrBytes>) -> Result<()> {
     if code == 0 {
         return Ok(());
     }
     let message = message.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
-    Err(Error::Broker(BrokerError { code: ErrorCode::from_i16(code), message }))
+    Err(Error::Broker(BrokerError { code: error_code(code), message }))
 }
 
 /// Kafka's name of a code, such as `TOPIC_ALREADY_EXISTS`.
 pub fn code_name(code: ErrorCode) -> String {
-    let special = match code {
-        ErrorCode::NotLeaderForPartition => "NOT_LEADER_OR_FOLLOWER",
-        ErrorCode::InvalidTopic => "INVALID_TOPIC_EXCEPTION",
-        ErrorCode::KafkaStorageException => "KAFKA_STORAGE_ERROR",
-        _ => "",
-    };
-    if !special.is_empty() {
-        return special.to_owned();
-    }
     let mut name = String::new();
     for letter in format!("{code:?}").chars() {
         if letter.is_ascii_uppercase() && !name.is_empty() && !name.ends_with('(') {
@@ -206,7 +210,7 @@ fn advice(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::TransactionalIdNotFound => "There is no such transactional id, or it has expired.",
         ErrorCode::NonEmptyGroup => "The group still has members; stop its consumers first.",
         ErrorCode::UnknownTopicOrPartition => "There is no such topic or partition, or the user may not see it.",
-        ErrorCode::NotController | ErrorCode::NotCoordinator | ErrorCode::NotLeaderForPartition => {
+        ErrorCode::NotController | ErrorCode::NotCoordinator | ErrorCode::NotLeaderOrFollower => {
             "This cluster answers the request at another of its brokers; add that broker's address to the bootstrap servers."
         }
         _ => return None,
@@ -244,42 +248,7 @@ impl ErrorContext<'_> {
         }
     }
 
-    pub(crate) fn krafka_error(&self, error: &KrafkaError) -> Error {
-        let (server, what) = (self.server.to_owned(), self.operation.to_owned());
-        match error {
-            KrafkaError::Auth { message, source: None } if self.user.is_some() => {
-                let mut reason = message.trim_end_matches(['.', ' ', '-']);
-                for prefix in
-                    ["SASL authentication failed: ", "SASL authentication step failed: ", "SASL handshake failed: "]
-                {
-                    reason = reason.trim_start_matches(prefix);
-                }
-                self.authentication_error(reason.trim_start_matches("SaslAuthenticationFailed - "))
-            }
-            KrafkaError::Auth { message, .. } => tls_error(server, message),
-            KrafkaError::Network(io) if io.to_string().contains("alert") => tls_error(server, &io.to_string()),
-            KrafkaError::Network(io) => Error::Connection { what, server, reason: io.to_string() },
-            KrafkaError::Timeout { .. } => Error::Timeout { what, server, after: self.timeout },
-            // krafka drops the broker's message, which names the mirror.
-            KrafkaError::Broker { code: code @ ErrorCode::PolicyViolation, .. } => {
-                let message = format!("refused while {what}; if a mirror fills the topic, promote it first");
-                Error::Broker(BrokerError { code: *code, message: Some(message) })
-            }
-            // krafka's text here is its own advice to programmers; the broker's code says it better.
-            KrafkaError::Broker { code, .. } => {
-                Error::Broker(BrokerError { code: *code, message: Some(format!("refused while {what}")) })
-            }
-            KrafkaError::UnknownTopic { topic } => Error::Broker(BrokerError {
-                code: ErrorCode::UnknownTopicOrPartition,
-                message: Some(format!("the topic {topic}")),
-            }),
-            KrafkaError::Config { message } => Error::Settings(format!("{message}.")),
-            KrafkaError::Protocol { message, .. } => Error::Answer { what, server, reason: message.clone() },
-            other => Error::Failed { what, reason: other.to_string() },
-        }
-    }
-
-    fn authentication_error(&self, reason: &str) -> Error {
+    pub(crate) fn authentication_error(&self, reason: &str) -> Error {
         let (user, mechanism) = self.user.unwrap_or(("", ""));
         let reason = reason.trim_end_matches(['.', ' ']).to_owned();
         Error::Authentication { server: self.server.to_owned(), user: user.to_owned(), mechanism, reason }
@@ -299,7 +268,7 @@ fn login_advice(mechanism: &str) -> &'static str {
     }
 }
 
-fn tls_error(server: String, message: &str) -> Error {
+pub(crate) fn tls_error(server: String, message: &str) -> Error {
     let reason = message.trim_start_matches("TLS handshake failed: ").trim_end_matches('.').to_owned();
     let hint = if reason.contains("UnknownIssuer") || reason.contains("BadSignature") {
         "The server's certificate is not signed by the CA in use: check the CA file, and that the address belongs to this cluster."
@@ -342,6 +311,8 @@ fn human(duration: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
+    use krafka::KrafkaError;
+
     use super::*;
 
     fn context<'a>() -> ErrorContext<'a> {
@@ -358,7 +329,7 @@ mod tests {
         for (code, name) in [
             (ErrorCode::TopicAlreadyExists, "TOPIC_ALREADY_EXISTS"),
             (ErrorCode::UnknownTopicOrPartition, "UNKNOWN_TOPIC_OR_PARTITION"),
-            (ErrorCode::NotLeaderForPartition, "NOT_LEADER_OR_FOLLOWER"),
+            (ErrorCode::NotLeaderOrFollower, "NOT_LEADER_OR_FOLLOWER"),
         ] {
             assert_eq!(code_name(code), name);
         }
@@ -366,7 +337,7 @@ mod tests {
 
     #[test]
     fn broker_error_shows_message_and_advice() {
-        let error = check_code(ErrorCode::ClusterAuthorizationFailed.to_i16(), Some("Not allowed to Create.".into()))
+        let error = check_code(ErrorCode::ClusterAuthorizationFailed.code(), Some("Not allowed to Create.".into()))
             .expect_err("error");
         let text = error.to_string();
         assert!(text.starts_with("CLUSTER_AUTHORIZATION_FAILED: Not allowed to Create. The user is known"), "{text}");

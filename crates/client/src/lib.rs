@@ -31,8 +31,7 @@ pub use lockgate_common::{crypto, pem, text};
 pub use lockgate_ssh::{HostKeyPolicy, SshAddress, SshKeyPair, SshSettings};
 pub use login::{Cloud, LoginMechanism, SaslSettings, parse_extension};
 pub use profile::{Profile, SaslMechanism};
-pub use settings::{AdminUser, Settings, TlsSettings, split_servers};
+pub use settings::{AdminUser, IsolationLevel, Settings, TlsSettings, split_servers};
 pub use tunnel::SshTunnel;
 
-pub use krafka::consumer::IsolationLevel;
-pub use krafka::error::ErrorCode;
+pub use kafka_protocol::ResponseError as ErrorCode;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
-use krafka::auth::{AuthConfig, TlsConfig};
 use lockgate_bucket::{AwsIdentity, ClusterUrl};
+use lockgate_common::Secret;
 use lockgate_common::pem;
 use lockgate_common::pem::PemError;
 use lockgate_common::text;
@@ -16,8 +16,7 @@ use crate::discovery;
 use crate::error::{Error, Result};
 use crate::login::SaslSettings;
 use crate::settings::{Settings, TlsSettings};
-use crate::tunnel::{SharedSshSession, relayed_security};
-use lockgate_common::Secret;
+use crate::tunnel::SharedSshSession;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -252,27 +251,6 @@ impl Profile {
             request_timeout: self.request_timeout,
         }
     }
-
-    /// The security settings of the attempt for krafka's producers and consumers.
-    pub fn security(&self, attempt: usize) -> AuthConfig {
-        if self.relayed_login().is_some() {
-            return relayed_security();
-        }
-        let tls = self.tls.as_ref().map(krafka_tls);
-        let Some(credential) = self.credential(attempt) else {
-            return tls.map_or_else(AuthConfig::plaintext, AuthConfig::ssl);
-        };
-        let (username, password) = (credential.username.as_str(), credential.password.expose());
-        let sasl = match credential.mechanism {
-            SaslMechanism::Plain => AuthConfig::sasl_plain(username, password),
-            SaslMechanism::ScramSha256 => AuthConfig::sasl_scram_sha256(username, password),
-            SaslMechanism::ScramSha512 => AuthConfig::sasl_scram_sha512(username, password),
-        };
-        match tls {
-            Some(tls) => sasl.with_tls(tls),
-            None => sasl,
-        }
-    }
 }
 
 fn load_tls(settings: &TlsSettings) -> Result<TlsCredentials> {
@@ -307,17 +285,6 @@ fn load_tls(settings: &TlsSettings) -> Result<TlsCredentials> {
         }
     };
     Ok(TlsCredentials { ca_pem: ca, client, server_name: settings.server_name.clone() })
-}
-
-fn krafka_tls(tls: &TlsCredentials) -> TlsConfig {
-    let mut config = TlsConfig::new().with_ca_cert_pem(tls.ca_pem.as_bytes());
-    if let Some((cert, key)) = &tls.client {
-        config = config.with_client_cert_pem(cert.as_bytes(), key.expose().as_bytes().to_vec());
-    }
-    if let Some(name) = &tls.server_name {
-        config = config.with_sni_hostname(name);
-    }
-    config
 }
 
 /// Parses inline text or a file.

@@ -8,13 +8,13 @@ mod write;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use krafka::consumer::IsolationLevel;
+use lockgate_common::Secret;
 use lockgate_common::text;
 
+use crate::IsolationLevel;
 use crate::connection::system_authorities;
 use crate::error::{Error, Result};
 use crate::settings::{Settings, TlsSettings, split_servers};
-use lockgate_common::Secret;
 
 pub use write::{ClientConfig, ClientFormat, ClientTrust, PASSWORD_PLACEHOLDER};
 

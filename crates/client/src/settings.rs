@@ -4,13 +4,12 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use krafka::consumer::IsolationLevel;
 use lockgate_bucket::{AwsIdentity, ClusterUrl};
+use lockgate_common::Secret;
 
 use crate::error::{Error, Result};
 use crate::login::SaslSettings;
 use crate::tunnel::SshTunnel;
-use lockgate_common::Secret;
 
 /// Settings as given by flags, a provider block or a properties file; `None` means not set.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -197,6 +196,12 @@ pub fn split_servers(list: &str) -> Vec<String> {
     servers.filter(|server| !server.is_empty()).map(str::to_owned).collect()
 }
 
+/// Whether a consumer sees the records of open and aborted transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IsolationLevel {
+    ReadUncommitted,
+    ReadCommitted,
+}
 #[cfg(test)]
 mod tests {
     use super::*;

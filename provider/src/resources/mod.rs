@@ -160,7 +160,7 @@ fn request_error(what: &str, error: &Error) -> Diagnostic {
         Some(ErrorCode::InvalidPartitions) => "partitions",
         Some(ErrorCode::InvalidReplicationFactor) => "replication_factor",
         Some(ErrorCode::InvalidConfig) => "config",
-        Some(ErrorCode::InvalidTopic) => "name",
+        Some(ErrorCode::InvalidTopicException) => "name",
         _ => return diagnostic,
     };
     diagnostic.at(AttributePath::root(attribute))

@@ -103,7 +103,7 @@ pub(super) fn is_configuration_error(error: &Error) -> bool {
             ErrorCode::InvalidConfig
                 | ErrorCode::InvalidPartitions
                 | ErrorCode::InvalidReplicationFactor
-                | ErrorCode::InvalidTopic
+                | ErrorCode::InvalidTopicException
                 | ErrorCode::PolicyViolation
         )
     )

@@ -1,7 +1,8 @@
 //! Why a source cannot be read, in texts that are safe to log and to show.
 
 use kafka_protocol::ResponseError;
-use lockgate_client::{Error, ErrorCode};
+use lockgate_client::Error;
+pub use lockgate_client::code_name;
 
 use super::limits::SOURCE_ERROR_CHARS;
 
@@ -59,11 +60,6 @@ impl From<Error> for SourceError {
             _ => Self::Connection(text),
         }
     }
-}
-
-/// Kafka's name of an error, such as `NOT_LEADER_OR_FOLLOWER`.
-pub fn code_name(error: ResponseError) -> String {
-    lockgate_client::code_name(ErrorCode::from_i16(error.code()))
 }
 
 fn advice(error: ResponseError) -> &'static str {

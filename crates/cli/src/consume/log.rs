@@ -208,6 +208,10 @@ fn keep_lower(offsets: &mut Offsets, others: &Offsets) {
 
 async fn consumer(args: &ConsumeArgs, isolation: IsolationLevel, admin: &Admin) -> CliResult<Consumer> {
     let failed = |error| CliError::from(admin.krafka_error("starting the consumer", &error));
+    let isolation = match isolation {
+        IsolationLevel::ReadUncommitted => krafka::consumer::IsolationLevel::ReadUncommitted,
+        IsolationLevel::ReadCommitted => krafka::consumer::IsolationLevel::ReadCommitted,
+    };
     let kafka = admin.kafka().await?;
     let Some(group) = &args.group else {
         // Without a reset policy, krafka returns an error if the next records are deleted.

@@ -14,8 +14,8 @@ use tokio::sync::{Mutex, OnceCell};
 use crate::connection::{AnyRequest, BrokerConnection, ConnectionError, Login, decode};
 use crate::error::{Error, ErrorContext, Result};
 use crate::profile::Profile;
+use crate::records::SocksServer;
 use crate::settings::Settings;
-use crate::tunnel::SocksServer;
 
 /// A request of the protocol as this client sends it.
 #[derive(Clone, Copy)]

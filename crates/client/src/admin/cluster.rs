@@ -5,13 +5,13 @@ use std::time::Instant;
 
 use kafka_protocol::messages::DescribeClusterRequest;
 use kafka_protocol::protocol::Request;
-use krafka::error::ErrorCode;
 use serde::Serialize;
 
 use super::client::{Admin, Api, BrokerAddress};
 use super::groups::COORDINATOR_PAUSE;
 use super::topics::{METADATA, metadata_request};
-use crate::error::{Result, check_code};
+use crate::ErrorCode;
+use crate::error::{Result, check_code, error_code};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Cluster {
@@ -90,7 +90,7 @@ impl Admin {
             let response = loop {
                 let response = self.call_one_of_all(broker.as_ref(), api, request).await?;
                 // A coordinator that has just moved to a broker is still being loaded there.
-                let is_loading = ErrorCode::from_i16(code(&response)) == ErrorCode::CoordinatorLoadInProgress;
+                let is_loading = error_code(code(&response)) == ErrorCode::CoordinatorLoadInProgress;
                 if !is_loading || Instant::now() >= deadline {
                     break response;
                 }

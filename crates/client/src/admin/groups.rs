@@ -10,14 +10,14 @@ use kafka_protocol::messages::{
     ListGroupsResponse, consumer_group_describe_response, describe_groups_response,
 };
 use kafka_protocol::protocol::{Message, Request};
-use krafka::error::ErrorCode;
 use serde::Serialize;
 
 use super::client::{Admin, Api, BrokerAddress};
 use super::names::{group_id, non_empty, str_bytes};
 use super::share_groups::SHARE;
+use crate::ErrorCode;
 use crate::connection::decode;
-use crate::error::{BrokerError, Error, Result, check_code};
+use crate::error::{BrokerError, Error, Result, check_code, error_code};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct GroupListing {
@@ -132,7 +132,7 @@ impl Admin {
         let mut groups = BTreeMap::new();
         for mut group in response.groups {
             let name = group.group_id.to_string();
-            if ErrorCode::from_i16(group.error_code) == ErrorCode::NotCoordinator {
+            if error_code(group.error_code) == ErrorCode::NotCoordinator {
                 let code = |response: &DescribeGroupsResponse| response.groups.first().map(|group| group.error_code);
                 let key = CoordinatorKey::Group(&name);
                 match self.call_coordinator(key, DESCRIBE, &request(&[&name]), code).await {
@@ -186,7 +186,7 @@ impl Admin {
         for result in response.results {
             let name = result.group_id.to_string();
             let mut code = Ok(result.error_code);
-            if ErrorCode::from_i16(result.error_code) == ErrorCode::NotCoordinator {
+            if error_code(result.error_code) == ErrorCode::NotCoordinator {
                 let first = |response: &DeleteGroupsResponse| response.results.first().map(|result| result.error_code);
                 let key = CoordinatorKey::Group(&name);
                 let response = self.call_coordinator(key, DELETE, &request(&[&name]), first).await;
@@ -207,7 +207,7 @@ impl Admin {
         code: impl Fn(&R::Response) -> Option<i16>,
     ) -> Result<R::Response> {
         let response = self.call(api, request).await?;
-        match code(&response).map(ErrorCode::from_i16) {
+        match code(&response).map(error_code) {
             Some(ErrorCode::NotCoordinator) => {
                 self.call_coordinator(CoordinatorKey::Group(group), api, request, code).await
             }
@@ -225,7 +225,7 @@ impl Admin {
     ) -> Result<R::Response> {
         let is_not_ready = |code| {
             use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
-            matches!(ErrorCode::from_i16(code), CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
+            matches!(error_code(code), CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
         };
         let deadline = Instant::now() + self.profile().request_timeout;
         loop {

@@ -9,11 +9,11 @@ use kafka_protocol::messages::{
     OffsetFetchResponse,
 };
 use kafka_protocol::protocol::Request;
-use krafka::error::ErrorCode;
 use serde::Serialize;
 
 use super::client::{Admin, Api, BrokerAddress};
 use super::names::{group_id, non_empty, topic_name};
+use crate::ErrorCode;
 use crate::error::{BrokerError, Result, check_code};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -105,9 +105,9 @@ impl Admin {
         let mut results = decode(self.call(api, &request(partitions)).await?)?;
         let mut led_elsewhere = Vec::new();
         for partition in partitions {
-            let not_leader = BrokerError { code: ErrorCode::NotLeaderForPartition, message: None };
+            let not_leader = BrokerError { code: ErrorCode::NotLeaderOrFollower, message: None };
             let result = results.entry(partition.clone()).or_insert(Err(not_leader.into()));
-            if result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::NotLeaderForPartition)) {
+            if result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::NotLeaderOrFollower)) {
                 led_elsewhere.push(partition.clone());
             }
         }

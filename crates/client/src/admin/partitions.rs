@@ -8,12 +8,12 @@ use kafka_protocol::messages::{
     DeleteRecordsRequest, DeleteRecordsResponse, DescribeClusterRequest, DescribeLogDirsRequest,
     DescribeLogDirsResponse,
 };
-use krafka::error::ErrorCode;
 
 use super::client::{Admin, Api};
 use super::names::topic_name;
 use super::offsets::{TopicPartition, by_topic};
-use crate::error::{Result, check_code};
+use crate::ErrorCode;
+use crate::error::{Result, check_code, error_code};
 
 /// Deleting up to an offset twice is the same as deleting once.
 const DELETE: Api = Api::read("DeleteRecords", 0, 2);
@@ -69,7 +69,7 @@ fn first_offsets(response: DeleteRecordsResponse) -> Result<BTreeMap<TopicPartit
         for deleted in topic.partitions {
             let partition = TopicPartition { topic: topic.name.to_string(), partition: deleted.partition_index };
             // The response has no field for a message.
-            let is_protected = ErrorCode::from_i16(deleted.error_code) == ErrorCode::PolicyViolation;
+            let is_protected = error_code(deleted.error_code) == ErrorCode::PolicyViolation;
             let checked = check_code(deleted.error_code, is_protected.then(|| PROTECTED.into()));
             offsets.insert(partition, checked.map(|()| deleted.low_watermark));
         }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use krafka::error::ErrorCode;
 
 use super::client::{Admin, Api};
 use super::names::topic_name;
 use super::offsets::{TopicPartition, by_topic};
-use crate::error::{Result, check_code};
+use crate::ErrorCode;
+use crate::error::{Result, check_code, error_code};
 
 /// Version 12 is the last that names topics and not their ids.
 const FETCH: Api = Api::read("Fetch", 4, 12);
@@ -31,9 +31,9 @@ impl Admin {
         for topic in response.responses {
             for fetched in topic.partitions {
                 let partition = TopicPartition { topic: topic.topic.to_string(), partition: fetched.partition_index };
-                let result = match ErrorCode::from_i16(fetched.error_code) {
+                let result = match error_code(fetched.error_code) {
                     // The leader may be another broker than the one that was asked; permissions are checked first.
-                    ErrorCode::OffsetOutOfRange | ErrorCode::NotLeaderForPartition => Ok(()),
+                    ErrorCode::OffsetOutOfRange | ErrorCode::NotLeaderOrFollower => Ok(()),
                     _ => check_code(fetched.error_code, None),
                 };
                 readable.insert(partition, result);

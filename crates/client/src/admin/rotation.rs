@@ -1,11 +1,11 @@
 //! Rotation of the cluster's authority and of the first users' passwords. The brokers store both and replace them on request.
 
-use krafka::error::ErrorCode;
 use lockgate_common::extensions::{AuthorityProgress, AuthorityStep, ROTATION_TAG, Rotation};
 use lockgate_common::pem;
 use rustls::pki_types::CertificateDer;
 
 use super::client::{Admin, Api};
+use crate::ErrorCode;
 use crate::error::{Error, Result};
 
 /// A step that is done already is not done again.

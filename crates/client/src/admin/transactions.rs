@@ -11,14 +11,14 @@ use kafka_protocol::messages::{
     ListTransactionsRequest, TransactionalId, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use kafka_protocol::protocol::VersionRange;
-use krafka::error::ErrorCode;
 use serde::Serialize;
 
 use super::client::{Admin, Api};
 use super::groups::{CoordinatorKey, TopicPartitions};
 use super::names::{str_bytes, topic_name};
 use super::offsets::TopicPartition;
-use crate::error::{BrokerError, Error, Result, check_code};
+use crate::ErrorCode;
+use crate::error::{BrokerError, Error, Result, check_code, error_code};
 
 /// Which transactions are asked for; what is empty or `None` asks for all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -120,7 +120,7 @@ impl Admin {
         let mut transactions = BTreeMap::new();
         for entry in response.transaction_states {
             let id = entry.transactional_id.to_string();
-            let described = match ErrorCode::from_i16(entry.error_code) {
+            let described = match error_code(entry.error_code) {
                 ErrorCode::NotCoordinator => {
                     let first = |response: &DescribeTransactionsResponse| response.transaction_states.first().cloned();
                     let code = |response: &DescribeTransactionsResponse| first(response).map(|entry| entry.error_code);
@@ -142,7 +142,7 @@ impl Admin {
             .with_partition_indexes(vec![partition.partition]);
         let request = DescribeProducersRequest::default().with_topics(vec![topic]);
         let mut described = only_partition(self.call(PRODUCERS, &request).await?)?;
-        if ErrorCode::from_i16(described.error_code) == ErrorCode::NotLeaderForPartition {
+        if error_code(described.error_code) == ErrorCode::NotLeaderOrFollower {
             for leader in self.leaders(std::slice::from_ref(partition)).await?.into_keys() {
                 described = only_partition(self.call_broker(&leader, PRODUCERS, &request).await?)?;
             }
@@ -159,7 +159,7 @@ impl Admin {
         let request = abort_request(partition, producer)?;
         let mut code = marker_code(&self.call(WRITE_MARKERS, &request).await?);
         // The first broker wrote nothing, so asking the leader is not a second write.
-        if ErrorCode::from_i16(code) == ErrorCode::NotLeaderForPartition {
+        if error_code(code) == ErrorCode::NotLeaderOrFollower {
             for leader in self.leaders(std::slice::from_ref(partition)).await?.into_keys() {
                 code = marker_code(&self.call_broker(&leader, WRITE_MARKERS, &request).await?);
             }
@@ -188,7 +188,7 @@ fn abort_request(partition: &TopicPartition, producer: &PartitionProducer) -> Re
 fn marker_code(response: &WriteTxnMarkersResponse) -> i16 {
     let topics = response.markers.iter().flat_map(|marker| &marker.topics);
     let mut partitions = topics.flat_map(|topic| &topic.partitions);
-    partitions.next().map_or(ErrorCode::UnknownTopicOrPartition.to_i16(), |partition| partition.error_code)
+    partitions.next().map_or(ErrorCode::UnknownTopicOrPartition.code(), |partition| partition.error_code)
 }
 
 fn only_partition(response: DescribeProducersResponse) -> Result<PartitionResponse> {
@@ -271,6 +271,6 @@ mod tests {
     #[test]
     fn marker_code_without_partition_is_an_error() {
         let code = marker_code(&WriteTxnMarkersResponse::default());
-        assert_eq!(ErrorCode::from_i16(code), ErrorCode::UnknownTopicOrPartition);
+        assert_eq!(error_code(code), ErrorCode::UnknownTopicOrPartition);
     }
 }

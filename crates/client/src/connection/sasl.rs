@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 use kafka_protocol::protocol::StrBytes;
-use krafka::error::ErrorCode;
 use lockgate_common::Secret;
 use tokio::time::Instant;
 
@@ -15,7 +14,8 @@ use super::kerberos::{KerberosExchange, KerberosLogin, KerberosStep};
 use super::msk::{MskLogin, SignedMessage};
 use super::stream::MessageStream;
 use super::token::TokenLogin;
-use crate::error::code_name;
+use crate::ErrorCode;
+use crate::error::{code_name, error_code};
 use crate::profile::{Credential, SaslMechanism};
 use crate::scram::{ScramClient, ScramMechanism};
 
@@ -89,7 +89,7 @@ pub(super) async fn authenticate(
     if response.error_code != 0 {
         let offered: Vec<_> = response.mechanisms.iter().map(StrBytes::as_str).collect();
         let reason = match offered.is_empty() {
-            true => code_name(ErrorCode::from_i16(response.error_code)),
+            true => code_name(error_code(response.error_code)),
             false => format!("the server offers only {}", offered.join(", ")),
         };
         return Err(ConnectionError::Authentication(reason));
@@ -185,6 +185,6 @@ async fn send_message(
         return Ok(response);
     }
     let message = response.error_message.as_deref().map(str::trim).filter(|message| !message.is_empty());
-    let name = || code_name(ErrorCode::from_i16(response.error_code));
+    let name = || code_name(error_code(response.error_code));
     Err(ConnectionError::Authentication(message.map_or_else(name, str::to_owned)))
 }

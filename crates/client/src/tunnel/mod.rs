@@ -1,16 +1,12 @@
 //! Connections to brokers through an SSH host, which looks up their names and connects to them.
 
-mod lifetime;
 mod session;
-mod socks;
 
 use lockgate_ssh::{HostKeyPolicy, SshAddress, SshSettings};
 
 use crate::error::{Error, Result};
 
-pub(crate) use lifetime::relayed_security;
 pub(crate) use session::{SharedSshSession, TunnelError};
-pub(crate) use socks::SocksServer;
 
 /// The SSH host through which all brokers are reached, and how to log in there.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

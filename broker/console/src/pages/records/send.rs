@@ -170,7 +170,21 @@ impl Original {
 
 /// As Kafka's Java client chooses it.
 fn default_partition(key: Option<&[u8]>, partitions: i32) -> i32 {
-    (key.map_or_else(rand::random, krafka::producer::murmur2) & 0x7fff_ffff) as i32 % partitions
+    (key.map_or_else(rand::random, murmur2) & 0x7fff_ffff) as i32 % partitions
+}
+
+/// MurmurHash2 with Kafka's seed.
+fn murmur2(key: &[u8]) -> u32 {
+    let multiply = |value: u32| value.wrapping_mul(0x5bd1_e995);
+    let (words, rest) = key.as_chunks();
+    let words = words.iter().map(|word| multiply(u32::from_le_bytes(*word)));
+    let mut hash =
+        words.fold(0x9747_b28c ^ key.len() as u32, |hash, word| multiply(hash) ^ multiply(word ^ word >> 24));
+    if !rest.is_empty() {
+        hash = multiply(hash ^ rest.iter().rfold(0, |word, byte| word << 8 | u32::from(*byte)));
+    }
+    hash = multiply(hash ^ hash >> 13);
+    hash ^ hash >> 15
 }
 
 /// The audit log gets every record that may be stored, without its content.
@@ -216,6 +230,15 @@ async fn send(context: &PageContext, topic: &Topic, record: OwnedRecord, operati
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_have_the_hash_of_a_producer() {
+        let mut random = lockgate_seed::rng(0);
+        for len in 0..64 {
+            let key: Vec<u8> = (0..len).map(|_| rand::Rng::random(&mut random)).collect();
+            assert_eq!(murmur2(&key), krafka::producer::murmur2(&key), "{key:?}");
+        }
+    }
 
     #[test]
     fn dead_letter_leads_to_its_original_and_says_what_it_lacks() {

@@ -1,12 +1,19 @@
 //! krafka's clients for records, with the same profile as the admin calls. Unlike those they follow Metadata to the leaders of
 //! partitions, as every Kafka client does.
 
+mod error;
+mod lifetime;
+mod socks;
+
+use krafka::auth::{AuthConfig, TlsConfig};
 use krafka::{Kafka, KrafkaError};
 
+use self::lifetime::relayed_security;
+pub(crate) use self::socks::SocksServer;
 use crate::admin::Admin;
-use crate::connection::CLIENT_ID;
+use crate::connection::{CLIENT_ID, TlsCredentials};
 use crate::error::{Error, ErrorContext, Result};
-use crate::tunnel::SocksServer;
+use crate::{Profile, SaslMechanism};
 
 impl Admin {
     /// A factory of producers and consumers, with the credential that the cluster accepts. With SSH, or a login without a password,
@@ -55,4 +62,38 @@ impl Admin {
             ErrorContext { server: &server, operation, user: profile.user(0), timeout: profile.request_timeout };
         context.krafka_error(error)
     }
+}
+
+impl Profile {
+    /// The security settings of the attempt for krafka's producers and consumers.
+    pub(crate) fn security(&self, attempt: usize) -> AuthConfig {
+        if self.relayed_login().is_some() {
+            return relayed_security();
+        }
+        let tls = self.tls().map(krafka_tls);
+        let Some(credential) = self.credential(attempt) else {
+            return tls.map_or_else(AuthConfig::plaintext, AuthConfig::ssl);
+        };
+        let (username, password) = (credential.username.as_str(), credential.password.expose());
+        let sasl = match credential.mechanism {
+            SaslMechanism::Plain => AuthConfig::sasl_plain(username, password),
+            SaslMechanism::ScramSha256 => AuthConfig::sasl_scram_sha256(username, password),
+            SaslMechanism::ScramSha512 => AuthConfig::sasl_scram_sha512(username, password),
+        };
+        match tls {
+            Some(tls) => sasl.with_tls(tls),
+            None => sasl,
+        }
+    }
+}
+
+fn krafka_tls(tls: &TlsCredentials) -> TlsConfig {
+    let mut config = TlsConfig::new().with_ca_cert_pem(tls.ca_pem.as_bytes());
+    if let Some((cert, key)) = &tls.client {
+        config = config.with_client_cert_pem(cert.as_bytes(), key.expose().as_bytes().to_vec());
+    }
+    if let Some(name) = &tls.server_name {
+        config = config.with_sni_hostname(name);
+    }
+    config
 }
