@@ -6,6 +6,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::batch::CatalogBatch;
@@ -23,33 +24,52 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// interrupted.
 const NEWER_IMAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Returns the records of a change, unless it is refused.
+type Decide<'a> = &'a mut (dyn FnMut(&CatalogImage) -> Result<Vec<CatalogRecord>, ()> + Send);
+
 impl Catalog {
     /// Decides on a change by the newest image, and stores it. `decide` returns the records to write and the result of
     /// this call; without records nothing changes. It is called again if another broker's change came first.
     ///
     /// When this returns, the change is durable, in this broker's image, and applied by all brokers with a valid lease.
-    pub async fn change<T, E>(
+    pub async fn change<T: Send, E: Send>(
         &self,
-        mut decide: impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E>,
+        mut decide: impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E> + Send,
     ) -> Result<T, ChangeError<E>> {
-        let Some(controller) = &self.controller else {
-            let no_controller = || CatalogError::NoController("the catalog is closed".to_owned());
-            let leader = self.leader().ok_or_else(|| ChangeError::Catalog(no_controller()))?;
-            return self.change_as_leader(&leader, &mut decide).await.map_err(|failed| match failed {
-                CommitError::Refused(reason) => ChangeError::Refused(reason),
-                CommitError::NotLeader => ChangeError::Catalog(no_controller()),
-                CommitError::Catalog(error) => ChangeError::Catalog(error),
-            });
+        let mut last = None;
+        let mut records = |image: &CatalogImage| {
+            last.insert(decide(image)).as_mut().map(|(records, _)| std::mem::take(records)).map_err(drop)
         };
-        let changed = timeout(CHANGE_TIMEOUT, self.change_in_cluster(&**controller, &mut decide)).await;
-        changed.unwrap_or_else(|_| Err(ChangeError::Catalog(CatalogError::Unknown("timed out".to_owned()))))
+        if let Err(ChangeError::Catalog(error)) = self.store_change(&mut records).await {
+            return Err(ChangeError::Catalog(error));
+        }
+        last.expect("a change is decided before it is stored or refused")
+            .map(|(_, answer)| answer)
+            .map_err(ChangeError::Refused)
     }
 
-    async fn change_in_cluster<T, E>(
+    /// Boxed and not generic, so that it is compiled once for all changes.
+    fn store_change<'a>(&'a self, decide: Decide<'a>) -> BoxFuture<'a, Result<(), ChangeError<()>>> {
+        Box::pin(async move {
+            let Some(controller) = &self.controller else {
+                let no_controller = || CatalogError::NoController("the catalog is closed".to_owned());
+                let leader = self.leader().ok_or_else(|| ChangeError::Catalog(no_controller()))?;
+                return self.change_as_leader(&leader, decide).await.map_err(|failed| match failed {
+                    CommitError::Refused(reason) => ChangeError::Refused(reason),
+                    CommitError::NotLeader => ChangeError::Catalog(no_controller()),
+                    CommitError::Catalog(error) => ChangeError::Catalog(error),
+                });
+            };
+            let changed = timeout(CHANGE_TIMEOUT, self.change_in_cluster(&**controller, decide)).await;
+            changed.unwrap_or_else(|_| Err(ChangeError::Catalog(CatalogError::Unknown("timed out".to_owned()))))
+        })
+    }
+
+    async fn change_in_cluster(
         &self,
         controller: &dyn ControllerClient,
-        decide: &mut impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E>,
-    ) -> Result<T, ChangeError<E>> {
+        decide: Decide<'_>,
+    ) -> Result<(), ChangeError<()>> {
         let deadline = Instant::now() + CONTROLLER_TIMEOUT;
         loop {
             let attempt = match self.leader() {
@@ -57,7 +77,7 @@ impl Catalog {
                 None => self.change_as_follower(controller, decide).await,
             };
             let reason = match attempt {
-                Ok(answer) => return Ok(answer),
+                Ok(()) => return Ok(()),
                 Err(AttemptError::Final(error)) => return Err(error),
                 Err(AttemptError::NoController(reason)) => reason,
             };
@@ -69,36 +89,31 @@ impl Catalog {
     }
 
     /// Makes the change as the catalog's leader.
-    async fn change_as_leader<T, E>(
-        &self,
-        leader: &CatalogLeader,
-        decide: &mut impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E>,
-    ) -> Result<T, CommitError<E>> {
+    async fn change_as_leader(&self, leader: &CatalogLeader, decide: Decide<'_>) -> Result<(), CommitError<()>> {
         let decide = |image: &CatalogImage| {
-            let (records, answer) = decide(image).map_err(CommitError::Refused)?;
-            Ok((CatalogBatch::encode(records).map_err(CommitError::Catalog)?, answer))
+            let records = decide(image).map_err(CommitError::Refused)?;
+            CatalogBatch::encode(records).map_err(CommitError::Catalog)
         };
-        self.commit(leader, decide).await.map(|(_, answer)| answer)
+        self.commit(leader, decide).await.map(drop)
     }
 
     /// Proposes the change to the leader. This broker decides on its changes one after the other, because concurrent
     /// ones would make each other outdated. It waits for their results concurrently.
-    async fn change_as_follower<T, E>(
+    async fn change_as_follower(
         &self,
         controller: &dyn ControllerClient,
-        decide: &mut impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E>,
-    ) -> Result<T, AttemptError<E>> {
+        decide: Decide<'_>,
+    ) -> Result<(), AttemptError> {
         let mut turn = Some(self.proposal_turn.lock().await);
         while !self.leads() {
             if !self.is_usable() {
                 return Err(AttemptError::NoController("this broker has not read the catalog yet".to_owned()));
             }
             let image = self.image();
-            let (records, answer) =
-                decide(&image).map_err(|reason| AttemptError::Final(ChangeError::Refused(reason)))?;
+            let records = decide(&image).map_err(|reason| AttemptError::Final(ChangeError::Refused(reason)))?;
             let batch = CatalogBatch::encode(records).map_err(AttemptError::catalog)?;
             if batch.is_empty() {
-                return Ok(answer);
+                return Ok(());
             }
             let proposal = CatalogProposal { version: image.version, records: batch.into_encoded() };
             let mut proposed = pin!(controller.propose(proposal));
@@ -114,7 +129,7 @@ impl Catalog {
             match proposed {
                 Ok(version) => {
                     self.wait_until_version(version).await;
-                    return Ok(answer);
+                    return Ok(());
                 }
                 Err(ProposeError::Outdated(_)) => {
                     // The lock is kept if it is still held.
@@ -141,21 +156,21 @@ impl Catalog {
 }
 
 /// Why an attempt to make a change failed.
-enum AttemptError<E> {
+enum AttemptError {
     /// The error of the whole change.
-    Final(ChangeError<E>),
+    Final(ChangeError<()>),
     /// Nothing was changed. The change is retried.
     NoController(String),
 }
 
-impl<E> AttemptError<E> {
+impl AttemptError {
     fn catalog(error: CatalogError) -> Self {
         Self::Final(ChangeError::Catalog(error))
     }
 }
 
-impl<E> From<CommitError<E>> for AttemptError<E> {
-    fn from(failed: CommitError<E>) -> Self {
+impl From<CommitError<()>> for AttemptError {
+    fn from(failed: CommitError<()>) -> Self {
         match failed {
             CommitError::Refused(reason) => Self::Final(ChangeError::Refused(reason)),
             CommitError::NotLeader => Self::NoController("this broker has just stopped leading the catalog".to_owned()),

@@ -120,11 +120,11 @@ impl Catalog {
         let leader = self.leader().ok_or_else(|| no_controller("this broker does not lead the catalog"))?;
         let batch = CatalogBatch::decode(proposal.records).map_err(|error| no_controller(&error.to_string()))?;
         let decide = |image: &CatalogImage| match image.version == proposal.version {
-            true => Ok((batch, ())),
+            true => Ok(batch),
             false => Err(CommitError::Refused(image.version)),
         };
         let committed = self.commit(&leader, decide).await;
-        committed.map(|(version, ())| version).map_err(|failed| match failed {
+        committed.map_err(|failed| match failed {
             CommitError::Refused(newest) => ProposeError::Outdated(newest),
             CommitError::NotLeader => no_controller("this broker has just stopped leading the catalog"),
             CommitError::Catalog(error) => ProposeError::Unknown(error),
@@ -133,19 +133,19 @@ impl Catalog {
 
     /// Decides on a change by the newest image, stores and publishes it, and waits until the other brokers have applied
     /// it. Returns its version, which is the current one for a change without records.
-    pub(super) async fn commit<T, E>(
+    pub(super) async fn commit<E>(
         &self,
         leader: &CatalogLeader,
-        decide: impl FnOnce(&CatalogImage) -> Result<(CatalogBatch, T), CommitError<E>>,
-    ) -> Result<(u64, T), CommitError<E>> {
+        decide: impl FnOnce(&CatalogImage) -> Result<CatalogBatch, CommitError<E>>,
+    ) -> Result<u64, CommitError<E>> {
         let mut writer = leader.lock_writer().await.ok_or(CommitError::NotLeader)?;
         if writer.stale {
             self.reread(leader, &mut writer).await.map_err(CommitError::Catalog)?;
         }
         let current = self.image();
-        let (batch, answer) = decide(&current)?;
+        let batch = decide(&current)?;
         if batch.is_empty() {
-            return Ok((current.version, answer));
+            return Ok(current.version);
         }
         let mut next = CatalogImage::clone(&current);
         batch.apply(&mut next);
@@ -158,7 +158,7 @@ impl Catalog {
         let applied =
             async { tokio::join!(leader.barrier.wait_until_applied(version), self.shorten_log(leader, writer)) };
         leader.while_leading(applied).await.map_err(CommitError::Catalog)?;
-        Ok((version, answer))
+        Ok(version)
     }
 
     /// Reads the log again after an append with an unknown outcome.

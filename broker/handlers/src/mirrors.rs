@@ -54,9 +54,9 @@ pub async fn add_mirrored_partitions(services: &Services, name: &str, count: i32
 impl Services {
     /// [`Catalog::change`](lockgate_catalog::Catalog::change) for records that change the configs or the mirror of existing topics.
     /// The partitions of this broker have the new settings when it returns.
-    pub async fn change_topics<T, E>(
+    pub async fn change_topics<T: Send, E: Send>(
         &self,
-        mut decide: impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E>,
+        mut decide: impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E> + Send,
     ) -> Result<T, ChangeError<E>> {
         let changed = self.cluster.catalog.change(|image| {
             let (records, result) = decide(image)?;

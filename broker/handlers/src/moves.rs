@@ -76,10 +76,10 @@ impl ClusterServices {
     }
 
     /// Stores what `decide` adds to a plan. It is called again if another change came first.
-    pub(super) async fn plan_moves<T>(
+    pub(super) async fn plan_moves<T: Send>(
         &self,
         now_ms: i64,
-        decide: impl Fn(&CatalogImage, &mut MovePlan) -> T,
+        decide: impl Fn(&CatalogImage, &mut MovePlan) -> T + Send + Sync,
     ) -> Result<T, MoveError> {
         self.can_move_partitions()?;
         let changed = self.catalog.change(|image| {

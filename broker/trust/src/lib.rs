@@ -417,7 +417,7 @@ impl ClusterTrust {
 async fn set_passwords(
     catalog: &Catalog,
     users: Vec<AdminCredential>,
-    is_outdated: impl Fn(&CatalogImage, &str) -> bool,
+    is_outdated: impl Fn(&CatalogImage, &str) -> bool + Send + Sync,
 ) -> Result<(), TrustError> {
     let derived = tokio::task::spawn_blocking(move || derive_credentials(&users))
         .await

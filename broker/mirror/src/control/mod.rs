@@ -112,15 +112,15 @@ pub(crate) async fn stop_topic(services: &Services, topic: Uuid, reason: String)
 /// Stores the records that `decide` returns for the newest catalog. Returns whether there were any.
 async fn store(
     services: &Services,
-    decide: impl Fn(&CatalogImage) -> Vec<CatalogRecord>,
+    decide: impl Fn(&CatalogImage) -> Vec<CatalogRecord> + Send + Sync,
 ) -> Result<bool, CatalogError> {
     let stored = try_store(services, |image| Ok::<_, Infallible>(decide(image))).await;
     stored.map_err(|ChangeError::Catalog(error)| error)
 }
 
-async fn try_store<E>(
+async fn try_store<E: Send>(
     services: &Services,
-    decide: impl Fn(&CatalogImage) -> Result<Vec<CatalogRecord>, E>,
+    decide: impl Fn(&CatalogImage) -> Result<Vec<CatalogRecord>, E> + Send + Sync,
 ) -> Result<bool, ChangeError<E>> {
     let stored = services.change_topics(|image| decide(image).map(|records| (records.clone(), records))).await?;
     stored.iter().for_each(log_record);

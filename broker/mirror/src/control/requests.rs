@@ -121,7 +121,7 @@ impl Caller<'_> {
         &self,
         operation: &str,
         resource: String,
-        decide: impl Fn(&CatalogImage) -> Decision,
+        decide: impl Fn(&CatalogImage) -> Decision + Send + Sync,
     ) -> Result<(), ControlError> {
         let services = &self.control.services;
         match try_store(services, decide).await {
@@ -138,7 +138,7 @@ impl Caller<'_> {
         operation: &str,
         name: &str,
         detail: &str,
-        decide: impl Fn(&CatalogImage, &Mirror) -> Decision,
+        decide: impl Fn(&CatalogImage, &Mirror) -> Decision + Send + Sync,
     ) -> Result<(), ControlError> {
         self.store(operation, format!("Mirror:{name}{detail}"), |image| decide(image, find(image, name)?)).await
     }

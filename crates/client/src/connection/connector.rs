@@ -87,7 +87,8 @@ impl Connection {
     /// Sends a request once. Errors call it `name`. Requests of several callers wait for each other.
     pub async fn call<R: Request + Sync>(&self, name: &str, version: i16, request: &R) -> Result<R::Response> {
         let body = self.send(name, version, request).await?;
-        decode_within(version, body, self.limits).map_err(|reason| self.error(name, ConnectionError::Malformed(reason)))
+        decode_within(version, body, self.limits)
+            .map_err(|reason| self.error(name, ConnectionError::Malformed(reason.to_string())))
     }
 
     async fn send(&self, name: &str, version: i16, request: &dyn AnyRequest) -> Result<Bytes> {

@@ -1,7 +1,6 @@
 //! Decodes responses without trusting the lengths in them: the codec reserves memory for as many elements as a message claims.
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
 
 use bytes::{Buf, Bytes, TryGetError};
 use kafka_protocol::protocol::Decodable;
@@ -27,27 +26,42 @@ impl DecodeLimits {
 
 /// Decodes a message of the given version. An array never has more elements than bytes that follow.
 pub(crate) fn decode<T: Decodable>(version: i16, bytes: Bytes) -> Result<T, ConnectionError> {
-    decode_within(version, bytes, DecodeLimits::NONE).map_err(ConnectionError::Malformed)
+    decode_within(version, bytes, DecodeLimits::NONE).map_err(|error| ConnectionError::Malformed(error.to_string()))
 }
 
-/// Decodes a message of the given version within limits. The error is the reason why it is malformed.
-pub fn decode_within<T: Decodable>(version: i16, bytes: Bytes, limits: DecodeLimits) -> Result<T, String> {
-    let reason = |error: &dyn Display| error.to_string().trim().to_owned();
-    let decode_checked = |checked: &mut LengthCheckedBuf| {
-        let message = T::decode(checked, version);
-        match checked.exceeds_limits() {
-            true => Err("it has too many elements".to_owned()),
-            false => message.map_err(|error| reason(&error)),
-        }
+/// Why a message is malformed.
+#[derive(Debug, thiserror::Error)]
+pub enum DecodeError {
+    #[error("it has too many elements")]
+    TooManyElements,
+    #[error("{}", .0.to_string().trim())]
+    Codec(anyhow::Error),
+}
+
+/// Decodes a message of the given version within limits.
+pub fn decode_within<T: Decodable>(version: i16, bytes: Bytes, limits: DecodeLimits) -> Result<T, DecodeError> {
+    let mut message = None;
+    run_passes(bytes, limits, &mut |buffer| T::decode(buffer, version).map(|decoded| message = Some(decoded)))?;
+    Ok(message.expect("the last pass has succeeded"))
+}
+
+/// All passes use one type of buffer, because the codec is compiled for each.
+fn run_passes(
+    bytes: Bytes,
+    limits: DecodeLimits,
+    decode: &mut dyn FnMut(&mut LengthCheckedBuf) -> anyhow::Result<()>,
+) -> Result<(), DecodeError> {
+    let mut pass = |mut buffer| match decode(&mut buffer) {
+        _ if buffer.exceeds_limits() => Err(DecodeError::TooManyElements),
+        decoded => decoded.map(|()| buffer).map_err(DecodeError::Codec),
     };
-    let mut checked = LengthCheckedBuf::new(bytes.clone(), limits, None);
-    let message = decode_checked(&mut checked)?;
+    let checked = pass(LengthCheckedBuf::new(bytes.clone(), limits, None))?;
     if checked.deferred_numbers > checked.long_strings.len() {
-        decode_checked(&mut LengthCheckedBuf::new(bytes.clone(), limits, Some(checked.long_strings)))?;
+        pass(LengthCheckedBuf::new(bytes.clone(), limits, Some(checked.long_strings)))?;
     } else if !checked.has_hidden_values {
-        return Ok(message);
+        return Ok(());
     }
-    T::decode(&mut bytes.clone(), version).map_err(|error| reason(&error))
+    pass(LengthCheckedBuf { hides_values: false, ..LengthCheckedBuf::new(bytes, DecodeLimits::NONE, None) }).map(drop)
 }
 
 /// Refuses lengths beyond the end of the message, and arrays beyond the limit.
@@ -63,6 +77,8 @@ struct LengthCheckedBuf {
     bytes: Bytes,
     limits: DecodeLimits,
     fields: usize,
+    /// False in the last pass, when all lengths are known to be valid.
+    hides_values: bool,
     has_hidden_values: bool,
     deferred: Option<DeferredLength>,
     has_long_array: bool,
@@ -88,6 +104,7 @@ impl LengthCheckedBuf {
             bytes,
             limits,
             fields: 0,
+            hides_values: true,
             has_hidden_values: false,
             deferred: None,
             has_long_array: false,
@@ -135,7 +152,7 @@ impl Buf for LengthCheckedBuf {
         self.count_field()?;
         let value = self.bytes.try_get_i32()?;
         let (length, position) = (usize::try_from(value).unwrap_or(0), self.bytes.len());
-        if length <= position.min(self.limits.elements) {
+        if !self.hides_values || length <= position.min(self.limits.elements) {
             return Ok(value);
         }
         if length <= position && self.known_strings.as_ref().is_none_or(|known| known.contains(&position)) {
@@ -295,7 +312,7 @@ mod tests {
             let decoded = |message| decode_within::<MetadataResponse>(version, encoded(&message, version), LIMITS);
             assert!(decoded(metadata(1, LIMITS.elements)).is_ok());
             assert!(decoded(metadata(1, LIMITS.elements + 1)).is_err());
-            assert_eq!(decoded(metadata(6, LIMITS.elements)).err().as_deref(), Some("it has too many elements"));
+            assert!(matches!(decoded(metadata(6, LIMITS.elements)), Err(DecodeError::TooManyElements)));
         }
     }
 

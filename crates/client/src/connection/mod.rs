@@ -240,7 +240,7 @@ async fn fetch_versions(
         let code = body.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
         let is_unsupported = code == ResponseError::UnsupportedVersion.code();
         let response: ApiVersionsResponse = decode_within(if is_unsupported { 0 } else { version }, body, limits)
-            .map_err(ConnectionError::Malformed)?;
+            .map_err(|error| ConnectionError::Malformed(error.to_string()))?;
         match code {
             0 => return Ok(response),
             _ if is_unsupported && version > 0 => {
