@@ -1,11 +1,8 @@
-//! Requests about the cluster: its brokers, log directories, partition leaders and reassignments.
+//! Requests about the cluster as a whole, with its ACLs, users and quotas.
 
-use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, DescribeClusterRequest, DescribeLogDirsRequest, ElectLeadersRequest,
-    ListPartitionReassignmentsRequest,
-};
+use kafka_protocol::messages::DescribeClusterRequest;
 use lockgate_catalog::acl::Operation;
-use lockgate_common::extensions::{DAMAGE_TAG, DELETED_TOPICS_TAG, LOCKGATE_TAG, LOGS_TAG};
+use lockgate_common::extensions::LOCKGATE_TAG;
 
 use super::require_on_cluster;
 use crate::{Access, AuthorizationError, AuthorizeRequest};
@@ -25,34 +22,85 @@ impl AuthorizeRequest for DescribeClusterRequest {
     }
 }
 
-impl AuthorizeRequest for DescribeLogDirsRequest {
-    type Denied = ();
+/// Requests that need one operation on the cluster.
+macro_rules! cluster_requests {
+    ($($request:ident: $operation:ident;)+) => {
+        $(impl AuthorizeRequest for kafka_protocol::messages::$request {
+            type Denied = ();
 
-    fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
-        require_on_cluster(access, Operation::Describe)
-    }
+            fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
+                require_on_cluster(access, Operation::$operation)
+            }
+        })+
+    };
 }
 
-impl AuthorizeRequest for ElectLeadersRequest {
-    type Denied = ();
-
-    fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
-        require_on_cluster(access, Operation::Alter)
-    }
+cluster_requests! {
+    CreateAclsRequest: Alter;
+    DeleteAclsRequest: Alter;
+    DescribeAclsRequest: Describe;
+    AlterUserScramCredentialsRequest: Alter;
+    DescribeUserScramCredentialsRequest: Describe;
+    DescribeClientQuotasRequest: DescribeConfigs;
+    AlterClientQuotasRequest: AlterConfigs;
+    DescribeLogDirsRequest: Describe;
+    ElectLeadersRequest: Alter;
+    AlterPartitionReassignmentsRequest: Alter;
+    ListPartitionReassignmentsRequest: Describe;
 }
 
-impl AuthorizeRequest for AlterPartitionReassignmentsRequest {
-    type Denied = ();
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
 
-    fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
-        require_on_cluster(access, Operation::Alter)
+    use kafka_protocol::messages::{
+        AlterUserScramCredentialsRequest, CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest,
+        DescribeUserScramCredentialsRequest,
+    };
+    use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, PatternType, Permission, ResourceType};
+    use lockgate_catalog::{CatalogImage, CatalogRecord};
+
+    use super::*;
+    use crate::{Principal, Session};
+
+    fn access(user: &str, operation: Option<Operation>) -> Access {
+        let mut image = CatalogImage::default();
+        if let Some(operation) = operation {
+            image.apply(&CatalogRecord::Acl(AclBinding {
+                resource_type: ResourceType::Cluster,
+                pattern_type: PatternType::Literal,
+                resource_name: CLUSTER_NAME.to_owned(),
+                principal: "User:alice".to_owned(),
+                host: "*".to_owned(),
+                operation,
+                permission: Permission::Allow,
+            }));
+        }
+        let session =
+            Session { principal: Principal::user(user), host: [127, 0, 0, 1].into(), listener: "clients".into() };
+        Access::new(Arc::new(session), Arc::new(image), [Principal::parse("User:admin")].into())
     }
-}
 
-impl AuthorizeRequest for ListPartitionReassignmentsRequest {
-    type Denied = ();
+    fn is_allowed<R: AuthorizeRequest + Default>(access: &Access) -> bool {
+        R::default().authorize(access).is_ok()
+    }
 
-    fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
-        require_on_cluster(access, Operation::Describe)
+    #[test]
+    fn acl_and_user_requests_need_alter_or_describe_on_cluster() {
+        let cases = [("alice", None, false, false), ("admin", None, true, true)];
+        let granted = [
+            ("alice", Some(Operation::Describe), false, true),
+            ("alice", Some(Operation::Alter), true, true),
+            ("alice", Some(Operation::Create), false, false),
+            ("bob", Some(Operation::All), false, false),
+        ];
+        for (user, operation, alter, describe) in cases.into_iter().chain(granted) {
+            let access = access(user, operation);
+            assert_eq!(is_allowed::<CreateAclsRequest>(&access), alter, "{user} {operation:?}");
+            assert_eq!(is_allowed::<DeleteAclsRequest>(&access), alter, "{user} {operation:?}");
+            assert_eq!(is_allowed::<AlterUserScramCredentialsRequest>(&access), alter, "{user} {operation:?}");
+            assert_eq!(is_allowed::<DescribeAclsRequest>(&access), describe, "{user} {operation:?}");
+            assert_eq!(is_allowed::<DescribeUserScramCredentialsRequest>(&access), describe, "{user} {operation:?}");
+        }
     }
 }

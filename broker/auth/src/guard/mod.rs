@@ -5,16 +5,13 @@ use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 
 use super::{Access, AuthorizationError};
 
-mod acls;
 mod cluster;
 mod configs;
 mod groups;
-mod quotas;
 mod records;
 mod share_groups;
 mod topics;
 mod transactions;
-mod users;
 
 pub use cluster::requests_cluster_status;
 pub use share_groups::DeniedShareOffsets;

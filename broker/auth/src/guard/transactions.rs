@@ -7,8 +7,9 @@ use kafka_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeProducersRequest, DescribeTransactionsRequest,
     EndTxnRequest, ListTransactionsRequest, TransactionalId, TxnOffsetCommitRequest, WriteTxnMarkersRequest,
 };
-use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
+use lockgate_catalog::acl::{Operation, ResourceType};
 
+use super::groups::require_on_group;
 use super::require_on_cluster;
 use crate::{Access, AuthorizationError, AuthorizeRequest};
 
@@ -17,17 +18,6 @@ fn require_write(access: &Access, id: &str) -> Result<(), AuthorizationError> {
         true => Ok(()),
         false => Err(AuthorizationError(ResponseError::TransactionalIdAuthorizationFailed)),
     }
-}
-
-fn require_read_on_group(access: &Access, group: &str) -> Result<(), AuthorizationError> {
-    match access.allows(Operation::Read, ResourceType::Group, group) {
-        true => Ok(()),
-        false => Err(AuthorizationError(ResponseError::GroupAuthorizationFailed)),
-    }
-}
-
-fn allows_on_cluster(access: &Access, operation: Operation) -> bool {
-    access.allows(operation, ResourceType::Cluster, CLUSTER_NAME)
 }
 
 impl AuthorizeRequest for AddPartitionsToTxnRequest {
@@ -48,7 +38,7 @@ impl AuthorizeRequest for AddOffsetsToTxnRequest {
 
     fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
         require_write(access, &self.transactional_id)?;
-        require_read_on_group(access, &self.group_id)
+        require_on_group(access, Operation::Read, &self.group_id)
     }
 }
 
@@ -65,7 +55,7 @@ impl AuthorizeRequest for TxnOffsetCommitRequest {
 
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
         require_write(access, &self.transactional_id)?;
-        require_read_on_group(access, &self.group_id)?;
+        require_on_group(access, Operation::Read, &self.group_id)?;
         let denied =
             |topic: &mut TxnOffsetCommitRequestTopic| !access.allows(Operation::Read, ResourceType::Topic, &topic.name);
         Ok(self.topics.extract_if(.., denied).collect())
@@ -77,10 +67,7 @@ impl AuthorizeRequest for WriteTxnMarkersRequest {
 
     /// For brokers, and for administrators who abort a hanging transaction (KIP-664).
     fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
-        match allows_on_cluster(access, Operation::ClusterAction) || allows_on_cluster(access, Operation::Alter) {
-            true => Ok(()),
-            false => Err(AuthorizationError(ResponseError::ClusterAuthorizationFailed)),
-        }
+        require_on_cluster(access, Operation::ClusterAction).or_else(|_| require_on_cluster(access, Operation::Alter))
     }
 }
 

@@ -62,6 +62,7 @@ const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
 const TELL_PATH: &str = "/lockgate.cluster.v1.Cluster/Tell";
 const UNCHECKED_REFUSAL: &str = "this release does not prove which bucket it uses; install a newer release";
 
+type Reply<T> = Result<Response<T>, Status>;
 type PeerStream = TlsStream<BufReader<TcpStream>>;
 
 /// Handles requests of other brokers. TLS has authenticated the sender, and the message is well-formed; the handler
@@ -262,7 +263,7 @@ struct PeerService {
 
 #[tonic::async_trait]
 impl Cluster for PeerService {
-    async fn tell(&self, request: Request<proto::TellRequest>) -> Result<Response<proto::TellResponse>, Status> {
+    async fn tell(&self, request: Request<proto::TellRequest>) -> Reply<proto::TellResponse> {
         let (from, message) = wire::decode_tell(request.into_inner())?;
         if self.heartbeats_only && !matches!(message, Message::Heartbeat(_)) {
             return Err(Status::failed_precondition(UNCHECKED_REFUSAL));
@@ -272,10 +273,7 @@ impl Cluster for PeerService {
     }
 
     /// Runs in its own task, so that a sender that disconnects does not interrupt the change.
-    async fn propose(
-        &self,
-        request: Request<proto::ProposeRequest>,
-    ) -> Result<Response<proto::ProposeResponse>, Status> {
+    async fn propose(&self, request: Request<proto::ProposeRequest>) -> Reply<proto::ProposeResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let Ok(permit) = self.proposals.clone().try_acquire_owned() else {
@@ -298,10 +296,7 @@ impl Cluster for PeerService {
 
     type WatchCatalogStream = BoxStream<'static, Result<proto::CatalogPart, Status>>;
 
-    async fn watch_catalog(
-        &self,
-        request: Request<proto::WatchCatalogRequest>,
-    ) -> Result<Response<Self::WatchCatalogStream>, Status> {
+    async fn watch_catalog(&self, request: Request<proto::WatchCatalogRequest>) -> Reply<Self::WatchCatalogStream> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let updates = self.handler.watch_catalog(request.catalog_version);
@@ -309,10 +304,7 @@ impl Cluster for PeerService {
         Ok(Response::new(parts.take_until(self.stop.clone().cancelled_owned()).boxed()))
     }
 
-    async fn write_marker(
-        &self,
-        request: Request<proto::WriteMarkerRequest>,
-    ) -> Result<Response<proto::WriteMarkerResponse>, Status> {
+    async fn write_marker(&self, request: Request<proto::WriteMarkerRequest>) -> Reply<proto::WriteMarkerResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let marker_request = MarkerRequest::decode(request).map_err(wire::refusal)?;
@@ -320,10 +312,7 @@ impl Cluster for PeerService {
         Ok(Response::new(marked.into()))
     }
 
-    async fn add_or_verify(
-        &self,
-        request: Request<proto::AddOrVerifyRequest>,
-    ) -> Result<Response<proto::AddOrVerifyResponse>, Status> {
+    async fn add_or_verify(&self, request: Request<proto::AddOrVerifyRequest>) -> Reply<proto::AddOrVerifyResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let verification = VerifyPartitionsRequest::decode(request).map_err(wire::refusal)?;
@@ -334,7 +323,7 @@ impl Cluster for PeerService {
     async fn find_transactions(
         &self,
         request: Request<proto::FindTransactionsRequest>,
-    ) -> Result<Response<proto::FindTransactionsResponse>, Status> {
+    ) -> Reply<proto::FindTransactionsResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let found = self.answer_in_time(self.handler.find_transactions(request.producer_ids)).await?;
@@ -344,7 +333,7 @@ impl Cluster for PeerService {
     async fn describe_status(
         &self,
         request: Request<proto::DescribeStatusRequest>,
-    ) -> Result<Response<proto::DescribeStatusResponse>, Status> {
+    ) -> Reply<proto::DescribeStatusResponse> {
         wire::check_version(request.into_inner().version)?;
         let status = self.answer_in_time(self.handler.describe_status()).await?;
         Ok(Response::new(proto::DescribeStatusResponse { status }))
@@ -353,24 +342,21 @@ impl Cluster for PeerService {
     async fn describe_damage(
         &self,
         request: Request<proto::DescribeDamageRequest>,
-    ) -> Result<Response<proto::DescribeDamageResponse>, Status> {
+    ) -> Reply<proto::DescribeDamageResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let damage = self.answer_in_time(self.handler.describe_damage(request.saves_memory)).await?;
         Ok(Response::new(proto::DescribeDamageResponse { damage }))
     }
 
-    async fn drain(&self, request: Request<proto::DrainRequest>) -> Result<Response<proto::DrainResponse>, Status> {
+    async fn drain(&self, request: Request<proto::DrainRequest>) -> Reply<proto::DrainResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let refusal = self.answer_in_time(self.handler.drain(request.drain)).await?.err().unwrap_or_default();
         Ok(Response::new(proto::DrainResponse { refusal }))
     }
 
-    async fn share_quotas(
-        &self,
-        request: Request<proto::ShareQuotasRequest>,
-    ) -> Result<Response<proto::ShareQuotasResponse>, Status> {
+    async fn share_quotas(&self, request: Request<proto::ShareQuotasRequest>) -> Reply<proto::ShareQuotasResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let (broker, usages) = wire::usages(request).map_err(wire::refusal)?;
@@ -380,7 +366,7 @@ impl Cluster for PeerService {
     async fn high_watermarks(
         &self,
         request: Request<proto::HighWatermarksRequest>,
-    ) -> Result<Response<proto::HighWatermarksResponse>, Status> {
+    ) -> Reply<proto::HighWatermarksResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let wanted = wire::watermarks_wanted(request).map_err(wire::refusal)?;
@@ -388,10 +374,7 @@ impl Cluster for PeerService {
         Ok(Response::new(wire::watermarks_response(readable)))
     }
 
-    async fn answer_client(
-        &self,
-        request: Request<proto::AnswerClientRequest>,
-    ) -> Result<Response<proto::AnswerClientResponse>, Status> {
+    async fn answer_client(&self, request: Request<proto::AnswerClientRequest>) -> Reply<proto::AnswerClientResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let relayed = RelayedRequest::decode(request).map_err(wire::refusal)?;
@@ -405,7 +388,7 @@ impl Cluster for PeerService {
     async fn exchange_schemas(
         &self,
         request: Request<proto::ExchangeSchemasRequest>,
-    ) -> Result<Response<proto::ExchangeSchemasResponse>, Status> {
+    ) -> Reply<proto::ExchangeSchemasResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let request = SchemaLogRequest::decode(request).map_err(wire::refusal)?;
@@ -415,7 +398,7 @@ impl Cluster for PeerService {
     async fn exchange_share(
         &self,
         request: Request<proto::ExchangeShareRequest>,
-    ) -> Result<Response<proto::ExchangeShareResponse>, Status> {
+    ) -> Reply<proto::ExchangeShareResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let request = SharePeerRequest::decode(request).map_err(wire::refusal)?;
@@ -427,24 +410,18 @@ impl Cluster for PeerService {
     async fn keep_writes(
         &self,
         request: Request<Streaming<proto::KeepWritesRequest>>,
-    ) -> Result<Response<Self::KeepWritesStream>, Status> {
+    ) -> Reply<Self::KeepWritesStream> {
         let answers = self.answer_in_time(self.handler.journal_keeper().keep_writes(request.into_inner())).await??;
         Ok(Response::new(answers.take_until(self.stop.clone().cancelled_owned()).boxed()))
     }
 
     type ReadWritesStream = BoxStream<'static, Result<proto::ReadWritesResponse, Status>>;
 
-    async fn read_writes(
-        &self,
-        request: Request<proto::ReadWritesRequest>,
-    ) -> Result<Response<Self::ReadWritesStream>, Status> {
+    async fn read_writes(&self, request: Request<proto::ReadWritesRequest>) -> Reply<Self::ReadWritesStream> {
         self.handler.journal_keeper().read_writes(request.into_inner()).map(Response::new)
     }
 
-    async fn forget_broker(
-        &self,
-        request: Request<proto::ForgetBrokerRequest>,
-    ) -> Result<Response<proto::ForgetBrokerResponse>, Status> {
+    async fn forget_broker(&self, request: Request<proto::ForgetBrokerRequest>) -> Reply<proto::ForgetBrokerResponse> {
         let proto::ForgetBrokerRequest { version, address } = request.into_inner();
         wire::check_version(version)?;
         self.handler.forget_broker(wire::address("address", address).map_err(wire::refusal)?, None);
@@ -454,7 +431,7 @@ impl Cluster for PeerService {
     async fn forget_members(
         &self,
         request: Request<proto::ForgetMembersRequest>,
-    ) -> Result<Response<proto::ForgetBrokerResponse>, Status> {
+    ) -> Reply<proto::ForgetBrokerResponse> {
         let proto::ForgetMembersRequest { version, address, running } = request.into_inner();
         wire::check_version(version)?;
         let address = wire::address("address", address).map_err(wire::refusal)?;
@@ -463,10 +440,7 @@ impl Cluster for PeerService {
         Ok(Response::new(proto::ForgetBrokerResponse {}))
     }
 
-    async fn await_members(
-        &self,
-        request: Request<proto::AwaitMembersRequest>,
-    ) -> Result<Response<proto::AwaitMembersResponse>, Status> {
+    async fn await_members(&self, request: Request<proto::AwaitMembersRequest>) -> Reply<proto::AwaitMembersResponse> {
         let proto::AwaitMembersRequest { version, report } = request.into_inner();
         wire::check_version(version)?;
         let report = report.map(MemberReport::decode).transpose().map_err(wire::refusal)?;
