@@ -7,6 +7,8 @@ use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_common::features::Feature;
 use lockgate_config::{Acknowledgement, Config};
 
+use crate::TopicError;
+
 /// The synonym under which DescribeConfigs shows the default.
 pub(super) const SETTING: &str = "cluster.acknowledge";
 
@@ -41,10 +43,11 @@ pub(super) fn check_change(
     image: &CatalogImage,
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
-) -> Result<(), String> {
+) -> Result<(), TopicError> {
     let changed = after.get(NAME).filter(|value| config.cluster.url.is_some() && before.get(NAME) != Some(value));
     let Some(value) = changed else { return Ok(()) };
-    let refuse = |reason: &str| Err(format!("Invalid value {value} for configuration {NAME}: {reason}"));
+    let refuse =
+        |reason: &str| Err(TopicError::Config(format!("Invalid value {value} for configuration {NAME}: {reason}")));
     if value == JOURNAL && !allows_journals(config) {
         return refuse(
             "the cluster has no journals; set `cluster.journal_wait_ms` on all brokers, for example to 120000, and \

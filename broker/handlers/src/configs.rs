@@ -109,8 +109,8 @@ pub(super) async fn alter(
 ) -> Vec<Result<(), ConfigsError>> {
     refuse_duplicates(&mut alterations);
     for alteration in alterations.iter_mut().filter(|one| one.resource_type == TOPIC && one.edits.is_ok()) {
-        if let Err(message) = schemas::update_protection(services, &alteration.resource_name).await {
-            alteration.edits = Err((ResponseError::PolicyViolation, message));
+        if let Err(error) = schemas::update_protection(services, &alteration.resource_name).await {
+            alteration.edits = Err(error.into());
         }
     }
     for alteration in alterations.iter_mut().filter(|one| one.resource_type == GROUP) {
@@ -204,12 +204,11 @@ fn decide_change(
             };
             let configs = apply_edits(current, edits, known, in_effect, ResponseError::InvalidConfig)?;
             topic_config::validate_together(&configs, &defaults).map_err(invalid)?;
-            acknowledgement::check_change(config, image, &topic.configs, &configs).map_err(invalid)?;
-            schemas::check_configs(config, image, &topic, &configs)
-                .map_err(|message| (ResponseError::PolicyViolation, message))?;
+            acknowledgement::check_change(config, image, &topic.configs, &configs)?;
+            schemas::check_configs(config, image, &topic, &configs)?;
             let changed = configs != topic.configs;
             if changed {
-                mirrors::check_own_configs(&topic).map_err(|message| (ResponseError::PolicyViolation, message))?;
+                mirrors::check_own_configs(&topic)?;
             }
             Ok(changed.then(|| CatalogRecord::Topic(Topic { configs, ..Topic::clone(&topic) })).into_iter().collect())
         }

@@ -13,7 +13,7 @@ use lockgate_common::features::Feature;
 
 use super::cluster::CoordinatorKey;
 use super::configs::ConfigsError;
-use super::{LeaderLocation, RelayedRequest, Services};
+use super::{LeaderLocation, PeerFailure, RelayedRequest, Services};
 
 /// The API key of a relayed request whose body is a group id. The response is [`MAY_READ`] or empty.
 pub(super) const QUERY_API_KEY: i16 = 10_048;
@@ -25,13 +25,15 @@ impl Services {
             return Ok(());
         }
         let may_read = match (self.group_coordinator_location(group), &self.cluster.peers) {
-            (LeaderLocation::ThisBroker, _) => self.may_read_topics_of(access, group).await,
+            (LeaderLocation::ThisBroker, _) => {
+                self.may_read_topics_of(access, group).await.map_err(PeerFailure::Refused)
+            }
             (LeaderLocation::Peer(address), Some(peers)) => {
                 let (session, body) = (access.session().clone(), Bytes::from(group.to_owned()));
                 let request = RelayedRequest { session, api_key: QUERY_API_KEY, version: 0, body };
                 peers.answer(address, request).await.map(|response| response == MAY_READ)
             }
-            _ => Err("it has no coordinator".to_owned()),
+            _ => Err(PeerFailure::NoResponse("it has no coordinator".into())),
         };
         match may_read {
             Ok(true) => Ok(()),

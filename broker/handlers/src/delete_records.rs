@@ -57,7 +57,7 @@ async fn delete_partition_records(
     });
     if let Err(reason) = checked {
         // The response has no field for a message.
-        tracing::warn!(reason, "records not deleted");
+        tracing::warn!(reason = reason.to_string(), "records not deleted");
         return Err(ResponseError::PolicyViolation);
     }
     let partition = services.cluster.partition(topic, index).map_err(|error| error.code())?;

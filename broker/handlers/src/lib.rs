@@ -133,7 +133,7 @@ pub use lockgate_auth::ConnectionId;
 pub use mirrors::{add_mirrored_partitions, create_mirrored_topics};
 pub use missing_topics::MissingTopicLog;
 pub use moves::MoveError;
-pub use peers::PeerBrokers;
+pub use peers::{PeerBrokers, PeerFailure};
 pub use produce::{PendingProduce, ProduceProgress, produce};
 pub use producer_ids::ProducerIdAllocator;
 pub use refused_batches::RefusedBatches;

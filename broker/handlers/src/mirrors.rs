@@ -5,12 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
-use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_catalog::mirrors::{MirrorOutcome, TopicMirror, TopicMirrorState};
 use lockgate_catalog::{CatalogError, CatalogImage, CatalogRecord, ChangeError, Topic};
-use lockgate_common::extensions::{MIRROR_TAG, MirrorRequest, MirrorStatus};
+use lockgate_common::extensions::{MirrorRequest, MirrorStatus};
 
 use crate::topics::{self, NewTopic, TopicError};
 use crate::{ControlError, Services, configs};
@@ -73,17 +71,17 @@ impl Services {
     }
 }
 
-pub(super) fn check_own_configs(topic: &Topic) -> Result<(), String> {
+pub(super) fn check_own_configs(topic: &Topic) -> Result<(), TopicError> {
     refuse(topic, "change the configs of", "set them in the mirror's `topic_configs`, or promote the topic first")
 }
 
-pub(super) fn check_own_partitions(topic: &Topic) -> Result<(), String> {
+pub(super) fn check_own_partitions(topic: &Topic) -> Result<(), TopicError> {
     refuse(topic, "add partitions to", "add them at the source, or promote the topic first")
 }
 
 /// A topic that is being mirrored would come back at once. For a stopped one, that is the way to start over. The failover
 /// of a topic with a damaged partition never ends.
-pub(super) fn check_deletion(topic: &Topic) -> Result<(), String> {
+pub(super) fn check_deletion(topic: &Topic) -> Result<(), TopicError> {
     match topic.mirror.as_ref().map(|origin| &origin.state) {
         Some(TopicMirrorState::Stopped { .. } | TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver }) => {
             Ok(())
@@ -92,8 +90,11 @@ pub(super) fn check_deletion(topic: &Topic) -> Result<(), String> {
     }
 }
 
-fn refuse(topic: &Topic, action: &str, advice: &str) -> Result<(), String> {
+fn refuse(topic: &Topic, action: &str, advice: &str) -> Result<(), TopicError> {
     topic.active_mirror().map_or(Ok(()), |origin| {
-        Err(format!("cannot {action} topic '{}': mirror '{}' fills it; {advice}", topic.name, origin.mirror_name))
+        Err(TopicError::Protected(format!(
+            "cannot {action} topic '{}': mirror '{}' fills it; {advice}",
+            topic.name, origin.mirror_name
+        )))
     })
 }

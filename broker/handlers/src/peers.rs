@@ -10,6 +10,17 @@ use lockgate_share_groups::leader::{SharePeerRequest, SharePeerResponse};
 use super::RelayedRequest;
 use crate::schemas::{SchemaLogRequest, SchemaLogResponse};
 
+/// Why a request to another broker has no result.
+#[derive(Debug, thiserror::Error)]
+pub enum PeerFailure {
+    /// It may have been carried out.
+    #[error("{0}")]
+    NoResponse(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// In the words of that broker.
+    #[error("{0}")]
+    Refused(String),
+}
+
 /// The other brokers of the cluster.
 pub trait PeerBrokers: Send + Sync + 'static {
     /// Sends a transaction marker to the leader of its partition.
@@ -25,7 +36,7 @@ pub trait PeerBrokers: Send + Sync + 'static {
         &self,
         to: Address,
         request: SchemaLogRequest,
-    ) -> BoxFuture<'_, Result<SchemaLogResponse, String>>;
+    ) -> BoxFuture<'_, Result<SchemaLogResponse, PeerFailure>>;
     /// Sends a request to the coordinator of a share group, or the leader of a dead letter topic.
     fn exchange_share(
         &self,
@@ -33,5 +44,5 @@ pub trait PeerBrokers: Send + Sync + 'static {
         request: SharePeerRequest,
     ) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>>;
     /// Relays a client's request to a broker. Returns the body of the response, or why there is none.
-    fn answer(&self, to: Address, request: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>>;
+    fn answer(&self, to: Address, request: RelayedRequest) -> BoxFuture<'_, Result<Bytes, PeerFailure>>;
 }

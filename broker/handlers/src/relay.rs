@@ -65,7 +65,7 @@ impl Services {
         };
         let request = RelayedRequest { session: Session::clone(&context.session), api_key, version, body: field };
         let response = peers.answer(address, request).await;
-        response.map_err(|reason| ControlError { code: ResponseError::BrokerNotAvailable, reason })
+        response.map_err(|error| ControlError { code: ResponseError::BrokerNotAvailable, reason: error.to_string() })
     }
 
     /// Answers a request that came to another broker as if its client were connected to this one. Returns the body of the

@@ -15,6 +15,7 @@ use lockgate_log::store::Offset;
 use uuid::Uuid;
 
 use crate::Services;
+use crate::TopicError;
 
 /// The topic with all schemas, configs and modes.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
@@ -24,6 +25,23 @@ pub const COMPACT: &str = "compact";
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_RETRY_PAUSE: Duration = Duration::from_millis(100);
 const HOW_TO_OVERRIDE: &str = "To do it on purpose, first restart the brokers with `schema_registry.enabled = false`";
+
+/// Why the registry's topic cannot be read or written. All causes may be temporary.
+#[derive(Debug, thiserror::Error)]
+pub enum SchemaLogError {
+    #[error("{0}")]
+    Unavailable(&'static str),
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error(transparent)]
+    Peer(#[from] crate::PeerFailure),
+    #[error(transparent)]
+    Records(#[from] lockgate_log::records::RecordError),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+    #[error("the highest id could not be stored: {0}")]
+    Catalog(#[from] lockgate_catalog::CatalogError),
+}
 
 pub trait SchemaService: Send + Sync {
     /// Answers the request in [`lockgate_common::extensions::REGISTRY_TAG`].
@@ -38,7 +56,7 @@ pub trait SchemaService: Send + Sync {
     fn validate<'a>(&'a self, services: &'a Services, batches: Vec<SchemaBatch>) -> BoxFuture<'a, SchemaRefusals>;
 
     /// Stores in the catalog whether the registry has written to its topic. One without a topic has nothing to store.
-    fn update_catalog<'a>(&'a self, _: &'a Services) -> BoxFuture<'a, Result<(), String>> {
+    fn update_catalog<'a>(&'a self, _: &'a Services) -> BoxFuture<'a, Result<(), SchemaLogError>> {
         Box::pin(async { Ok(()) })
     }
 
@@ -55,7 +73,7 @@ fn is_protected(config: &Config, image: &CatalogImage, topic: &Topic) -> bool {
 }
 
 /// Comes before the checks below. The catalog does not know yet of a topic that an earlier release has written.
-pub(super) async fn update_protection(services: &Services, name: &str) -> Result<(), String> {
+pub(super) async fn update_protection(services: &Services, name: &str) -> Result<(), TopicError> {
     let image = services.cluster.catalog.image();
     let is_unknown = |topic: &Arc<Topic>| !is_protected(&services.config, &image, topic);
     if name != SCHEMAS_TOPIC || !services.config.schema_registry.enabled || !image.topic(name).is_some_and(is_unknown) {
@@ -64,13 +82,13 @@ pub(super) async fn update_protection(services: &Services, name: &str) -> Result
     let mut reason = "timed out".to_owned();
     let updated = tokio::time::timeout(READ_TIMEOUT, async {
         while let Err(error) = services.schemas.update_catalog(services).await {
-            reason = error;
+            reason = error.to_string();
             tokio::time::sleep(READ_RETRY_PAUSE).await;
         }
     });
     let updated = updated.await;
     updated.map_err(|_| {
-        format!("cannot change topic '{name}' before the schema registry has read it ({reason}); try again. {HOW_TO_OVERRIDE}")
+        TopicError::Protected(format!("cannot change topic '{name}' before the schema registry has read it ({reason}); try again. {HOW_TO_OVERRIDE}"))
     })
 }
 
@@ -80,14 +98,14 @@ pub(super) fn check_unprotected(
     image: &CatalogImage,
     topic: &Topic,
     action: &str,
-) -> Result<(), String> {
+) -> Result<(), TopicError> {
     match is_protected(config, image, topic) {
         false => Ok(()),
-        true => Err(format!(
+        true => Err(TopicError::Protected(format!(
             "cannot {action} topic '{}': the schema registry stores its schemas there, and records cannot be decoded without \
              them. {HOW_TO_OVERRIDE}",
             topic.name
-        )),
+        ))),
     }
 }
 
@@ -97,7 +115,7 @@ pub(super) fn check_configs(
     image: &CatalogImage,
     topic: &Topic,
     configs: &BTreeMap<String, String>,
-) -> Result<(), String> {
+) -> Result<(), TopicError> {
     let mut policies = list_items(configs.get(CLEANUP_POLICY).map_or("", String::as_str)).peekable();
     match policies.peek().is_some() && policies.all(|policy| policy == COMPACT) {
         true => Ok(()),

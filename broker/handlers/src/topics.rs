@@ -286,8 +286,7 @@ fn validate_topic(
         *value = topic_config::find(key).map_or_else(String::new, |config| topic_config::normalize(config.kind, value));
     }
     topic_config::validate_together(&wanted.configs, &services.topic_defaults(image)).map_err(TopicError::Config)?;
-    acknowledgement::check_change(&services.config, image, &BTreeMap::new(), &wanted.configs)
-        .map_err(TopicError::Config)?;
+    acknowledgement::check_change(&services.config, image, &BTreeMap::new(), &wanted.configs)?;
     let shards = assign_shards(services, image, &[], partitions)?;
     let id = Uuid::new_v4();
     Ok(Arc::new(Topic {
@@ -406,7 +405,7 @@ pub(super) async fn add_partitions(
     validate_only: bool,
 ) -> Result<(), TopicError> {
     if let Some(topic) = services.cluster.catalog.image().topic(name) {
-        mirrors::check_own_partitions(topic).map_err(TopicError::Protected)?;
+        mirrors::check_own_partitions(topic)?;
     }
     grow_topic(services, name, count, validate_only).await
 }
@@ -417,7 +416,7 @@ pub(super) async fn grow_topic(
     count: i32,
     validate_only: bool,
 ) -> Result<(), TopicError> {
-    schemas::update_protection(services, name).await.map_err(TopicError::Protected)?;
+    schemas::update_protection(services, name).await?;
     let _lock = lock_topic_changes(services).await;
     let image = services.cluster.catalog.image();
     let topic = image.topic(name).cloned().ok_or(TopicError::Unknown)?;
@@ -460,7 +459,7 @@ fn topic_with_partitions(
     count: i32,
 ) -> Result<Topic, TopicError> {
     let partitions = check_partition_count(topic, count)?;
-    schemas::check_unprotected(&services.config, image, topic, "add partitions to").map_err(TopicError::Protected)?;
+    schemas::check_unprotected(&services.config, image, topic, "add partitions to")?;
     let mut shards = topic.shards.clone();
     shards.extend(assign_shards(services, image, &topic.shards, partitions - topic.partitions)?);
     Ok(Topic { partitions, shards, ..Topic::clone(topic) })

@@ -5,18 +5,18 @@ use std::convert::Infallible;
 use lockgate_catalog::topic_config::log_config;
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, SchemaIds, Topic};
 use lockgate_handlers::Services;
-use lockgate_handlers::schemas::{CLEANUP_POLICY, COMPACT};
+use lockgate_handlers::schemas::{CLEANUP_POLICY, COMPACT, SchemaLogError};
 
 use crate::Position;
 
 /// Brings the catalog up to date with a replica.
-pub(crate) async fn store(services: &Services, position: Position) -> Result<(), String> {
+pub(crate) async fn store(services: &Services, position: Position) -> Result<(), SchemaLogError> {
     let catalog = &services.cluster.catalog;
     if changes(services, &catalog.image(), position).is_empty() {
         return Ok(());
     }
     let changed = catalog.change(|image| Ok::<_, Infallible>((changes(services, image, position), ())));
-    changed.await.map_err(|ChangeError::Catalog(error)| format!("the highest id could not be stored: {error}"))
+    changed.await.map_err(|ChangeError::Catalog(error)| error.into())
 }
 
 fn changes(services: &Services, image: &CatalogImage, position: Position) -> Vec<CatalogRecord> {

@@ -24,7 +24,7 @@ use futures_util::future::BoxFuture;
 use lockgate_auth::Session;
 use lockgate_handlers::Services;
 use lockgate_handlers::schemas::{
-    SCHEMAS_TOPIC, SchemaBatch, SchemaLogRequest, SchemaLogResponse, SchemaRefusals, SchemaService,
+    SCHEMAS_TOPIC, SchemaBatch, SchemaLogError, SchemaLogRequest, SchemaLogResponse, SchemaRefusals, SchemaService,
 };
 use lockgate_log::LogError;
 use tokio::sync::{Mutex, MutexGuard};
@@ -63,7 +63,7 @@ impl SchemaService for SchemaRegistry {
         validation::refusals(&self.replica, services, batches).boxed()
     }
 
-    fn update_catalog<'a>(&'a self, services: &'a Services) -> BoxFuture<'a, Result<(), String>> {
+    fn update_catalog<'a>(&'a self, services: &'a Services) -> BoxFuture<'a, Result<(), SchemaLogError>> {
         self.replica.update_catalog(services).boxed()
     }
 
@@ -149,16 +149,15 @@ impl Exchange<'_> {
         let mut turn = None;
         loop {
             let caught_up = match self.request.has_lasting_answer() && registry.replica.is_loaded() {
-                true => timeout(LEADER_TIMEOUT, registry.replica.catch_up(self.services))
-                    .await
-                    .unwrap_or(Err(self.retry_reason.clone())),
-                false => registry.replica.catch_up(self.services).await,
+                true => timeout(LEADER_TIMEOUT, registry.replica.catch_up(self.services)).await.ok(),
+                false => Some(registry.replica.catch_up(self.services).await),
             };
-            if let Err(retry_reason) = caught_up {
+            if !matches!(caught_up, Some(Ok(()))) {
                 if let Some(body) = self.answer_without_leader(&mut turn).await {
                     return Ok(body);
                 }
-                self.pause(retry_reason).await;
+                let error = caught_up.and_then(Result::err);
+                self.pause(error.map_or(self.retry_reason.clone(), |error| error.to_string())).await;
                 continue;
             }
             let (response, position) = self.decide(&mut turn).await?;
@@ -192,8 +191,8 @@ impl Exchange<'_> {
         ApiError::new(50002, format!("Timed out after {} s of checking schemas. {advice}", REQUEST_TIMEOUT.as_secs()))
     }
 
-    async fn pause(&mut self, retry_reason: String) {
-        self.retry_reason = retry_reason;
+    async fn pause(&mut self, reason: impl ToString) {
+        self.retry_reason = reason.to_string();
         sleep(RETRY_PAUSE).await;
     }
 

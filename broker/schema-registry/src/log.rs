@@ -4,8 +4,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lockgate_catalog::topic_config::log_config;
-use lockgate_handlers::schemas::{CLEANUP_POLICY, COMPACT, SCHEMAS_TOPIC, SchemaLogRequest, SchemaLogResponse};
-use lockgate_handlers::{LeaderLocation, NewTopic, Services, create_topics};
+use lockgate_handlers::schemas::{
+    CLEANUP_POLICY, COMPACT, SCHEMAS_TOPIC, SchemaLogError, SchemaLogRequest, SchemaLogResponse,
+};
+use lockgate_handlers::{LeaderLocation, NewTopic, Services, TopicError, create_topics};
 use lockgate_log::records::NewRecord;
 use lockgate_log::store::Offset;
 use lockgate_log::{IsolationLevel, LogError, Partition, read_slice};
@@ -37,14 +39,18 @@ impl SchemaLog {
         &self,
         services: &Services,
         request: SchemaLogRequest,
-    ) -> Result<SchemaLogResponse, String> {
-        let topic = services.cluster.catalog.image().topic_by_id(request.topic).cloned().ok_or("it was deleted")?;
+    ) -> Result<SchemaLogResponse, SchemaLogError> {
+        let topic = services
+            .cluster
+            .catalog
+            .image()
+            .topic_by_id(request.topic)
+            .cloned()
+            .ok_or(SchemaLogError::Unavailable("it was deleted"))?;
         match (services.cluster.leader_location(&topic, 0), &services.cluster.peers) {
-            (LeaderLocation::ThisBroker, _) | (_, None) => {
-                self.answer(services, request).await.map_err(|error| error.to_string())
-            }
-            (LeaderLocation::Peer(address), Some(peers)) => peers.exchange_schemas(address, request).await,
-            (LeaderLocation::Unavailable, _) => Err("it has no leader".to_owned()),
+            (LeaderLocation::ThisBroker, _) | (_, None) => Ok(self.answer(services, request).await?),
+            (LeaderLocation::Peer(address), Some(peers)) => Ok(peers.exchange_schemas(address, request).await?),
+            (LeaderLocation::Unavailable, _) => Err(SchemaLogError::Unavailable("it has no leader")),
         }
     }
 
@@ -103,14 +109,11 @@ impl SchemaLog {
 }
 
 /// The topic is created with the first change, so that until then MirrorMaker or another registry can create it.
-pub(super) async fn create_topic(services: &Services) -> Result<(), String> {
+pub(super) async fn create_topic(services: &Services) -> Result<(), TopicError> {
     let configs = [(CLEANUP_POLICY, COMPACT.to_owned()), ("max.message.bytes", MAX_BATCH_BYTES.to_string())];
     let configs = configs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     let topic = NewTopic { name: SCHEMAS_TOPIC.to_owned(), partitions: 1, replication_factor: -1, configs };
-    create_topics(services, vec![topic], false)
-        .await
-        .into_iter()
-        .try_for_each(|created| created.map(drop).map_err(|error| error.to_string()))
+    create_topics(services, vec![topic], false).await.into_iter().try_for_each(|created| created.map(drop))
 }
 
 /// Whether the request's topic still exists. Fails if it would lose or refuse the records.

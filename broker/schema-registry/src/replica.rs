@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use lockgate_handlers::Services;
-use lockgate_handlers::schemas::{SCHEMAS_TOPIC, SchemaLogRequest, SchemaLogResponse};
+use lockgate_handlers::schemas::{SCHEMAS_TOPIC, SchemaLogError, SchemaLogRequest, SchemaLogResponse};
 use lockgate_log::records::{Record, read_records};
 use lockgate_log::store::Offset;
 use parking_lot::RwLock;
@@ -86,14 +86,14 @@ impl Replica {
         }
         loop {
             if let Err(reason) = self.update_catalog(&services).await {
-                tracing::debug!(reason, "schemas not read");
+                tracing::debug!(%reason, "schemas not read");
             }
             tokio::time::sleep(FOLLOW_INTERVAL).await;
         }
     }
 
     /// Catches up, and stores in the catalog what an earlier release or another registry has not.
-    pub(super) async fn update_catalog(self: &Arc<Self>, services: &Services) -> Result<(), String> {
+    pub(super) async fn update_catalog(self: &Arc<Self>, services: &Services) -> Result<(), SchemaLogError> {
         self.catch_up(services).await?;
         match services.config.schema_registry.enabled {
             true => ids::store(services, self.position()).await,
@@ -102,7 +102,7 @@ impl Replica {
     }
 
     /// Reads all changes that were acknowledged before the call.
-    pub async fn catch_up(self: &Arc<Self>, services: &Services) -> Result<(), String> {
+    pub async fn catch_up(self: &Arc<Self>, services: &Services) -> Result<(), SchemaLogError> {
         self.first_use.notify_one();
         let called = Instant::now();
         let mut current_at = self.current_at.lock().await;
@@ -111,12 +111,12 @@ impl Replica {
         }
         let began = Instant::now();
         if !services.cluster.membership.confirm_catalog().await {
-            return Err("the cluster's controller is unreachable".to_owned());
+            return Err(SchemaLogError::Unavailable("the cluster's controller is unreachable"));
         }
         let topic = services.cluster.catalog.image().topic(SCHEMAS_TOPIC).map(|topic| topic.id);
         if self.position().topic != topic || current_at.take_if(|at| at.elapsed() > MAX_AGE).is_some() {
             let replica = self.clone();
-            tokio::task::spawn_blocking(move || replica.reset(topic)).await.map_err(|error| error.to_string())?;
+            tokio::task::spawn_blocking(move || replica.reset(topic)).await?;
         }
         if let Some(topic) = topic {
             let next = || SchemaLogRequest { topic, offset: self.position().next_offset, records: Vec::new() };
@@ -137,18 +137,20 @@ impl Replica {
         self: &Arc<Self>,
         services: &Services,
         request: SchemaLogRequest,
-    ) -> Result<ExchangeOutcome, String> {
+    ) -> Result<ExchangeOutcome, SchemaLogError> {
         let response = self.log.send(services, request.clone()).await?;
         if response.next_offset == request.offset {
             return Ok(ExchangeOutcome { is_stored: false, is_at_end: true });
         }
         let replica = self.clone();
-        tokio::task::spawn_blocking(move || replica.apply(&request, response))
-            .await
-            .map_err(|error| error.to_string())?
+        tokio::task::spawn_blocking(move || replica.apply(&request, response)).await?
     }
 
-    fn apply(&self, request: &SchemaLogRequest, response: SchemaLogResponse) -> Result<ExchangeOutcome, String> {
+    fn apply(
+        &self,
+        request: &SchemaLogRequest,
+        response: SchemaLogResponse,
+    ) -> Result<ExchangeOutcome, SchemaLogError> {
         if response.high_watermark < request.offset {
             tracing::error!(
                 read = request.offset,
@@ -158,7 +160,7 @@ impl Replica {
             self.reset(Some(request.topic));
             return Ok(ExchangeOutcome { is_stored: false, is_at_end: false });
         }
-        let records = read_records(response.batches).map_err(|error| error.to_string())?;
+        let records = read_records(response.batches)?;
         let found = records
             .iter()
             .take(request.records.len())
@@ -170,7 +172,7 @@ impl Replica {
         let (state, position) = Arc::make_mut(&mut content);
         // Another request may have applied some of the records, or reset the replica.
         if position.topic != Some(request.topic) || position.next_offset < request.offset {
-            return Err("it is being read again".to_owned());
+            return Err(SchemaLogError::Unavailable("it is being read again"));
         }
         for (offset, record) in decoded.into_iter().filter(|(offset, _)| *offset >= position.next_offset) {
             if matches!(record, RegistryRecord::Owner(mark) if mark.lockgate_topic_id == request.topic) {

@@ -51,7 +51,7 @@ impl Batch {
         };
         let mut checked = check().await;
         if let Err(Fault::UnknownSchema(_)) = checked {
-            if tokio::time::timeout(CATCH_UP_TIMEOUT, replica.catch_up(services)).await != Ok(Ok(())) {
+            if !matches!(tokio::time::timeout(CATCH_UP_TIMEOUT, replica.catch_up(services)).await, Ok(Ok(()))) {
                 let message = "the schema registry is not available".to_owned();
                 return Err(LogError::Refused { code: ResponseError::NotEnoughReplicas, message });
             }

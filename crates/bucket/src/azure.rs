@@ -12,6 +12,7 @@ use super::credentials::{CredentialChain, Variables, azure, terraform};
 use super::http::SharedHttpConnector;
 use super::url::OpenError;
 use super::{is_http, retry_config, setup_error};
+use crate::error::Result;
 
 /// Where object_store expects an emulator.
 const EMULATOR_URL: &str = "http://127.0.0.1:10000";
@@ -56,7 +57,7 @@ fn container_url(
     account: &str,
     container: &str,
     variables: &Variables,
-) -> Result<Url, String> {
+) -> Result<Url> {
     let is_emulator = is_enabled(builder, AzureConfigKey::UseEmulator);
     let service = match builder.get_config_value(&AzureConfigKey::Endpoint) {
         _ if is_emulator => variables.get("AZURITE_BLOB_STORAGE_URL").unwrap_or(EMULATOR_URL).to_owned(),

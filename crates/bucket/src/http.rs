@@ -20,6 +20,8 @@ use reqwest::{Body, Client, ClientBuilder, Method, Request, StatusCode, Url, red
 use rustls::{ClientConfig, RootCertStore};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
+use crate::error::{Result, SetupError};
+
 /// For one whole request, the largest of which are parts of some MiB. Slower ones are repeated.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Requests that send less get their response within some tens of milliseconds (bytes). Size and times are what AWS recommends.
@@ -50,8 +52,8 @@ impl HttpConnector for StoreHttpConnector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let service =
             if is_metadata(options) { StoreHttpService::for_metadata() } else { StoreHttpService::for_store() };
-        let service =
-            service.map_err(|reason| object_store::Error::Generic { store: "HTTP", source: Box::from(reason) })?;
+        let service = service
+            .map_err(|reason| object_store::Error::Generic { store: "HTTP", source: reason.to_string().into() })?;
         Ok(HttpClient::new(service))
     }
 }
@@ -76,7 +78,7 @@ impl HttpConnector for SharedHttpConnector {
 }
 
 /// A client that trusts the authorities of this machine.
-pub fn client(connect_timeout: Duration) -> Result<Client, String> {
+pub fn client(connect_timeout: Duration) -> Result<Client> {
     build_client(Client::builder().timeout(REQUEST_TIMEOUT).connect_timeout(connect_timeout), native_roots())
 }
 
@@ -88,18 +90,17 @@ fn native_roots() -> Arc<RootCertStore> {
 }
 
 /// A client for the metadata service of this machine, without TLS and without a proxy, which would send its own metadata.
-pub fn metadata_client() -> Result<Client, String> {
+pub fn metadata_client() -> Result<Client> {
     build_client(
         Client::builder().timeout(METADATA_TIMEOUT).connect_timeout(METADATA_TIMEOUT).no_proxy(),
         Arc::new(RootCertStore::empty()),
     )
 }
 
-fn build_client(builder: ClientBuilder, roots: Arc<RootCertStore>) -> Result<Client, String> {
+fn build_client(builder: ClientBuilder, roots: Arc<RootCertStore>) -> Result<Client> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| format!("TLS cannot be set up: {error}"))?
+        .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();
     builder
@@ -108,7 +109,7 @@ fn build_client(builder: ClientBuilder, roots: Arc<RootCertStore>) -> Result<Cli
         .redirect(redirect::Policy::none())
         .user_agent(concat!("lockgate/", env!("CARGO_PKG_VERSION")))
         .build()
-        .map_err(|error| format!("the HTTP client cannot be created: {error}"))
+        .map_err(SetupError::Client)
 }
 
 #[derive(Debug)]
@@ -124,7 +125,7 @@ struct StoreHttpService {
 }
 
 impl StoreHttpService {
-    fn for_store() -> Result<Self, String> {
+    fn for_store() -> Result<Self> {
         let roots = native_roots();
         let builder = || Client::builder().timeout(REQUEST_TIMEOUT).connect_timeout(CONNECT_TIMEOUT);
         let unpooled = build_client(builder().pool_max_idle_per_host(0), roots.clone())?;
@@ -137,7 +138,7 @@ impl StoreHttpService {
         })
     }
 
-    fn for_metadata() -> Result<Self, String> {
+    fn for_metadata() -> Result<Self> {
         let client = metadata_client()?;
         Ok(Self { background: client.clone(), client, unpooled: None, usual_ms: AtomicU64::new(0) })
     }

@@ -4,6 +4,7 @@
 mod azure;
 mod azure_deletions;
 mod credentials;
+mod error;
 mod google;
 pub mod http;
 mod limits;
@@ -24,6 +25,7 @@ use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 pub use self::credentials::Variables;
 pub use self::credentials::identity::{AwsKeySource, AwsKeys, CloudIdentity, command_output};
 pub use self::credentials::terraform::aws::{AwsIdentity, AwsRole};
+pub use self::error::SetupError;
 pub use self::read::ReadError;
 pub use self::start_failure::StartFailure;
 pub use self::url::{ClusterUrl, UrlError};
@@ -77,8 +79,8 @@ pub fn store_error_reason(error: &object_store::Error) -> String {
     read::reason(error)
 }
 
-fn setup_error(error: object_store::Error) -> String {
-    format!("the store cannot be set up: {}", read::reason(&error))
+fn setup_error(error: object_store::Error) -> SetupError {
+    SetupError::from(error).context("the store cannot be set up")
 }
 
 #[cfg(test)]

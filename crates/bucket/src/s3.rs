@@ -106,7 +106,7 @@ pub(super) enum RegionError {
 
 /// Needs no credentials: S3 reports the region of a bucket without authentication.
 pub(super) async fn fetch_region(address: &str) -> Result<String, RegionError> {
-    let client = client(Duration::from_secs(3)).map_err(RegionError::Unreachable)?;
+    let client = client(Duration::from_secs(3)).map_err(|error| RegionError::Unreachable(error.to_string()))?;
     let response = client.head(address).send().await;
     let response = response.map_err(|error| RegionError::Unreachable(super::read::reason(&error.without_url())))?;
     if response.status() == StatusCode::NOT_FOUND {

@@ -37,9 +37,9 @@ pub(super) enum OpenError {
     Permanent(String),
 }
 
-impl From<String> for OpenError {
-    fn from(reason: String) -> Self {
-        Self::Permanent(reason)
+impl From<crate::SetupError> for OpenError {
+    fn from(error: crate::SetupError) -> Self {
+        Self::Permanent(error.to_string())
     }
 }
 

@@ -121,16 +121,16 @@ impl ScramClient {
     }
 
     /// Answers the server's first message. Takes a while.
-    pub(crate) fn prove(&self, challenge: &[u8]) -> Result<ScramProof, String> {
-        let text = std::str::from_utf8(challenge).map_err(|_| "the server's first message is not UTF-8")?;
+    pub(crate) fn prove(&self, challenge: &[u8]) -> Result<ScramProof, ScramError> {
+        let text = std::str::from_utf8(challenge).map_err(|_| ScramError::Encoding("first"))?;
         let Challenge { nonce, salt, iterations } = Challenge::parse(text)?;
         // Without a part of its own a server could repeat an earlier login.
         if nonce.strip_prefix(&self.nonce).is_none_or(str::is_empty) {
-            return Err("the server's nonce does not start with the client's nonce".to_owned());
+            return Err(ScramError::Nonce);
         }
         if !ITERATIONS.contains(&iterations) {
             let (min, max) = (ITERATIONS.start(), ITERATIONS.end());
-            return Err(format!("the server asks for {iterations} iterations, not {min} to {max}"));
+            return Err(ScramError::Iterations { iterations, min: min.to_owned(), max: max.to_owned() });
         }
         let mechanism = self.mechanism;
         let salted_password = mechanism.salt_password(&self.password, &salt, iterations);
@@ -162,15 +162,14 @@ impl ServerVerifier {
     }
 
     /// Fails when the server's last message does not prove that it knows the user's credential.
-    pub(crate) fn verify(&self, message: &[u8]) -> Result<(), String> {
-        let text = std::str::from_utf8(message).map_err(|_| "the server's last message is not UTF-8")?;
+    pub(crate) fn verify(&self, message: &[u8]) -> Result<(), ScramError> {
+        let text = std::str::from_utf8(message).map_err(|_| ScramError::Encoding("last"))?;
         if let Some(error) = text.strip_prefix("e=") {
-            return Err(error.to_owned());
+            return Err(ScramError::Server(error.to_owned()));
         }
         let signature = text.strip_prefix("v=").map(|rest| rest.split(',').next().unwrap_or_default());
         let signature = signature.and_then(|signature| BASE64_STANDARD.decode(signature).ok()).unwrap_or_default();
-        hmac::verify(&self.server_key, self.auth_message.as_bytes(), &signature)
-            .map_err(|_| "the server did not prove that it knows the user's credential".to_owned())
+        hmac::verify(&self.server_key, self.auth_message.as_bytes(), &signature).map_err(|_| ScramError::Proof)
     }
 }
 
@@ -182,21 +181,36 @@ struct Challenge<'a> {
 }
 
 impl<'a> Challenge<'a> {
-    fn parse(text: &'a str) -> Result<Self, String> {
+    fn parse(text: &'a str) -> Result<Self, ScramError> {
         if let Some(error) = text.strip_prefix("e=") {
-            return Err(error.to_owned());
+            return Err(ScramError::Server(error.to_owned()));
         }
         let mut attributes = text.split(',');
         let mut attribute = |name: &str| attributes.next().and_then(|attribute| attribute.strip_prefix(name));
-        let nonce = attribute("r=").ok_or("the server's first message has no nonce")?;
+        let nonce = attribute("r=").ok_or(ScramError::Missing("nonce"))?;
         let salt = attribute("s=").and_then(|salt| BASE64_STANDARD.decode(salt).ok());
-        let salt = salt.ok_or("the server's first message has no salt")?;
+        let salt = salt.ok_or(ScramError::Missing("salt"))?;
         let iterations = attribute("i=").and_then(|iterations| iterations.parse().ok());
-        let iterations = iterations.ok_or("the server's first message has no iterations")?;
+        let iterations = iterations.ok_or(ScramError::Missing("iterations"))?;
         Ok(Self { nonce, salt, iterations })
     }
 }
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ScramError {
+    #[error("{0}")]
+    Server(String),
+    #[error("the server's {0} message is not UTF-8")]
+    Encoding(&'static str),
+    #[error("the server's first message has no {0}")]
+    Missing(&'static str),
+    #[error("the server's nonce does not start with the client's nonce")]
+    Nonce,
+    #[error("the server asks for {iterations} iterations, not {min} to {max}")]
+    Iterations { iterations: u32, min: u32, max: u32 },
+    #[error("the server did not prove that it knows the user's credential")]
+    Proof,
+}
 #[cfg(test)]
 mod tests {
     use rand::RngCore;
@@ -222,7 +236,7 @@ mod tests {
             "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="
         );
         assert_eq!(proof.verifier.verify(SERVER_FINAL.as_bytes()), Ok(()));
-        assert_eq!(proof.verifier.verify(b"e=other-error"), Err("other-error".to_owned()));
+        assert_eq!(proof.verifier.verify(b"e=other-error"), Err(ScramError::Server("other-error".to_owned())));
         for forged in ["", "v=", "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G5=", "v=AAAA", "6rri"] {
             proof.verifier.verify(forged.as_bytes()).expect_err(forged);
         }
@@ -243,7 +257,7 @@ mod tests {
             (String::new(), "nonce"),
         ] {
             let error = client().prove(challenge.as_bytes()).expect_err(&challenge);
-            assert!(error.contains(reason), "{challenge}: {error}");
+            assert!(error.to_string().contains(reason), "{challenge}: {error}");
         }
     }
 

@@ -125,10 +125,10 @@ impl PeerMesh {
         &self,
         to: &Address,
         request: &SchemaLogRequest,
-    ) -> Result<SchemaLogResponse, String> {
+    ) -> Result<Result<SchemaLogResponse, String>, PeerError> {
         let ask =
             |mut client: ClusterClient<PeerConnection>| async move { client.exchange_schemas(request.encode()).await };
-        self.ask(to, ask).await.map_err(|error| error.to_string())?.into()
+        Ok(self.ask(to, ask).await?.into())
     }
 
     /// Log start and high watermark of those partitions that the other broker leads.

@@ -16,7 +16,7 @@ use lockgate_coordinator::txn::{
     FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
 };
 use lockgate_handlers::schemas::{SchemaLogRequest, SchemaLogResponse};
-use lockgate_handlers::{PeerBrokers, RelayedRequest, Services};
+use lockgate_handlers::{PeerBrokers, PeerFailure, RelayedRequest, Services};
 use lockgate_log::store::{Offset, PartitionId};
 use lockgate_share_groups::leader::{SharePeerRequest, SharePeerResponse};
 
@@ -39,6 +39,12 @@ impl PeerSender for PeerClient {
     }
 }
 
+impl From<crate::rpc::PeerError> for PeerFailure {
+    fn from(error: crate::rpc::PeerError) -> Self {
+        Self::NoResponse(error.into())
+    }
+}
+
 impl PeerBrokers for PeerClient {
     fn write_marker(&self, to: Address, marker_request: MarkerRequest) -> BoxFuture<'_, MarkerOutcome> {
         async move { self.0.write_marker(&to, &marker_request).await }.boxed()
@@ -56,8 +62,8 @@ impl PeerBrokers for PeerClient {
         &self,
         to: Address,
         request: SchemaLogRequest,
-    ) -> BoxFuture<'_, Result<SchemaLogResponse, String>> {
-        async move { self.0.exchange_schemas(&to, &request).await }.boxed()
+    ) -> BoxFuture<'_, Result<SchemaLogResponse, PeerFailure>> {
+        async move { self.0.exchange_schemas(&to, &request).await?.map_err(PeerFailure::Refused) }.boxed()
     }
 
     fn exchange_share(
@@ -68,8 +74,8 @@ impl PeerBrokers for PeerClient {
         async move { self.0.exchange_share(&to, &request).await }.boxed()
     }
 
-    fn answer(&self, to: Address, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
-        async move { self.0.answer_client(&to, &relayed).await.map_err(|error| error.to_string())? }.boxed()
+    fn answer(&self, to: Address, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, PeerFailure>> {
+        async move { self.0.answer_client(&to, &relayed).await?.map_err(PeerFailure::Refused) }.boxed()
     }
 }
 

@@ -89,7 +89,7 @@ pub(super) async fn purge(
     cluster: &ClusterServices,
     id: Uuid,
     cause: &'static str,
-    is_meant: impl Fn(&RetainedTopic) -> bool,
+    is_meant: impl Fn(&RetainedTopic) -> bool + Sync,
 ) -> Result<RetainedTopic, ControlError> {
     let changed = cluster.catalog.change(|image| match find(image, id)? {
         retained if is_meant(retained) => Ok((vec![CatalogRecord::TopicDeleted { id }], retained.clone())),

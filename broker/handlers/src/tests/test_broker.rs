@@ -74,8 +74,8 @@ impl PeerBrokers for MockPeers {
         &self,
         to: Address,
         request: SchemaLogRequest,
-    ) -> BoxFuture<'_, Result<SchemaLogResponse, String>> {
-        ready(Err(format!("{to} does not answer {request:?}"))).boxed()
+    ) -> BoxFuture<'_, Result<SchemaLogResponse, crate::PeerFailure>> {
+        ready(Err(crate::PeerFailure::NoResponse(format!("{to} does not answer {request:?}").into()))).boxed()
     }
 
     fn exchange_share(
@@ -86,8 +86,8 @@ impl PeerBrokers for MockPeers {
         ready(self.0.lock().share.answer(request)).boxed()
     }
 
-    fn answer(&self, to: Address, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
-        ready(Err(format!("{to} does not answer {relayed:?}"))).boxed()
+    fn answer(&self, to: Address, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, crate::PeerFailure>> {
+        ready(Err(crate::PeerFailure::NoResponse(format!("{to} does not answer {relayed:?}").into()))).boxed()
     }
 }
 

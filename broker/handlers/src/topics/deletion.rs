@@ -17,12 +17,12 @@ pub(crate) async fn delete_topic(services: &Services, id: Uuid, session: &Sessio
         if is_internal(topic.name.as_str()) {
             return Err(TopicError::Reserved(format!("cannot change or delete internal topic '{}'", topic.name)));
         }
-        schemas::check_unprotected(&services.config, image, topic, "delete").map_err(TopicError::Protected)?;
-        mirrors::check_deletion(topic).map_err(TopicError::Protected)
+        schemas::check_unprotected(&services.config, image, topic, "delete")?;
+        mirrors::check_deletion(topic)
     };
     let topic = services.cluster.catalog.image().topic_by_id(id).cloned();
     if let Some(topic) = &topic {
-        schemas::update_protection(services, topic.name.as_str()).await.map_err(TopicError::Protected)?;
+        schemas::update_protection(services, topic.name.as_str()).await?;
     }
     if has_grace_period {
         // A deletion that is refused must not rule out a downgrade.

@@ -73,7 +73,8 @@ async fn ask<T: DeserializeOwned>(services: &Services, to: Address, query: &Quer
         listener: "cluster".into(),
     };
     let request = RelayedRequest { session, api_key: QUERY_API_KEY, version: 0, body: to_json(query) };
-    serde_json::from_slice(&peers.answer(to, request).await?).map_err(|error| format!("invalid answer: {error}"))
+    let answer = peers.answer(to, request).await.map_err(|error| error.to_string())?;
+    serde_json::from_slice(&answer).map_err(|error| format!("invalid answer: {error}"))
 }
 
 /// The answers of the other brokers that answer.

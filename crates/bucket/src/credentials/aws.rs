@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chrono::DateTime;
 use futures_util::FutureExt;
+use lockgate_common::Secret;
 use object_store::StaticCredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
 use serde::Deserialize;
@@ -12,8 +13,8 @@ use super::command::{self, CommandError};
 use super::profile::{CredentialSource, Profile};
 use super::renewing::{NewCredential, RenewingProvider, lifetime_until};
 use super::{CredentialSearch, Variables, metadata};
+use crate::error::Result;
 use crate::setup_error;
-use lockgate_common::Secret;
 
 const ADVICE: &str = "log in as for the aws command, or choose a profile with AWS_PROFILE";
 const ACCESS_KEY: &str = "AWS_ACCESS_KEY_ID";
@@ -23,10 +24,7 @@ const CONTAINER_FULL: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 const CONTAINER_TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
 
 /// Adds the credentials that the builder does not find by itself.
-pub(crate) async fn with_credentials(
-    builder: AmazonS3Builder,
-    variables: &Variables,
-) -> Result<AmazonS3Builder, String> {
+pub(crate) async fn with_credentials(builder: AmazonS3Builder, variables: &Variables) -> Result<AmazonS3Builder> {
     if builder.get_config_value(&AmazonS3ConfigKey::SkipSignature).as_deref() == Some("true") {
         return Ok(builder);
     }
@@ -51,7 +49,7 @@ pub(crate) async fn with_credentials(
     }
     if variables.has(CONTAINER_FULL) {
         let provider =
-            fetch_by_command(None, variables).await.map_err(|reason| search.failed_at(CONTAINER_FULL, &reason))?;
+            fetch_by_command(None, variables).await.map_err(|error| search.failed_at(CONTAINER_FULL, error))?;
         return Ok(builder.with_credentials(provider));
     }
     search.skip(CONTAINER, "not set");
@@ -62,7 +60,7 @@ async fn with_instance_credentials(
     builder: AmazonS3Builder,
     variables: &Variables,
     mut search: CredentialSearch,
-) -> Result<AmazonS3Builder, String> {
+) -> Result<AmazonS3Builder> {
     let off = "AWS_EC2_METADATA_DISABLED";
     if variables.get(off).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         search.skip(metadata::PLACE, "disabled by AWS_EC2_METADATA_DISABLED");
@@ -82,21 +80,17 @@ async fn with_instance_credentials(
 type Provider = object_store::aws::AwsCredentialProvider;
 
 /// The credentials of this profile, regardless of those in the environment. `setting` is where its name comes from.
-pub(super) async fn named_profile_credentials(
-    name: &str,
-    setting: &str,
-    variables: &Variables,
-) -> Result<Provider, String> {
+pub(super) async fn named_profile_credentials(name: &str, setting: &str, variables: &Variables) -> Result<Provider> {
     let profile = Profile::read_named(name, setting, variables)?;
     let provider = profile_credentials(&profile, variables, &CredentialSearch::default()).await?;
-    provider.ok_or_else(|| format!("the AWS profile {name:?} has no credential settings; check {setting}"))
+    provider.ok_or_else(|| format!("the AWS profile {name:?} has no credential settings; check {setting}").into())
 }
 
 async fn profile_credentials(
     profile: &Profile,
     variables: &Variables,
     search: &CredentialSearch,
-) -> Result<Option<Provider>, String> {
+) -> Result<Option<Provider>> {
     let found = match profile.credential_source() {
         CredentialSource::None => return Ok(None),
         CredentialSource::Keys { id, secret, token } => {
@@ -107,11 +101,11 @@ async fn profile_credentials(
         CredentialSource::Process(line) => fetch_by_process(line, variables).await,
         CredentialSource::Command => fetch_by_command(Some(&profile.name), variables).await,
     };
-    found.map(Some).map_err(|reason| search.failed_at(&format!("the AWS profile {:?}", profile.name), &reason))
+    found.map(Some).map_err(|error| search.failed_at(&format!("the AWS profile {:?}", profile.name), error))
 }
 
 /// Runs a program of the user's own, which prints the same JSON as the AWS command.
-async fn fetch_by_process(line: &str, variables: &Variables) -> Result<Provider, String> {
+async fn fetch_by_process(line: &str, variables: &Variables) -> Result<Provider> {
     let (line, variables) = (line.to_owned(), variables.clone());
     let fetch = move || {
         let (line, variables) = (line.clone(), variables.clone());
@@ -122,8 +116,7 @@ async fn fetch_by_process(line: &str, variables: &Variables) -> Result<Provider,
                     format!("its credential_process failed: {reason}; run it to see why")
                 }
             })?;
-            parse_printed(&output)
-                .map_err(|reason| format!("the output of its credential_process is invalid: {reason}"))
+            parse_printed(&output).map_err(|error| error.context("the output of its credential_process is invalid"))
         }
         .boxed()
     };
@@ -131,7 +124,7 @@ async fn fetch_by_process(line: &str, variables: &Variables) -> Result<Provider,
 }
 
 /// Runs the AWS command, which knows single sign-on, assumed roles and the service of containers.
-async fn fetch_by_command(profile: Option<&str>, variables: &Variables) -> Result<Provider, String> {
+async fn fetch_by_command(profile: Option<&str>, variables: &Variables) -> Result<Provider> {
     let (profile, variables) = (profile.map(str::to_owned), variables.clone());
     let fetch = move || {
         let (profile, variables) = (profile.clone(), variables.clone());
@@ -145,7 +138,7 @@ async fn fetch_by_command(profile: Option<&str>, variables: &Variables) -> Resul
                 }
                 CommandError::Failed(reason) => format!("`aws {}` says: {reason}", args.join(" ")),
             })?;
-            parse_printed(&output).map_err(|reason| format!("the output of the aws command is invalid: {reason}"))
+            parse_printed(&output).map_err(|error| error.context("the output of the aws command is invalid"))
         }
         .boxed()
     };
@@ -165,20 +158,20 @@ struct PrintedCredential {
 }
 
 /// No error repeats the text.
-fn parse_printed(output: &str) -> Result<NewCredential<AwsCredential>, String> {
+fn parse_printed(output: &str) -> Result<NewCredential<AwsCredential>> {
     let printed: PrintedCredential = serde_json::from_str(output)
         .map_err(|error| format!("unexpected content at line {}, column {}", error.line(), error.column()))?;
     if printed.version != 1 {
-        return Err(format!("its version is {}, but only 1 is supported", printed.version));
+        return Err(format!("its version is {}, but only 1 is supported", printed.version).into());
     }
     let lifetime = match printed.expiration.as_deref().filter(|text| !text.is_empty()).map(DateTime::parse_from_rfc3339)
     {
         None => None,
         Some(Ok(end)) => Some(lifetime_until(end.into())),
-        Some(Err(_)) => return Err("its Expiration is not a timestamp such as 2026-01-31T12:00:00Z".to_owned()),
+        Some(Err(_)) => return Err("its Expiration is not a timestamp such as 2026-01-31T12:00:00Z".into()),
     };
     if lifetime == Some(Duration::ZERO) {
-        return Err("they have expired; log in again".to_owned());
+        return Err("they have expired; log in again".into());
     }
     let credential = AwsCredential {
         key_id: printed.access_key_id,

@@ -3,14 +3,15 @@
 use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt;
+use lockgate_common::Secret;
 use object_store::azure::{AzureConfigKey, AzureCredential, MicrosoftAzureBuilder};
 use serde::Deserialize;
 
 use super::command::{self, CommandError};
 use super::renewing::{NewCredential, RenewingProvider, lifetime_until};
 use super::{CredentialSearch, Variables, metadata};
+use crate::error::Result;
 use crate::setup_error;
-use lockgate_common::Secret;
 
 const ADVICE: &str = "log in with `az login`";
 const COMMAND_ARGS: [&str; 6] =
@@ -24,7 +25,7 @@ const SHORTEST_LIFETIME: Duration = Duration::from_secs(300);
 pub(crate) async fn with_credentials(
     builder: MicrosoftAzureBuilder,
     variables: &Variables,
-) -> Result<MicrosoftAzureBuilder, String> {
+) -> Result<MicrosoftAzureBuilder> {
     if is_complete(&builder) {
         return Ok(builder);
     }
@@ -41,7 +42,7 @@ pub(crate) async fn with_credentials(
     match RenewingProvider::start(Box::new(fetch)).await {
         Ok(provider) => return Ok(builder.with_credentials(provider)),
         // On a machine of Azure the command may be installed without a login.
-        Err(reason) => search.skip("the az command", &reason),
+        Err(reason) => search.skip("the az command", &reason.to_string()),
     }
     let host = variables.get(METADATA_HOST);
     let builder = match host {
@@ -73,7 +74,7 @@ struct PrintedCredential {
     expires_on: Option<u64>,
 }
 
-async fn fetch_by_command(variables: &Variables) -> Result<NewCredential<AzureCredential>, String> {
+async fn fetch_by_command(variables: &Variables) -> Result<NewCredential<AzureCredential>> {
     let output = command::query(variables, "az", &COMMAND_ARGS).await.map_err(|error| match error {
         CommandError::NotInstalled => "not installed".to_owned(),
         CommandError::Failed(reason) => reason,

@@ -11,6 +11,7 @@ use serde::Deserialize;
 use super::command::{self, CommandError};
 use super::renewing::{NewCredential, RenewingProvider};
 use super::{CredentialSearch, Variables, metadata};
+use crate::error::{Result, SetupError};
 use crate::setup_error;
 
 const ADVICE: &str = "log in with `gcloud auth application-default login`";
@@ -22,7 +23,7 @@ const LIFETIME: Duration = Duration::from_secs(600);
 pub(crate) async fn with_credentials(
     builder: GoogleCloudStorageBuilder,
     variables: &Variables,
-) -> Result<GoogleCloudStorageBuilder, String> {
+) -> Result<GoogleCloudStorageBuilder> {
     if is_complete(&builder) {
         return Ok(builder);
     }
@@ -51,18 +52,16 @@ fn is_complete(builder: &GoogleCloudStorageBuilder) -> bool {
 }
 
 /// The file of a service account, which `GOOGLE_SERVICE_ACCOUNT` names.
-pub(crate) fn with_account_file(
-    builder: GoogleCloudStorageBuilder,
-    path: &Path,
-) -> Result<GoogleCloudStorageBuilder, String> {
+pub(crate) fn with_account_file(builder: GoogleCloudStorageBuilder, path: &Path) -> Result<GoogleCloudStorageBuilder> {
     let text = text::read(path)
-        .map_err(|error| format!("the key of the service account in {} cannot be read: {error}", path.display()))?;
+        .map_err(SetupError::unreadable(format!("the key of the service account in {}", path.display())))?;
     Ok(builder.with_service_account_key(normalized_account(&text)?))
 }
 
 /// The JSON of a service account with its private key as regular PEM: object_store's errors would quote a damaged one.
-pub(crate) fn normalized_account(json: &str) -> Result<String, String> {
-    let unusable = |reason: String| format!("the key of the Google service account cannot be used: {reason}");
+pub(crate) fn normalized_account(json: &str) -> Result<String> {
+    let unusable =
+        |reason: String| SetupError::Invalid(reason).context("the key of the Google service account cannot be used");
     let mut account: serde_json::Map<String, serde_json::Value> = serde_json::from_str(json)
         .map_err(|error| unusable(format!("it is not a valid JSON key file (line {})", error.line())))?;
     // Emulators take any key, also none.
@@ -78,13 +77,13 @@ async fn with_credentials_file(
     builder: GoogleCloudStorageBuilder,
     path: &Path,
     variables: &Variables,
-) -> Result<GoogleCloudStorageBuilder, String> {
+) -> Result<GoogleCloudStorageBuilder> {
     #[derive(Deserialize)]
     struct CredentialType {
         r#type: String,
     }
     let place = format!("the application-default credentials in {}", path.display());
-    let text = text::read(path).map_err(|error| format!("{place} cannot be read: {error}"))?;
+    let text = text::read(path).map_err(SetupError::unreadable(&place))?;
     let CredentialType { r#type: kind } = serde_json::from_str(&text)
         .map_err(|error| format!("{place} cannot be used: unexpected content at line {}", error.line()))?;
     match &*kind {
@@ -94,12 +93,12 @@ async fn with_credentials_file(
     }
     // Federation of workload identities, or another service account's identity.
     let provider = command_credentials(variables).await;
-    let provider = provider.map_err(|reason| format!("{place} ({kind}) cannot be used: {reason}"))?;
+    let provider = provider.map_err(|error| error.context(format!("{place} ({kind}) cannot be used")))?;
     Ok(builder.with_credentials(provider))
 }
 
 /// The application-default credentials, from the gcloud command.
-pub(super) async fn command_credentials(variables: &Variables) -> Result<GcpCredentialProvider, String> {
+pub(super) async fn command_credentials(variables: &Variables) -> Result<GcpCredentialProvider> {
     let variables = variables.clone();
     let fetch = move || {
         let variables = variables.clone();
@@ -108,13 +107,13 @@ pub(super) async fn command_credentials(variables: &Variables) -> Result<GcpCred
     Ok(RenewingProvider::start(Box::new(fetch)).await?)
 }
 
-async fn fetch_by_command(variables: &Variables) -> Result<NewCredential<GcpCredential>, String> {
+async fn fetch_by_command(variables: &Variables) -> Result<NewCredential<GcpCredential>> {
     let output = command::query(variables, "gcloud", &COMMAND_ARGS).await.map_err(|error| match error {
         CommandError::NotInstalled => "they need the gcloud command, which is not installed".to_owned(),
         CommandError::Failed(reason) => format!("`gcloud {}` says: {reason}", COMMAND_ARGS.join(" ")),
     })?;
     match output.trim() {
-        "" => Err("the gcloud command prints no token".to_owned()),
+        "" => Err("the gcloud command prints no token".into()),
         token => Ok(NewCredential { credential: GcpCredential { bearer: token.to_owned() }, lifetime: Some(LIFETIME) }),
     }
 }

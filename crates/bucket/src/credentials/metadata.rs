@@ -8,6 +8,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::CredentialSearch;
+use crate::error::Result;
 use crate::read::reason;
 
 /// What errors call it.
@@ -26,7 +27,7 @@ pub(super) async fn instance_identity<C>(
     provider: &Provider<C>,
     mut search: CredentialSearch,
     advice: &str,
-) -> Result<Provider<C>, String> {
+) -> Result<Provider<C>> {
     let why = match is_reachable(endpoint).await {
         false => "no answer within 1 s".to_owned(),
         true => match provider.get_credential().await {

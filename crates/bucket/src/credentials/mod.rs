@@ -20,6 +20,8 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 
+use crate::SetupError;
+
 /// Where credentials are looked for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CredentialChain {
@@ -105,17 +107,13 @@ impl CredentialSearch {
     }
 
     /// The error for a place that has credentials which do not work.
-    fn failed_at(&self, place: &str, reason: &str) -> String {
-        match self.0.is_empty() {
-            true => format!("the credentials of {place} cannot be obtained: {reason}"),
-            false => {
-                format!("the credentials of {place} cannot be obtained: {reason}; tried before: {}", self.0.join(", "))
-            }
-        }
+    fn failed_at(&self, place: &str, error: SetupError) -> SetupError {
+        let error = error.context(format!("the credentials of {place} cannot be obtained"));
+        if self.0.is_empty() { error } else { error.advise(format!("tried before: {}", self.0.join(", "))) }
     }
 
     /// The error when there are no more places.
-    fn exhausted(&self, advice: &str) -> String {
-        format!("no credentials found; tried: {}; {advice}", self.0.join(", "))
+    fn exhausted(&self, advice: &str) -> SetupError {
+        SetupError::NoCredentials { tried: self.0.clone(), advice: advice.to_owned() }
     }
 }

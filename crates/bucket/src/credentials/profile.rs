@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::Variables;
+use crate::error::{Result, SetupError};
 
 /// Settings that only the AWS command understands: single sign-on, assumed roles, federation.
 const COMMAND_SETTINGS: [&str; 8] = [
@@ -42,7 +43,7 @@ pub(super) enum CredentialSource<'a> {
 impl Profile {
     /// The one that `AWS_PROFILE` names, or else `default`. `None` when there is no default one; an error when there is no
     /// such profile or a file cannot be read.
-    pub(super) fn read(variables: &Variables) -> Result<Option<Self>, String> {
+    pub(super) fn read(variables: &Variables) -> Result<Option<Self>> {
         match variables.first(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]) {
             Some((variable, name)) => Self::read_named(name, variable, variables).map(Some),
             None => Self::find("default", variables),
@@ -50,13 +51,14 @@ impl Profile {
     }
 
     /// `setting` is where the name comes from.
-    pub(super) fn read_named(name: &str, setting: &str, variables: &Variables) -> Result<Self, String> {
+    pub(super) fn read_named(name: &str, setting: &str, variables: &Variables) -> Result<Self> {
         Self::find(name, variables)?.ok_or_else(|| {
             format!("the AWS profile {name:?} is in neither ~/.aws/config nor ~/.aws/credentials; check {setting}")
+                .into()
         })
     }
 
-    fn find(name: &str, variables: &Variables) -> Result<Option<Self>, String> {
+    fn find(name: &str, variables: &Variables) -> Result<Option<Self>> {
         let mut found = None;
         // What the second one says counts more.
         for (variable, usual, is_config) in
@@ -93,10 +95,10 @@ impl Profile {
 }
 
 /// Empty when there is no file.
-fn read_optional(path: &Path) -> Result<String, String> {
+fn read_optional(path: &Path) -> Result<String> {
     match lockgate_common::text::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
-        read => read.map_err(|error| format!("{} cannot be read: {error}", path.display())),
+        read => read.map_err(SetupError::unreadable(path.display())),
     }
 }
 
@@ -131,7 +133,7 @@ mod tests {
     const CREDENTIALS: &str =
         "[default]\naws_access_key_id=AK\naws_secret_access_key = a/b=c\n[half]\naws_access_key_id = x\n";
 
-    fn profile(name: Option<&str>) -> Result<Option<Profile>, String> {
+    fn profile(name: Option<&str>) -> Result<Option<Profile>> {
         let home = tempfile::tempdir().expect("a folder");
         std::fs::create_dir(home.path().join(".aws")).expect("made");
         std::fs::write(home.path().join(".aws/config"), CONFIG).expect("written");
@@ -155,6 +157,7 @@ mod tests {
     #[test]
     fn read_named_profile_that_is_missing_fails() {
         let error = profile(Some("absent")).err().expect("no such profile");
+        let error = error.to_string();
         assert!(error.contains("\"absent\"") && error.contains("AWS_PROFILE"), "{error}");
         assert!(Profile::read(&Variables::from([])).expect("no files are no error").is_none());
     }

@@ -9,6 +9,8 @@ use object_store::CredentialProvider;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::error::Result;
+
 /// A credential is renewed so long before it expires, or after half its lifetime if that is shorter.
 const RENEW_BEFORE: Duration = Duration::from_secs(300);
 /// Pause after a failed renewal, while the old credential is still valid.
@@ -27,7 +29,7 @@ impl<C> NewCredential<C> {
     }
 }
 
-type Fetch<C> = Box<dyn Fn() -> BoxFuture<'static, Result<NewCredential<C>, String>> + Send + Sync>;
+type Fetch<C> = Box<dyn Fn() -> BoxFuture<'static, Result<NewCredential<C>>> + Send + Sync>;
 
 pub(super) struct RenewingProvider<C> {
     fetch: Fetch<C>,
@@ -51,7 +53,7 @@ impl<C> From<NewCredential<C>> for CachedCredential<C> {
 
 impl<C> RenewingProvider<C> {
     /// Fetches the first credential, so that a mistake shows now.
-    pub(super) async fn start(fetch: Fetch<C>) -> Result<Arc<Self>, String> {
+    pub(super) async fn start(fetch: Fetch<C>) -> Result<Arc<Self>> {
         let cached = Mutex::new(fetch().await?.into());
         Ok(Arc::new(Self { fetch, cached }))
     }
@@ -74,10 +76,13 @@ impl<C: Send + Sync + 'static> CredentialProvider for RenewingProvider<C> {
             match (self.fetch)().await {
                 Ok(renewed) => *cached = renewed.into(),
                 Err(reason) if cached.expires_at.is_some_and(|expires_at| now >= expires_at) => {
-                    return Err(object_store::Error::Generic { store: "credentials", source: reason.into() });
+                    return Err(object_store::Error::Generic {
+                        store: "credentials",
+                        source: reason.to_string().into(),
+                    });
                 }
                 Err(reason) => {
-                    tracing::warn!(target: "lockgate_client::bucket::credentials::renewing", reason, "bucket credential renewal failed");
+                    tracing::warn!(target: "lockgate_client::bucket::credentials::renewing", reason = reason.to_string(), "bucket credential renewal failed");
                     cached.renew_at = Some(now + RETRY_PAUSE);
                 }
             }
@@ -107,7 +112,7 @@ mod tests {
         let fetch = move || {
             let credential = count.fetch_add(1, Ordering::SeqCst) + 1;
             let fetched =
-                if credential > 2 { Err("no more".to_owned()) } else { Ok(NewCredential { credential, lifetime }) };
+                if credential > 2 { Err("no more".into()) } else { Ok(NewCredential { credential, lifetime }) };
             async move { fetched }.boxed()
         };
         RenewingProvider::start(Box::new(fetch)).await.expect("the first one")

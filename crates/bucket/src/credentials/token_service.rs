@@ -13,8 +13,9 @@ use serde::de::DeserializeOwned;
 use url::form_urlencoded;
 
 use crate::credentials::renewing::NewCredential;
+use crate::error::{Result, SetupError};
 use crate::http::StoreHttpConnector;
-use crate::read::{reason, response_reason};
+use crate::read::response_reason;
 use crate::request::{TextResponse, send_with_retries};
 use crate::setup_error;
 
@@ -25,33 +26,34 @@ const DEFAULT_LIFETIME: Duration = Duration::from_secs(300);
 pub(super) struct TokenClient(HttpClient);
 
 impl TokenClient {
-    pub(super) fn new() -> Result<Self, String> {
+    pub(super) fn new() -> Result<Self> {
         StoreHttpConnector.connect(&ClientOptions::default()).map(Self).map_err(setup_error)
     }
 
     /// Without a proxy. The connector knows such clients by object_store's timeout for them.
-    pub(super) fn for_metadata() -> Result<Self, String> {
+    pub(super) fn for_metadata() -> Result<Self> {
         let options = ClientOptions::default().with_connect_timeout(Duration::from_secs(1));
         StoreHttpConnector.connect(&options).map(Self).map_err(setup_error)
     }
 
     /// The body of a successful response. `secrets` are those in the request, which an error response may repeat.
-    pub(super) async fn text(&self, request: &HttpRequest, secrets: &[&str]) -> Result<String, String> {
+    pub(super) async fn text(&self, request: &HttpRequest, secrets: &[&str]) -> Result<String> {
         let host = request.uri().host().unwrap_or_default();
         let sent = send_with_retries(&self.0, request).await;
         let TextResponse { status, body } =
-            sent.map_err(|error| format!("{host} cannot be reached: {}", reason(&error)))?;
+            sent.map_err(|source| SetupError::Unreachable { host: host.to_owned(), source })?;
         if status.is_success() {
             return Ok(body);
         }
         let secrets = secrets.iter().filter(|secret| !secret.is_empty());
         let body = secrets.fold(body, |body, secret| body.replace(secret, "…"));
-        Err(format!("{host} refused the request: {}", response_reason(status, &body)))
+        Err(SetupError::Refused { host: host.to_owned(), status, reason: response_reason(status, &body) })
     }
 
-    pub(super) async fn json<T: DeserializeOwned>(&self, request: &HttpRequest, secrets: &[&str]) -> Result<T, String> {
+    pub(super) async fn json<T: DeserializeOwned>(&self, request: &HttpRequest, secrets: &[&str]) -> Result<T> {
         let host = request.uri().host().unwrap_or_default();
-        parse_json(&self.text(request, secrets).await?).map_err(|why| format!("the response of {host} has {why}"))
+        parse_json(&self.text(request, secrets).await?)
+            .map_err(|why| format!("the response of {host} has {why}").into())
     }
 
     /// An access token from an OAuth 2.0 token endpoint.
@@ -60,7 +62,7 @@ impl TokenClient {
         url: &str,
         fields: &[(&str, &str)],
         secrets: &[&str],
-    ) -> Result<NewCredential<String>, String> {
+    ) -> Result<NewCredential<String>> {
         #[derive(Deserialize)]
         struct TokenResponse {
             access_token: Secret,
@@ -73,24 +75,24 @@ impl TokenClient {
     }
 }
 
-pub(super) fn form_request(url: &str, fields: &[(&str, &str)]) -> Result<HttpRequest, String> {
+pub(super) fn form_request(url: &str, fields: &[(&str, &str)]) -> Result<HttpRequest> {
     let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
     with_body(Request::post(url).header(CONTENT_TYPE, "application/x-www-form-urlencoded"), body)
 }
 
-pub(super) fn with_body(request: Builder, body: String) -> Result<HttpRequest, String> {
+pub(super) fn with_body(request: Builder, body: String) -> Result<HttpRequest> {
     let request: HttpRequest = request.body(body.into()).map_err(|error| format!("invalid URL or token: {error}"))?;
     match request.uri().scheme_str() {
         Some("https" | "http") => Ok(request),
-        _ => Err("the URL of a token service must begin with https://".to_owned()),
+        _ => Err("the URL of a token service must begin with https://".into()),
     }
 }
 
 /// object_store panics on a token that is not valid in a header.
-pub(super) fn checked_token(token: &str) -> Result<String, String> {
+pub(super) fn checked_token(token: &str) -> Result<String> {
     match !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()) {
         true => Ok(token.to_owned()),
-        false => Err("the token is empty, or contains spaces or special characters".to_owned()),
+        false => Err("the token is empty, or contains spaces or special characters".into()),
     }
 }
 

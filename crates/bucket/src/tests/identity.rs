@@ -42,16 +42,16 @@ async fn aws_token_comes_from_a_signed_request_to_sts() {
 #[tokio::test]
 async fn refusal_of_sts_is_shown_without_the_session_token() {
     let sts = answering("403 Forbidden", "<Code>AccessDenied</Code><Message>not for hunter2</Message>").await;
-    let reason = CloudIdentity::Aws(aws(&sts, "eu-west-1")).token("kafka").await.expect_err("refused");
+    let reason = CloudIdentity::Aws(aws(&sts, "eu-west-1")).token("kafka").await.expect_err("refused").to_string();
     assert!(reason.contains("AccessDenied") && !reason.contains("hunter2"), "{reason}");
 }
 
 #[tokio::test]
 async fn aws_region_of_the_service_counts_more_than_that_of_the_environment() {
     let sts = answering("200 OK", "").await;
-    assert_eq!(aws(&sts, "eu-west-1").region(Some("us-east-2")).as_deref(), Ok("us-east-2"));
-    assert!(aws(&sts, "").region(None).expect_err("unknown").contains("AWS_REGION"));
-    assert!(aws(&sts, "EU West").region(None).expect_err("invalid").contains("not an AWS region"));
+    assert_eq!(aws(&sts, "eu-west-1").region(Some("us-east-2")).unwrap(), "us-east-2");
+    assert!(aws(&sts, "").region(None).expect_err("unknown").to_string().contains("AWS_REGION"));
+    assert!(aws(&sts, "EU West").region(None).expect_err("invalid").to_string().contains("not an AWS region"));
 }
 
 #[tokio::test]

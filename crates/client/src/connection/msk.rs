@@ -36,7 +36,11 @@ impl MskLogin {
     }
 
     pub(super) async fn message(&self, host: &str) -> Result<SignedMessage> {
-        let failed = |reason| Error::Credential { what: "keys", origin: "AWS".to_owned(), reason };
+        let failed = |error: lockgate_bucket::SetupError| Error::Credential {
+            what: "keys",
+            origin: "AWS".to_owned(),
+            reason: error.to_string(),
+        };
         let region = self.0.region(region_of(host)).map_err(failed)?;
         let keys = self.0.keys(&region).await.map_err(failed)?;
         let now = OffsetDateTime::UNIX_EPOCH.saturating_add(time::Duration::milliseconds(SystemClock.now_ms()));

@@ -150,7 +150,7 @@ async fn exchange_ticket(
 ) -> Result<SaslAuthenticateResponse, ConnectionError> {
     loop {
         let challenge = send_message(stream, message).await?.auth_bytes;
-        match exchange.respond(&challenge).map_err(ConnectionError::Authentication)? {
+        match exchange.respond(&challenge).map_err(failed)? {
             KerberosStep::Continue(next) => message = next,
             KerberosStep::Last(last) => return send_message(stream, last).await,
         }
@@ -162,13 +162,12 @@ async fn exchange_scram(
     mechanism: ScramMechanism,
     credential: &Credential,
 ) -> Result<SaslAuthenticateResponse, ConnectionError> {
-    let failed = |reason: String| ConnectionError::Authentication(reason);
     let client = ScramClient::new(mechanism, &credential.username, credential.password.clone());
     let challenge = send_message(stream, client.first_message()).await?.auth_bytes;
     // Thousands of hash rounds would hold up the runtime's other work.
     let proof = tokio::task::spawn_blocking(move || client.prove(&challenge))
         .await
-        .map_err(|_| failed("the login was interrupted".to_owned()))?
+        .map_err(|_| failed("the login was interrupted"))?
         .map_err(failed)?;
     let last = send_message(stream, proof.final_message).await?;
     proof.verifier.verify(&last.auth_bytes).map_err(failed)?;
@@ -187,4 +186,8 @@ async fn send_message(
     let message = response.error_message.as_deref().map(str::trim).filter(|message| !message.is_empty());
     let name = || code_name(error_code(response.error_code));
     Err(ConnectionError::Authentication(message.map_or_else(name, str::to_owned)))
+}
+
+fn failed(reason: impl ToString) -> ConnectionError {
+    ConnectionError::Authentication(reason.to_string())
 }

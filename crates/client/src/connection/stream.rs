@@ -35,7 +35,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 /// A request of any API. Code that takes it as `dyn` is compiled once, not once for each API.
 pub(crate) trait AnyRequest: Sync {
     fn api_key(&self) -> i16;
-    fn encode_body(&self, frame: &mut BytesMut, version: i16) -> Result<(), String>;
+    fn encode_body(&self, frame: &mut BytesMut, version: i16) -> anyhow::Result<()>;
     fn response_header_version(&self, version: i16) -> i16;
 }
 
@@ -44,8 +44,8 @@ impl<R: Request + Sync> AnyRequest for R {
         R::KEY
     }
 
-    fn encode_body(&self, frame: &mut BytesMut, version: i16) -> Result<(), String> {
-        self.encode(frame, version).map_err(|error| error.to_string())
+    fn encode_body(&self, frame: &mut BytesMut, version: i16) -> anyhow::Result<()> {
+        self.encode(frame, version)
     }
 
     fn response_header_version(&self, version: i16) -> i16 {
@@ -181,7 +181,6 @@ fn encode_frame(version: i16, correlation_id: i32, request: &dyn AnyRequest) -> 
     let mut frame = BytesMut::new();
     frame.put_i32(0);
     encode_request_header_into_buffer(&mut frame, &header)
-        .map_err(|error| error.to_string())
         .and_then(|()| request.encode_body(&mut frame, version))
         .map_err(|error| ConnectionError::Settings(format!("The request cannot be sent: {error}.")))?;
     let length = i32::try_from(frame.len() - 4)

@@ -76,8 +76,8 @@ impl TokenSource for CloudTokens {
     }
 }
 
-pub(super) fn no_token(origin: impl Into<String>, reason: String) -> Error {
-    Error::Credential { what: "token", origin: origin.into(), reason }
+pub(super) fn no_token(origin: impl Into<String>, reason: impl ToString) -> Error {
+    Error::Credential { what: "token", origin: origin.into(), reason: reason.to_string() }
 }
 
 fn with_lifetime(text: &Secret) -> Token {

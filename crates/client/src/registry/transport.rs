@@ -30,7 +30,8 @@ impl Transport {
         let login = user_info
             .map(|text| text.split_once(':').unwrap_or((text, "")))
             .map(|(user, password)| (user.to_owned(), password.to_owned()));
-        let client = lockgate_bucket::http::client(CONNECT_TIMEOUT).map_err(Error::Settings)?;
+        let client =
+            lockgate_bucket::http::client(CONNECT_TIMEOUT).map_err(|error| Error::Settings(error.to_string()))?;
         Ok(Self::Http { client, url: url.trim_end_matches('/').to_owned(), login })
     }
 

@@ -15,7 +15,7 @@ use rand::Rng;
 use tokio::time::Instant;
 
 use crate::source::fuzzing::read_responses;
-use crate::source::limits::{SOURCE_ARRAY_ELEMENTS, SOURCE_BACKOFF, SOURCE_BROKERS};
+use crate::source::limits::{Backoff, SOURCE_ARRAY_ELEMENTS, SOURCE_BROKERS};
 use crate::source::metadata::topic_name;
 use crate::source::mirrors::statuses_of;
 use crate::source::mock::{MockSource, Reply};
@@ -87,7 +87,7 @@ async fn broken_responses_are_errors_and_the_next_request_works_after_a_pause() 
         assert!(error.to_string().contains(expected), "{error}");
         mock.intercept(|_| None);
         assert!(source.list_offsets(&metadata, &partitions, OffsetQuery::LogStart).await[0].is_ok());
-        assert!(start.elapsed() >= SOURCE_BACKOFF.0);
+        assert!(start.elapsed() >= Backoff::FIRST);
     }
 }
 

@@ -10,8 +10,9 @@ use crate::credentials::Variables;
 use crate::credentials::profile::Profile;
 use crate::credentials::terraform::aws::{AwsIdentity, credentials, sts_url};
 use crate::credentials::token_service::{TokenClient, checked_token, form_request};
+use crate::error::{Result, SetupError};
 use crate::http::SharedHttpConnector;
-use crate::read::{reason, xml_element};
+use crate::read::xml_element;
 use crate::retry_config;
 
 /// Keys that sign a request.
@@ -43,7 +44,7 @@ impl AwsKeySource {
     }
 
     /// The region that was set, or else `of_service`, or else that of the environment or the profile.
-    pub fn region(&self, of_service: Option<&str>) -> Result<String, String> {
+    pub fn region(&self, of_service: Option<&str>) -> Result<String> {
         let in_environment = self.variables.first(&["AWS_REGION", "AWS_DEFAULT_REGION"]).map(|(_, region)| region);
         let region = match self.region.as_deref().or(of_service).or(in_environment) {
             Some(region) => Some(region.to_owned()),
@@ -53,11 +54,11 @@ impl AwsKeySource {
         // It becomes part of a host name.
         match !region.is_empty() && region.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-')) {
             true => Ok(region),
-            false => Err(format!("{region:?} is not an AWS region such as eu-west-1")),
+            false => Err(format!("{region:?} is not an AWS region such as eu-west-1").into()),
         }
     }
 
-    fn profile(&self) -> Result<Option<Profile>, String> {
+    fn profile(&self) -> Result<Option<Profile>> {
         match &self.identity.profile {
             Some(name) => Profile::read_named(name, "aws.profile", &self.variables).map(Some),
             None => Profile::read(&self.variables),
@@ -65,13 +66,13 @@ impl AwsKeySource {
     }
 
     /// The current keys. A role is assumed with the STS of `region`.
-    pub async fn keys(&self, region: &str) -> Result<AwsKeys, String> {
+    pub async fn keys(&self, region: &str) -> Result<AwsKeys> {
         let AwsCredential { key_id, secret_key, token } = &*self.credential(region).await?;
         let session_token = token.as_deref().map(Secret::from);
         Ok(AwsKeys { id: key_id.clone(), secret: secret_key.as_str().into(), session_token })
     }
 
-    async fn credential(&self, region: &str) -> Result<std::sync::Arc<AwsCredential>, String> {
+    async fn credential(&self, region: &str) -> Result<std::sync::Arc<AwsCredential>> {
         let find = || async {
             let options = self.variables.options::<AmazonS3ConfigKey>("AWS_");
             // object_store finds credentials only as a part of a store. This one gets no request.
@@ -84,11 +85,11 @@ impl AwsKeySource {
                 .with_retry(retry_config());
             credentials(&builder, &self.identity, &self.variables).await
         };
-        self.provider.get_or_try_init(find).await?.get_credential().await.map_err(|error| reason(&error))
+        self.provider.get_or_try_init(find).await?.get_credential().await.map_err(SetupError::from)
     }
 
     /// With the default lifetime of five minutes: STS refuses a token that would outlive the caller's session.
-    pub(super) async fn web_identity_token(&self, audience: &str) -> Result<Secret, String> {
+    pub(super) async fn web_identity_token(&self, audience: &str) -> Result<Secret> {
         let region = self.region(None)?;
         let credential = self.credential(&region).await?;
         let fields = [
@@ -99,7 +100,7 @@ impl AwsKeySource {
         ];
         let mut request = form_request(&sts_url(&region, &self.variables), &fields)?;
         let signed = AwsAuthorizer::new(&credential, "sts", &region).try_authorize(&mut request, None);
-        signed.map_err(|error| reason(&error))?;
+        signed?;
         let body = TokenClient::new()?.text(&request, credential.token.as_deref().as_slice()).await?;
         let token = xml_element(&body, "WebIdentityToken").ok_or("the response of STS has no WebIdentityToken")?;
         checked_token(token).map(Secret::new)

@@ -9,6 +9,7 @@ use super::{get_request, metadata_client};
 use crate::credentials::azure::METADATA_HOST;
 use crate::credentials::token_service::{TokenClient, form_request};
 use crate::credentials::{Variables, metadata};
+use crate::error::{Result, SetupError};
 
 const ADVICE: &str = "outside Azure, use `az account get-access-token` as the token command";
 const CLIENT_ID: &str = "AZURE_CLIENT_ID";
@@ -20,7 +21,7 @@ struct TokenResponse {
     access_token: Secret,
 }
 
-pub(super) async fn token(audience: &str, variables: &Variables) -> Result<Secret, String> {
+pub(super) async fn token(audience: &str, variables: &Variables) -> Result<Secret> {
     let response = match variables.get(FEDERATED_TOKEN) {
         Some(file) => workload_token(Path::new(file), audience, variables).await?,
         None => managed_token(audience, variables).await?,
@@ -29,9 +30,9 @@ pub(super) async fn token(audience: &str, variables: &Variables) -> Result<Secre
 }
 
 /// Exchanges the token of a Kubernetes service account.
-async fn workload_token(file: &Path, audience: &str, variables: &Variables) -> Result<TokenResponse, String> {
+async fn workload_token(file: &Path, audience: &str, variables: &Variables) -> Result<TokenResponse> {
     let required = |name: &str| variables.get(name).ok_or_else(|| format!("{FEDERATED_TOKEN} is set without {name}"));
-    let assertion = text::read_secret(file).map_err(|error| format!("{FEDERATED_TOKEN} cannot be read: {error}"))?;
+    let assertion = text::read_secret(file).map_err(SetupError::unreadable(FEDERATED_TOKEN))?;
     let authority = variables.get("AZURE_AUTHORITY_HOST").unwrap_or(DEFAULT_AUTHORITY).trim_end_matches('/');
     let url = format!("{authority}/{}/oauth2/v2.0/token", required("AZURE_TENANT_ID")?);
     let scope = format!("{audience}/.default");
@@ -46,7 +47,7 @@ async fn workload_token(file: &Path, audience: &str, variables: &Variables) -> R
     TokenClient::new()?.json(&request, &[assertion.as_str()]).await
 }
 
-async fn managed_token(audience: &str, variables: &Variables) -> Result<TokenResponse, String> {
+async fn managed_token(audience: &str, variables: &Variables) -> Result<TokenResponse> {
     let query = |version| {
         let identity = variables.get(CLIENT_ID).map(|id| ("client_id", id));
         [("api-version", version), ("resource", audience)].into_iter().chain(identity).collect::<Vec<_>>()

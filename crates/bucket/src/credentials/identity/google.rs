@@ -5,10 +5,11 @@ use lockgate_common::Secret;
 use super::{get_request, metadata_client};
 use crate::credentials::token_service::checked_token;
 use crate::credentials::{Variables, metadata};
+use crate::error::Result;
 
 const ADVICE: &str = "outside Google Cloud, use `gcloud auth print-identity-token` as the token command";
 
-pub(super) async fn token(audience: &str, variables: &Variables) -> Result<Secret, String> {
+pub(super) async fn token(audience: &str, variables: &Variables) -> Result<Secret> {
     let host = variables.first(&["GCE_METADATA_HOST", "GCE_METADATA_ROOT", "GCE_METADATA_IP"]).map(|(_, host)| host);
     let address = host.unwrap_or(metadata::ADDRESS);
     let url = format!("http://{address}/computeMetadata/v1/instance/service-accounts/default/identity");

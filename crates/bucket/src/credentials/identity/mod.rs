@@ -13,6 +13,7 @@ pub use self::aws::{AwsKeySource, AwsKeys};
 use super::command::{self, CommandError};
 use super::token_service::{TokenClient, with_body};
 use super::{Variables, metadata};
+use crate::error::Result;
 
 /// Where a token with the program's identity comes from.
 #[derive(Debug)]
@@ -24,7 +25,7 @@ pub enum CloudIdentity {
 
 impl CloudIdentity {
     /// A new JSON Web Token for this audience. No error contains a secret.
-    pub async fn token(&self, audience: &str) -> Result<Secret, String> {
+    pub async fn token(&self, audience: &str) -> Result<Secret> {
         match self {
             Self::Aws(source) => source.web_identity_token(audience).await,
             Self::Azure(variables) => azure::token(audience, variables).await,
@@ -34,23 +35,23 @@ impl CloudIdentity {
 }
 
 /// What a shell command line prints. No error shows the line or its messages, which may contain a secret.
-pub async fn command_output(line: &Secret) -> Result<Secret, String> {
+pub async fn command_output(line: &Secret) -> Result<Secret> {
     match command::run_shell(&Variables::of_process(), line.expose()).await {
         Ok(output) => Ok(Secret::new(output)),
-        Err(CommandError::NotInstalled) => Err("there is no sh to run it".to_owned()),
-        Err(CommandError::Failed(reason)) => Err(format!("{reason}; run it to see why")),
+        Err(CommandError::NotInstalled) => Err("there is no sh to run it".into()),
+        Err(CommandError::Failed(reason)) => Err(format!("{reason}; run it to see why").into()),
     }
 }
 
 /// A client for the metadata service at `endpoint`, or else at its usual address. `advice` is for machines without one.
-async fn metadata_client(endpoint: Option<&str>, advice: &str) -> Result<TokenClient, String> {
+async fn metadata_client(endpoint: Option<&str>, advice: &str) -> Result<TokenClient> {
     match metadata::is_reachable(endpoint).await {
         true => TokenClient::for_metadata(),
-        false => Err(format!("{} cannot be reached; {advice}", metadata::PLACE)),
+        false => Err(format!("{} cannot be reached; {advice}", metadata::PLACE).into()),
     }
 }
 
-fn get_request(url: &str, query: &[(&str, &str)], header: (&str, &str)) -> Result<HttpRequest, String> {
+fn get_request(url: &str, query: &[(&str, &str)], header: (&str, &str)) -> Result<HttpRequest> {
     let url = Url::parse_with_params(url, query)
         .map_err(|error| format!("the address of {} is not valid ({error})", metadata::PLACE))?;
     with_body(Request::get(url.as_str()).header(header.0, header.1), String::new())

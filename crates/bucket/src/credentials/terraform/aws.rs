@@ -9,7 +9,8 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsAuthorizer, AwsCr
 use crate::credentials::renewing::{NewCredential, RenewingProvider};
 use crate::credentials::token_service::{TokenClient, checked_token, form_request};
 use crate::credentials::{Variables, aws};
-use crate::read::{reason, xml_element};
+use crate::error::Result;
+use crate::read::xml_element;
 use crate::setup_error;
 
 const DEFAULT_SESSION_NAME: &str = "lockgate";
@@ -36,7 +37,7 @@ pub(crate) async fn credentials(
     builder: &AmazonS3Builder,
     identity: &AwsIdentity,
     variables: &Variables,
-) -> Result<AwsCredentialProvider, String> {
+) -> Result<AwsCredentialProvider> {
     let source = match &identity.profile {
         Some(name) => aws::named_profile_credentials(name, "aws.profile", variables).await?,
         None => {
@@ -53,7 +54,7 @@ pub(crate) async fn credentials(
         async move { session.assume().await }.boxed()
     };
     let provider = RenewingProvider::start(Box::new(fetch)).await;
-    Ok(provider.map_err(|reason| format!("the role {} cannot be assumed: {reason}", role.arn))?)
+    Ok(provider.map_err(|error| error.context(format!("the role {} cannot be assumed", role.arn)))?)
 }
 
 pub(crate) fn sts_url(region: &str, variables: &Variables) -> String {
@@ -73,8 +74,8 @@ struct RoleSession {
 }
 
 impl RoleSession {
-    async fn assume(&self) -> Result<NewCredential<AwsCredential>, String> {
-        let source = self.source.get_credential().await.map_err(|error| reason(&error))?;
+    async fn assume(&self) -> Result<NewCredential<AwsCredential>> {
+        let source = self.source.get_credential().await?;
         let seconds = SESSION_DURATION.as_secs().to_string();
         let mut fields = vec![
             ("Action", "AssumeRole"),
@@ -86,7 +87,7 @@ impl RoleSession {
         fields.extend(self.role.external_id.as_deref().map(|id| ("ExternalId", id)));
         let mut request = form_request(&self.url, &fields)?;
         let signed = AwsAuthorizer::new(&source, "sts", &self.region).try_authorize(&mut request, None);
-        signed.map_err(|error| reason(&error))?;
+        signed?;
         let body = self.client.text(&request, source.token.as_deref().as_slice()).await?;
         let element = |name: &str| {
             checked_token(xml_element(&body, name).ok_or_else(|| format!("the response of STS has no {name}"))?)

@@ -13,6 +13,7 @@ use url::Url;
 use crate::credentials::Variables;
 use crate::credentials::renewing::{NewCredential, RenewingProvider};
 use crate::credentials::token_service::{TokenClient, with_body};
+use crate::error::{Result, SetupError};
 
 const SCOPE: &str = "https://storage.azure.com/.default";
 const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
@@ -27,17 +28,17 @@ pub(crate) fn is_configured(variables: &Variables) -> bool {
     variables.has("ARM_CLIENT_ID") || variables.has("ARM_CLIENT_ID_FILE_PATH")
 }
 
-pub(crate) async fn credentials(variables: &Variables) -> Result<AzureCredentialProvider, String> {
+pub(crate) async fn credentials(variables: &Variables) -> Result<AzureCredentialProvider> {
     let (client, variables) = (TokenClient::new()?, variables.clone());
     let fetch = move || {
         let (client, variables) = (client.clone(), variables.clone());
         async move { fetch_token(&client, &variables).await }.boxed()
     };
     let provider = RenewingProvider::start(Box::new(fetch)).await;
-    Ok(provider.map_err(|reason| format!("the credentials of ARM_CLIENT_ID cannot be obtained: {reason}"))?)
+    Ok(provider.map_err(|error| error.context("the credentials of ARM_CLIENT_ID cannot be obtained"))?)
 }
 
-async fn fetch_token(client: &TokenClient, variables: &Variables) -> Result<NewCredential<AzureCredential>, String> {
+async fn fetch_token(client: &TokenClient, variables: &Variables) -> Result<NewCredential<AzureCredential>> {
     let client_id = value_or_file(variables, "ARM_CLIENT_ID")?.unwrap_or_default();
     let tenant = variables.get("ARM_TENANT_ID").ok_or("ARM_TENANT_ID is not set")?;
     let url = format!("{}/{tenant}/oauth2/v2.0/token", authority_host(variables)?);
@@ -53,7 +54,7 @@ async fn fetch_token(client: &TokenClient, variables: &Variables) -> Result<NewC
     Ok(client.access_token(&url, &fields, &[&secret]).await?.map(AzureCredential::BearerToken))
 }
 
-fn authority_host(variables: &Variables) -> Result<&str, String> {
+fn authority_host(variables: &Variables) -> Result<&str> {
     if let Some(host) = variables.get("AZURE_AUTHORITY_HOST") {
         return Ok(host.trim_end_matches('/'));
     }
@@ -61,27 +62,29 @@ fn authority_host(variables: &Variables) -> Result<&str, String> {
         "public" | "global" => Ok(authority_hosts::AZURE_PUBLIC_CLOUD),
         "usgovernment" | "usgovernmentl4" | "usgovernmentl5" | "dod" => Ok(authority_hosts::AZURE_GOVERNMENT),
         "china" => Ok(authority_hosts::AZURE_CHINA),
-        other => Err(format!("ARM_ENVIRONMENT {other:?} is not known; set AZURE_AUTHORITY_HOST to its login URL")),
+        other => {
+            Err(format!("ARM_ENVIRONMENT {other:?} is not known; set AZURE_AUTHORITY_HOST to its login URL").into())
+        }
     }
 }
 
 /// The variable `name`, or the content of the file in `<name>_FILE_PATH`. Files are read for each token, since they are rotated.
-fn value_or_file(variables: &Variables, name: &str) -> Result<Option<String>, String> {
+fn value_or_file(variables: &Variables, name: &str) -> Result<Option<String>> {
     let path_name = format!("{name}_FILE_PATH");
     match (variables.get(name), variables.get(&path_name)) {
         (None, Some(path)) => match text::read(Path::new(path)) {
             Ok(text) => Ok(Some(text.trim().to_owned())),
             // Without the path: the variable may contain the secret by mistake.
-            Err(error) => Err(format!("the file in {path_name} cannot be read: {error}")),
+            Err(error) => Err(SetupError::unreadable(format!("the file in {path_name}"))(error)),
         },
         (value, _) => Ok(value.map(str::to_owned)),
     }
 }
 
 /// `ARM_USE_OIDC` need not be set, since `use_oidc` may be in the block of `azurerm` instead.
-async fn oidc_token(client: &TokenClient, variables: &Variables) -> Result<String, String> {
+async fn oidc_token(client: &TokenClient, variables: &Variables) -> Result<String> {
     if variables.get("ARM_USE_OIDC").is_some_and(|value| value.eq_ignore_ascii_case("false") || value == "0") {
-        return Err("ARM_CLIENT_SECRET is not set, and ARM_USE_OIDC is false".to_owned());
+        return Err("ARM_CLIENT_SECRET is not set, and ARM_USE_OIDC is false".into());
     }
     if let Some(token) = value_or_file(variables, "ARM_OIDC_TOKEN")? {
         return Ok(token);
@@ -90,14 +93,14 @@ async fn oidc_token(client: &TokenClient, variables: &Variables) -> Result<Strin
         (Some((name, url)), Some((_, bearer))) => {
             let connection = variables.first(&SERVICE_CONNECTION).map(|(_, id)| id);
             let token = request_oidc_token(client, url, bearer, connection).await;
-            token.map_err(|reason| format!("no OIDC token from {name}: {reason}"))
+            token.map_err(|error| error.context(format!("no OIDC token from {name}")))
         }
         _ if variables.has("ARM_CLIENT_CERTIFICATE") || variables.has("ARM_CLIENT_CERTIFICATE_PATH") => {
-            Err("client certificates are not supported; log in with `az login --service-principal`".to_owned())
+            Err("client certificates are not supported; log in with `az login --service-principal`".into())
         }
         _ => Err("set ARM_CLIENT_SECRET, ARM_OIDC_TOKEN or ARM_OIDC_TOKEN_FILE_PATH; in GitHub Actions, give the job \
                   the permission `id-token: write`; in Azure Pipelines, set SYSTEM_ACCESSTOKEN"
-            .to_owned()),
+            .into()),
     }
 }
 
@@ -107,7 +110,7 @@ async fn request_oidc_token(
     url: &str,
     bearer: &str,
     service_connection: Option<&str>,
-) -> Result<String, String> {
+) -> Result<String> {
     #[derive(Deserialize)]
     struct OidcResponse {
         #[serde(alias = "oidcToken")]
@@ -142,9 +145,9 @@ mod tests {
     #[test]
     fn authority_host_follows_the_environment() {
         let host = |name| authority_host(&Variables::from([("ARM_ENVIRONMENT", name)])).map(str::to_owned);
-        assert_eq!(host("").as_deref(), Ok("https://login.microsoftonline.com"));
-        assert_eq!(host("USGovernment").as_deref(), Ok("https://login.microsoftonline.us"));
-        assert_eq!(host("china").as_deref(), Ok("https://login.chinacloudapi.cn"));
-        assert!(host("stack").is_err_and(|error| error.contains("AZURE_AUTHORITY_HOST")));
+        assert_eq!(host("").unwrap(), "https://login.microsoftonline.com");
+        assert_eq!(host("USGovernment").unwrap(), "https://login.microsoftonline.us");
+        assert_eq!(host("china").unwrap(), "https://login.chinacloudapi.cn");
+        assert!(host("stack").is_err_and(|error| error.to_string().contains("AZURE_AUTHORITY_HOST")));
     }
 }

@@ -19,8 +19,8 @@ use serde_json::{Map, Value, json};
 use crate::credentials::renewing::{NewCredential, RenewingProvider};
 use crate::credentials::token_service::{TokenClient, checked_token, parse_json, with_body};
 use crate::credentials::{Variables, google};
+use crate::error::{Result, SetupError};
 use crate::http::StoreHttpConnector;
-use crate::read::reason;
 use crate::setup_error;
 
 const ACCESS_TOKEN: &str = "GOOGLE_OAUTH_ACCESS_TOKEN";
@@ -51,14 +51,14 @@ fn credentials_variable(variables: &Variables) -> Option<(&'static str, &str)> {
 pub(crate) async fn credentials(
     builder: &GoogleCloudStorageBuilder,
     variables: &Variables,
-) -> Result<GcpCredentialProvider, String> {
+) -> Result<GcpCredentialProvider> {
     let client = TokenClient::new()?;
     let source: GcpCredentialProvider = if let Some(token) = variables.get(ACCESS_TOKEN) {
-        let bearer = checked_token(token).map_err(|reason| format!("{ACCESS_TOKEN} cannot be used: {reason}"))?;
+        let bearer = checked_token(token).map_err(|error| error.context(format!("{ACCESS_TOKEN} cannot be used")))?;
         Arc::new(StaticCredentialProvider::new(GcpCredential { bearer }))
     } else if let Some((name, value)) = credentials_variable(variables) {
         let source = from_variable(&client, value, variables).await;
-        source.map_err(|reason| format!("the credentials of {name} cannot be obtained: {reason}"))?
+        source.map_err(|error| error.context(format!("the credentials of {name} cannot be obtained")))?
     } else {
         let store = google::with_credentials(builder.clone(), variables).await?.build().map_err(setup_error)?;
         store.credentials().clone()
@@ -67,20 +67,13 @@ pub(crate) async fn credentials(
     let service = variables.get("GOOGLE_IAM_CREDENTIALS_CUSTOM_ENDPOINT").unwrap_or(IAM_CREDENTIALS_URL);
     let url = format!("{}/projects/-/serviceAccounts/{account}:generateAccessToken", service.trim_end_matches('/'));
     let impersonated = renewing(&client, Grant::Impersonation { source, url, delegates: Vec::new() }).await;
-    impersonated.map_err(|reason| {
-        format!(
-            "the service account in {IMPERSONATE} cannot be impersonated: {reason}; the caller needs \
-             roles/iam.serviceAccountTokenCreator on it"
-        )
-    })
+    let advice = "the caller needs roles/iam.serviceAccountTokenCreator on it";
+    let what = format!("the service account in {IMPERSONATE} cannot be impersonated");
+    impersonated.map_err(|error| error.context(what).advise(advice))
 }
 
 /// `value` is JSON or a path. No error shows it: a damaged key looks like a path.
-async fn from_variable(
-    client: &TokenClient,
-    value: &str,
-    variables: &Variables,
-) -> Result<GcpCredentialProvider, String> {
+async fn from_variable(client: &TokenClient, value: &str, variables: &Variables) -> Result<GcpCredentialProvider> {
     if value.starts_with('{') {
         return from_json(client, value, None).await;
     }
@@ -99,7 +92,7 @@ fn from_json<'a>(
     client: &'a TokenClient,
     json: &'a str,
     for_gcloud: Option<&'a Variables>,
-) -> BoxFuture<'a, Result<GcpCredentialProvider, String>> {
+) -> BoxFuture<'a, Result<GcpCredentialProvider>> {
     let invalid = |why: String| format!("the JSON has {why}");
     async move {
         match &*parse_json::<CredentialsType>(json).map_err(invalid)?.r#type {
@@ -129,7 +122,7 @@ fn from_json<'a>(
 }
 
 /// object_store signs the tokens itself, without a request.
-fn service_account(json: &str) -> Result<GcpCredentialProvider, String> {
+fn service_account(json: &str) -> Result<GcpCredentialProvider> {
     let builder = GoogleCloudStorageBuilder::new().with_bucket_name("unused").with_http_connector(StoreHttpConnector);
     let store = builder.with_service_account_key(google::normalized_account(json)?).build().map_err(setup_error)?;
     Ok(store.credentials().clone())
@@ -184,9 +177,9 @@ impl SubjectTokenSource {
         self.environment_id.is_none() && (self.file.is_some() || self.url.is_some())
     }
 
-    async fn token(&self, client: &TokenClient) -> Result<String, String> {
+    async fn token(&self, client: &TokenClient) -> Result<String> {
         let content = match &self.file {
-            Some(path) => text::read(path).map_err(|error| format!("{} cannot be read: {error}", path.display()))?,
+            Some(path) => text::read(path).map_err(SetupError::unreadable(path.display()))?,
             None => {
                 let request = Request::get(self.url.as_deref().unwrap_or_default());
                 let request =
@@ -201,7 +194,7 @@ impl SubjectTokenSource {
         };
         let object: Map<String, Value> = parse_json(&content).map_err(|why| format!("the subject token has {why}"))?;
         let token = object.get(field).and_then(Value::as_str).map(str::to_owned);
-        token.ok_or_else(|| format!("the subject token has no field {field:?}"))
+        token.ok_or_else(|| format!("the subject token has no field {field:?}").into())
     }
 }
 
@@ -212,7 +205,7 @@ enum Grant {
     Impersonation { source: GcpCredentialProvider, url: String, delegates: Vec<String> },
 }
 
-async fn renewing(client: &TokenClient, grant: Grant) -> Result<GcpCredentialProvider, String> {
+async fn renewing(client: &TokenClient, grant: Grant) -> Result<GcpCredentialProvider> {
     let (client, grant) = (client.clone(), Arc::new(grant));
     let fetch = move || {
         let (client, grant) = (client.clone(), grant.clone());
@@ -229,7 +222,7 @@ async fn renewing(client: &TokenClient, grant: Grant) -> Result<GcpCredentialPro
     Ok(RenewingProvider::start(Box::new(fetch)).await?)
 }
 
-async fn refresh(client: &TokenClient, user: &AuthorizedUser) -> Result<NewCredential<String>, String> {
+async fn refresh(client: &TokenClient, user: &AuthorizedUser) -> Result<NewCredential<String>> {
     let (secret, token) = (user.client_secret.expose(), user.refresh_token.expose());
     let fields = [
         ("grant_type", "refresh_token"),
@@ -240,7 +233,7 @@ async fn refresh(client: &TokenClient, user: &AuthorizedUser) -> Result<NewCrede
     client.access_token(user.token_uri.as_deref().unwrap_or(TOKEN_URL), &fields, &[secret, token]).await
 }
 
-async fn exchange(client: &TokenClient, account: &ExternalAccount) -> Result<NewCredential<String>, String> {
+async fn exchange(client: &TokenClient, account: &ExternalAccount) -> Result<NewCredential<String>> {
     let token = account.credential_source.token(client).await?;
     let options = account.workforce_pool_user_project.as_ref().map(|id| json!({ "userProject": id }).to_string());
     let mut fields = vec![
@@ -260,13 +253,13 @@ async fn impersonate(
     source: &GcpCredentialProvider,
     url: &str,
     delegates: &[String],
-) -> Result<NewCredential<String>, String> {
+) -> Result<NewCredential<String>> {
     #[derive(Deserialize)]
     struct GeneratedToken {
         #[serde(rename = "accessToken")]
         access_token: Secret,
     }
-    let source = source.get_credential().await.map_err(|error| reason(&error))?;
+    let source = source.get_credential().await?;
     let lifetime = format!("{}s", IMPERSONATION_LIFETIME.as_secs());
     let body = json!({ "scope": [SCOPE], "delegates": delegates, "lifetime": lifetime }).to_string();
     let request = Request::post(url)

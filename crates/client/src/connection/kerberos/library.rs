@@ -4,6 +4,8 @@ use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::ptr::{null, null_mut};
 use std::sync::OnceLock;
 
+use super::GssError;
+
 /// MIT's, Heimdal's, and that of macOS.
 const LIBRARY_NAMES: [&CStr; 3] =
     [c"libgssapi_krb5.so.2", c"libgssapi.so.3", c"/System/Library/Frameworks/GSS.framework/GSS"];
@@ -112,12 +114,12 @@ type InitContext = unsafe extern "C" fn(
 
 /// # Safety
 /// `library` comes from `dlopen`, and `F` is the type of a pointer to the function `name`.
-unsafe fn function<F>(library: Handle, name: &CStr) -> Result<F, String> {
+unsafe fn function<F>(library: Handle, name: &CStr) -> Result<F, GssError> {
     // SAFETY: the caller's conditions.
     unsafe {
         let address = libc::dlsym(library, name.as_ptr());
         match address.is_null() {
-            true => Err(format!("the system's GSS-API library has no function {name:?}")),
+            true => Err(GssError::NoFunction(name.to_owned())),
             false => Ok(std::mem::transmute_copy(&address)),
         }
     }
@@ -125,7 +127,7 @@ unsafe fn function<F>(library: Handle, name: &CStr) -> Result<F, String> {
 
 impl Library {
     /// A failure is not kept: the library may be installed later.
-    pub(super) fn get() -> Result<&'static Self, String> {
+    pub(super) fn get() -> Result<&'static Self, GssError> {
         static LOADED: OnceLock<Library> = OnceLock::new();
         match LOADED.get() {
             Some(library) => Ok(library),
@@ -133,13 +135,10 @@ impl Library {
         }
     }
 
-    pub(super) fn load(names: &[&CStr]) -> Result<Self, String> {
+    pub(super) fn load(names: &[&CStr]) -> Result<Self, GssError> {
         // SAFETY: the names end with a zero. The library is never unloaded, so its functions stay valid.
         let mut opened = names.iter().map(|name| unsafe { libc::dlopen(name.as_ptr(), libc::RTLD_NOW) });
-        let library = opened.find(|library| !library.is_null()).ok_or(
-            "the system's GSS-API library cannot be loaded; install libgssapi-krb5-2 (Debian) or krb5-libs (EL), and use \
-             a program that is not linked statically",
-        )?;
+        let library = opened.find(|library| !library.is_null()).ok_or(GssError::NoLibrary)?;
         // SAFETY: the fields have the types that RFC 2744 and MIT's gssapi_ext.h give these functions.
         unsafe {
             Ok(Self {
@@ -172,7 +171,7 @@ impl Library {
     }
 
     /// Has to run in the thread of the call, which holds the details of the minor status.
-    fn check(&self, major: u32, minor: u32) -> Result<(), String> {
+    fn check(&self, major: u32, minor: u32) -> Result<(), GssError> {
         if major == COMPLETE {
             return Ok(());
         }
@@ -182,7 +181,7 @@ impl Library {
         unsafe { (self.display_status)(&mut 0, status, kind, null(), &mut 0, &mut text) };
         // It may contain text of the KDC or the broker.
         let text = String::from_utf8_lossy(&self.take(text)).replace(char::is_control, " ");
-        Err(if text.trim().is_empty() { format!("GSS-API status {major:#x}") } else { text.trim().to_owned() })
+        Err(GssError::Status { major, text: text.trim().to_owned() })
     }
 }
 
@@ -207,7 +206,7 @@ unsafe impl Send for Context {}
 
 impl Context {
     /// `service` is `name@host`. Without `client`, the principal is that of the ticket cache, or the first of the keytab.
-    pub(super) fn new(service: &str, client: Option<&str>, keytab: Option<&Keytab>) -> Result<Self, String> {
+    pub(super) fn new(service: &str, client: Option<&str>, keytab: Option<&Keytab>) -> Result<Self, GssError> {
         let (library, none) = (Library::get()?, null_mut());
         let mut this =
             Self { library, client: none, service: none, credential: none, context: none, is_established: false };
@@ -219,7 +218,7 @@ impl Context {
         Ok(this)
     }
 
-    fn import_name(&self, text: &str, kind: &'static [u8]) -> Result<Handle, String> {
+    fn import_name(&self, text: &str, kind: &'static [u8]) -> Result<Handle, GssError> {
         let (mut minor, mut name) = (0, null_mut());
         // SAFETY: all pointers are to values that outlive the call.
         let major =
@@ -227,7 +226,7 @@ impl Context {
         self.library.check(major, minor).map(|()| name)
     }
 
-    fn acquire_credential(&mut self, keytab: Option<&Keytab>) -> Result<(), String> {
+    fn acquire_credential(&mut self, keytab: Option<&Keytab>) -> Result<(), GssError> {
         let (mut minor, mechanism) = (0, Oid::of(KERBEROS));
         let mechanisms = OidSet { count: 1, elements: &mechanism };
         let (client, out) = (self.client, &raw mut self.credential);
@@ -237,8 +236,7 @@ impl Context {
                 (self.library.acquire_cred)(&mut minor, client, 0, &mechanisms, INITIATE, out, null_mut(), null_mut())
             },
             Some(Keytab { name, cache }) => {
-                let unsupported = "the system's GSS-API library cannot use a keytab; get a ticket with `kinit -kt`";
-                let acquire = self.library.acquire_cred_from.ok_or(unsupported)?;
+                let acquire = self.library.acquire_cred_from.ok_or(GssError::NoKeytabSupport)?;
                 let pairs = [[c"client_keytab".as_ptr(), name.as_ptr()], [c"ccache".as_ptr(), cache.as_ptr()]];
                 let store = Store { count: pairs.len() as u32, elements: pairs.as_ptr() };
                 // SAFETY: as above.
@@ -253,7 +251,7 @@ impl Context {
     }
 
     /// The answer to the server's token. The first call has none, and may wait for the KDC.
-    pub(super) fn step(&mut self, token: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn step(&mut self, token: &[u8]) -> Result<Vec<u8>, GssError> {
         let (mut minor, mut output) = (0, Buffer::EMPTY);
         // SAFETY: the handles are valid, and all pointers are to values that outlive the call, or null where that is allowed.
         let major = unsafe {
@@ -279,7 +277,7 @@ impl Context {
     }
 
     /// Signs a message, without encryption.
-    pub(super) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         let (mut minor, input, mut output) = (0, Buffer::of(message), Buffer::EMPTY);
         // SAFETY: as in `step`.
         let major = unsafe { (self.library.wrap)(&mut minor, self.context, 0, 0, &input, null_mut(), &mut output) };
@@ -288,7 +286,7 @@ impl Context {
     }
 
     /// Verifies a token, and returns its message. Some libraries change the token while they do.
-    pub(super) fn unwrap(&mut self, mut token: Vec<u8>) -> Result<Vec<u8>, String> {
+    pub(super) fn unwrap(&mut self, mut token: Vec<u8>) -> Result<Vec<u8>, GssError> {
         let (mut minor, mut output) = (0, Buffer::EMPTY);
         let input = Buffer { length: token.len(), value: token.as_mut_ptr() };
         // SAFETY: as in `step`.

@@ -25,6 +25,27 @@ pub struct KerberosLogin {
     kdc: Arc<Mutex<()>>,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum GssError {
+    #[error(
+        "the system's GSS-API library cannot be loaded; install libgssapi-krb5-2 (Debian) or krb5-libs (EL), and use a \
+         program that is not linked statically"
+    )]
+    NoLibrary,
+    #[error("the system's GSS-API library has no function {0:?}")]
+    NoFunction(CString),
+    #[error("the system's GSS-API library cannot use a keytab; get a ticket with `kinit -kt`")]
+    NoKeytabSupport,
+    #[error("{}", if text.is_empty() { format!("GSS-API status {major:#x}") } else { text.clone() })]
+    Status { major: u32, text: String },
+    #[error("the principal contains a NUL character")]
+    Principal(#[from] std::ffi::NulError),
+    #[error("the server requires a SASL security layer, which this client does not have")]
+    SecurityLayer,
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+}
+
 /// One login at one broker.
 pub(super) struct KerberosExchange(Context);
 
@@ -55,40 +76,37 @@ impl KerberosLogin {
             let keytab = path.map(|path| keytab(&path, principal.as_deref())).transpose()?;
             let mut context = Context::new(&service, principal.as_deref(), keytab.as_ref())?;
             let first = context.step(&[])?;
-            Ok::<_, String>((KerberosExchange(context), first))
+            Ok::<_, GssError>((KerberosExchange(context), first))
         });
-        started.await.map_err(|error| error.to_string()).flatten().map_err(|reason| {
+        started.await.map_err(|error| GssError::Io(error.into())).flatten().map_err(|reason| {
             let origin = match &self.keytab {
                 Some(path) => format!("the keytab {}", path.display()),
                 None => "the ticket cache of kinit".to_owned(),
             };
-            let reason = format!("{} (service {}/{host})", reason.trim_end_matches('.'), self.service_name);
+            let reason = format!("{} (service {}/{host})", reason.to_string().trim_end_matches('.'), self.service_name);
             Error::Credential { what: "Kerberos ticket", origin, reason }
         })
     }
 }
 
 /// Its tickets stay in memory, so that the user's own cache is neither read nor changed.
-fn keytab(path: &Path, principal: Option<&str>) -> Result<Keytab, String> {
+fn keytab(path: &Path, principal: Option<&str>) -> Result<Keytab, GssError> {
     // The library reports a keytab that it cannot read as missing credentials.
-    std::fs::File::open(path).map_err(|error| error.to_string())?;
-    let with_path = |start: &str| {
-        CString::new([start.as_bytes(), path.as_os_str().as_bytes()].concat())
-            .map_err(|_| "the principal contains a NUL character".to_owned())
-    };
+    std::fs::File::open(path)?;
+    let with_path = |start: &str| CString::new([start.as_bytes(), path.as_os_str().as_bytes()].concat());
     let cache = with_path(&format!("MEMORY:lockgate {} ", principal.unwrap_or_default()))?;
     Ok(Keytab { name: with_path("FILE:")?, cache })
 }
 
 impl KerberosExchange {
     /// Fails if the server does not prove that it has the service's key.
-    pub(super) fn respond(&mut self, challenge: &[u8]) -> Result<KerberosStep, String> {
+    pub(super) fn respond(&mut self, challenge: &[u8]) -> Result<KerberosStep, GssError> {
         if !self.0.is_established() {
             return self.0.step(challenge).map(KerberosStep::Continue);
         }
         match self.0.unwrap(challenge.to_vec())?[..] {
             [layers, _, _, _] if layers & NO_LAYER != 0 => self.0.wrap(&[NO_LAYER, 0, 0, 0]).map(KerberosStep::Last),
-            _ => Err("the server requires a SASL security layer, which this client does not have".to_owned()),
+            _ => Err(GssError::SecurityLayer),
         }
     }
 }
@@ -100,7 +118,7 @@ mod tests {
 
     #[test]
     fn error_without_the_library_says_what_to_install() {
-        let reason = Library::load(&[c"/nowhere/libgssapi.so"]).err().expect("no such library");
+        let reason = Library::load(&[c"/nowhere/libgssapi.so"]).err().expect("no such library").to_string();
         assert!(reason.contains("install libgssapi-krb5-2"), "{reason}");
     }
 

@@ -1,0 +1,68 @@
+//! Why there are no credentials or no client for a cloud's service. No error contains a secret.
+
+use std::io;
+
+use hyper::StatusCode;
+use object_store::client::HttpError;
+
+use crate::read::reason;
+
+pub(crate) type Result<T, E = SetupError> = std::result::Result<T, E>;
+
+#[derive(Debug, thiserror::Error)]
+pub enum SetupError {
+    /// What is wrong with a setting, a file's content or a response.
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{place} cannot be read: {source}")]
+    Unreadable { place: String, source: io::Error },
+    #[error("{host} cannot be reached: {}", reason(source))]
+    Unreachable { host: String, source: HttpError },
+    #[error("{host} refused the request: {reason}")]
+    Refused { host: String, status: StatusCode, reason: String },
+    /// Only the reason, because object_store's errors may quote a secret.
+    #[error("{0}")]
+    Store(String),
+    #[error("TLS cannot be set up: {0}")]
+    Tls(#[from] rustls::Error),
+    #[error("the HTTP client cannot be created: {0}")]
+    Client(#[from] reqwest::Error),
+    #[error("no credentials found; tried: {}; {advice}", tried.join(", "))]
+    NoCredentials { tried: Vec<String>, advice: String },
+    #[error("{what}: {source}")]
+    Context { what: String, source: Box<Self> },
+    #[error("{source}; {advice}")]
+    Advice { source: Box<Self>, advice: String },
+}
+
+impl SetupError {
+    pub(crate) fn unreadable(place: impl ToString) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::Unreadable { place: place.to_string(), source }
+    }
+
+    pub(crate) fn context(self, what: impl Into<String>) -> Self {
+        Self::Context { what: what.into(), source: Box::new(self) }
+    }
+
+    pub(crate) fn advise(self, advice: impl Into<String>) -> Self {
+        Self::Advice { source: Box::new(self), advice: advice.into() }
+    }
+}
+
+impl From<object_store::Error> for SetupError {
+    fn from(error: object_store::Error) -> Self {
+        Self::Store(reason(&error))
+    }
+}
+
+impl From<String> for SetupError {
+    fn from(what: String) -> Self {
+        Self::Invalid(what)
+    }
+}
+
+impl From<&str> for SetupError {
+    fn from(what: &str) -> Self {
+        Self::Invalid(what.to_owned())
+    }
+}
