@@ -28,6 +28,7 @@ use kafka_protocol::ResponseError;
 pub use authorizer::Authorizer;
 pub use connection_id::ConnectionId;
 pub use guard::{DeniedShareOffsets, requests_cluster_status};
+pub use operations::supported_operations;
 pub use principal::{GROUP_TYPE, Principal};
 pub use proof::Proof;
 

@@ -23,7 +23,7 @@ impl Access {
 }
 
 /// The operations that exist for a resource type (Kafka's `AclEntry.supportedOperations`).
-fn supported_operations(resource: ResourceType) -> &'static [Operation] {
+pub fn supported_operations(resource: ResourceType) -> &'static [Operation] {
     use Operation::*;
     match resource {
         ResourceType::Topic => &[Read, Write, Create, Describe, Delete, Alter, DescribeConfigs, AlterConfigs],

@@ -2,55 +2,72 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The type of a protected resource. The numbers are Kafka's wire codes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ResourceType {
-    Topic = 2,
-    Group = 3,
-    Cluster = 4,
-    TransactionalId = 5,
-    DelegationToken = 6,
-    User = 7,
-    /// A subject of the schema registry. Kafka has no such type.
-    Subject = 100,
+macro_rules! wire_enums {
+    ($($(#[$doc:meta])* pub enum $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $code:literal,)+ })+) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+        #[serde(rename_all = "kebab-case")]
+        pub enum $name { $($(#[$variant_doc])* $variant = $code,)+ }
+
+        impl $name {
+            pub const VARIANTS: &[Self] = &[$(Self::$variant),+];
+
+            /// Kafka's wire code.
+            pub fn code(self) -> i8 {
+                self as i8
+            }
+
+            /// `None` for an unknown code and for the codes that only filters may use (any, match).
+            pub fn from_code(code: i8) -> Option<Self> {
+                Self::VARIANTS.iter().copied().find(|variant| variant.code() == code)
+            }
+        }
+    )+};
 }
 
-/// How an ACL matches resource names. The numbers are Kafka's wire codes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum PatternType {
-    /// The name itself, or `*` for every name.
-    Literal = 3,
-    Prefixed = 4,
-}
+wire_enums! {
+    /// The type of a protected resource.
+    pub enum ResourceType {
+        Topic = 2,
+        Group = 3,
+        Cluster = 4,
+        TransactionalId = 5,
+        DelegationToken = 6,
+        User = 7,
+        /// A subject of the schema registry. Kafka has no such type.
+        Subject = 100,
+    }
 
-/// The operation on a resource. The numbers are Kafka's wire codes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Operation {
-    All = 2,
-    Read = 3,
-    Write = 4,
-    Create = 5,
-    Delete = 6,
-    Alter = 7,
-    Describe = 8,
-    ClusterAction = 9,
-    DescribeConfigs = 10,
-    AlterConfigs = 11,
-    IdempotentWrite = 12,
-    CreateTokens = 13,
-    DescribeTokens = 14,
-    TwoPhaseCommit = 15,
-}
+    /// How an ACL matches resource names.
+    pub enum PatternType {
+        /// The name itself, or `*` for every name.
+        Literal = 3,
+        Prefixed = 4,
+    }
 
-/// Deny takes precedence over allow. The numbers are Kafka's wire codes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Permission {
-    Deny = 2,
-    Allow = 3,
+    /// The operation on a resource.
+    pub enum Operation {
+        All = 2,
+        Read = 3,
+        Write = 4,
+        Create = 5,
+        Delete = 6,
+        Alter = 7,
+        Describe = 8,
+        ClusterAction = 9,
+        DescribeConfigs = 10,
+        AlterConfigs = 11,
+        IdempotentWrite = 12,
+        CreateTokens = 13,
+        DescribeTokens = 14,
+        TwoPhaseCommit = 15,
+    }
+
+    /// Deny takes precedence over allow.
+    pub enum Permission {
+        Deny = 2,
+        Allow = 3,
+    }
 }
 
 /// One ACL binding.
@@ -79,45 +96,6 @@ impl AclBinding {
 
 /// The name of the only resource of type [`ResourceType::Cluster`].
 pub const CLUSTER_NAME: &str = "kafka-cluster";
-
-macro_rules! wire_code {
-    ($type:ty, $($variant:ident),+ $(,)?) => {
-        impl $type {
-            pub const VARIANTS: &'static [$type] = &[$(<$type>::$variant),+];
-
-            /// Kafka's wire code.
-            pub fn code(self) -> i8 {
-                self as i8
-            }
-
-            /// `None` for an unknown code and for the codes that only filters may use (any, match).
-            pub fn from_code(code: i8) -> Option<Self> {
-                Self::VARIANTS.iter().copied().find(|variant| variant.code() == code)
-            }
-        }
-    };
-}
-
-wire_code!(ResourceType, Topic, Group, Cluster, TransactionalId, DelegationToken, User, Subject);
-wire_code!(PatternType, Literal, Prefixed);
-wire_code!(
-    Operation,
-    All,
-    Read,
-    Write,
-    Create,
-    Delete,
-    Alter,
-    Describe,
-    ClusterAction,
-    DescribeConfigs,
-    AlterConfigs,
-    IdempotentWrite,
-    CreateTokens,
-    DescribeTokens,
-    TwoPhaseCommit,
-);
-wire_code!(Permission, Deny, Allow);
 
 #[cfg(test)]
 mod tests {

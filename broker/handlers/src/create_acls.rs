@@ -7,7 +7,7 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use lockgate_auth::acl::WILDCARD;
-use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest, supported_operations};
 use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError};
 use lockgate_cluster_state::Feature;
@@ -127,7 +127,9 @@ fn check_resource(binding: &AclBinding) -> Result<(), String> {
     if binding.resource_type == ResourceType::Cluster && name != CLUSTER_NAME && !is_wildcard {
         return Err(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}."));
     }
-    match supported_operations(binding.resource_type).contains(&binding.operation) {
+    match binding.operation == Operation::All
+        || supported_operations(binding.resource_type).contains(&binding.operation)
+    {
         true => Ok(()),
         false => Err(format!("The operation {:?} does not exist on {:?}.", binding.operation, binding.resource_type)),
     }
@@ -143,22 +145,6 @@ fn check_principal(principal: &str) -> Result<(), String> {
         Some(("User" | "Group", name)) if !name.is_empty() && principal.len() <= MAX_NAME => Ok(()),
         Some(("User" | "Group", _)) => Err(format!("The principal name must be 1 to {MAX_NAME} bytes long.")),
         Some((kind, _)) => Err(format!("The principal type `{kind}` is not supported; it must be `User` or `Group`.")),
-    }
-}
-
-/// The operations of a resource type (Kafka's `AclEntry.supportedOperations`).
-fn supported_operations(resource: ResourceType) -> &'static [Operation] {
-    use Operation::*;
-    match resource {
-        ResourceType::Topic => &[All, Read, Write, Create, Describe, Delete, Alter, DescribeConfigs, AlterConfigs],
-        ResourceType::Group => &[All, Read, Describe, Delete, DescribeConfigs, AlterConfigs],
-        ResourceType::Cluster => {
-            &[All, Create, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite, Alter, Describe]
-        }
-        ResourceType::TransactionalId => &[All, Describe, Write, TwoPhaseCommit],
-        ResourceType::DelegationToken => &[All, Describe],
-        ResourceType::User => &[All, CreateTokens, DescribeTokens],
-        ResourceType::Subject => &[All, Read, Write, Describe, Delete, AlterConfigs],
     }
 }
 

@@ -14,6 +14,7 @@ use lockgate_common::extensions::{DeletedTopicStatus, DeletedTopicsRequest};
 use uuid::Uuid;
 
 pub use self::expiry::purge_deleted_topics;
+use super::cluster_control::invalid;
 use super::topics::{self, TopicError};
 use super::{ControlError, Services, configs};
 
@@ -110,10 +111,6 @@ fn format_id(id: Uuid) -> String {
 fn parse_id(text: &str) -> Result<Uuid, ControlError> {
     let id = BASE64_URL_SAFE_NO_PAD.decode(text).ok().and_then(|bytes| Uuid::from_slice(&bytes).ok());
     id.ok_or_else(|| invalid("invalid topic id: it has 22 characters, see `lockgate topic list --deleted`".to_owned()))
-}
-
-fn invalid(reason: String) -> ControlError {
-    ControlError { code: ResponseError::InvalidRequest, reason }
 }
 
 impl From<TopicError> for ControlError {

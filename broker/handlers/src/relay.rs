@@ -16,7 +16,7 @@ use lockgate_common::limits;
 use lockgate_protocol::EncodedRequest;
 use lockgate_protocol::api::{APIS, Relay};
 
-use super::cluster_control::ControlError;
+use super::cluster_control::{ControlError, invalid};
 use super::console::QUERY_API_KEY;
 use super::dispatch::dispatch;
 use super::{RequestContext, Services};
@@ -102,8 +102,4 @@ impl Services {
             .into_body(header_version)
             .ok_or_else(|| "a file-backed response cannot be relayed".to_owned())
     }
-}
-
-fn invalid(reason: String) -> ControlError {
-    ControlError { code: ResponseError::InvalidRequest, reason }
 }

@@ -203,7 +203,7 @@ pub(crate) fn without_comments(text: &str) -> Cow<'_, str> {
 }
 
 /// The length of the string at the start of `text`, with its quotes.
-fn string_length(text: &str) -> usize {
+pub fn string_length(text: &str) -> usize {
     let mut is_escaped = false;
     let end = text.bytes().skip(1).position(|byte| {
         let is_end = byte == b'"' && !is_escaped;

@@ -2,12 +2,9 @@
 
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -15,7 +12,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::server::Connected;
 
 use super::handshake::{self, HandshakeError, PluginEnvironment};
 use super::plugin_services::PluginServices;
@@ -116,7 +112,7 @@ pub(super) async fn serve_on(
 async fn accept_connections(
     listener: UnixListener,
     acceptor: TlsAcceptor,
-    connections: mpsc::Sender<io::Result<PluginStream>>,
+    connections: mpsc::Sender<io::Result<TlsStream<UnixStream>>>,
     stop: CancellationToken,
 ) {
     loop {
@@ -136,7 +132,7 @@ async fn accept_connections(
         tokio::spawn(async move {
             match tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
                 // The channel is closed when the server has ended.
-                Ok(Ok(stream)) => drop(connections.send(Ok(PluginStream(stream))).await),
+                Ok(Ok(stream)) => drop(connections.send(Ok(stream)).await),
                 Ok(Err(error)) => tracing::error!(%error, "TLS handshake failed"),
                 Err(_) => tracing::error!("TLS handshake timed out"),
             }
@@ -162,33 +158,4 @@ fn spawn_shutdown_watcher(stop: CancellationToken) -> io::Result<()> {
         }
     });
     Ok(())
-}
-
-/// A connection after its TLS handshake.
-struct PluginStream(TlsStream<UnixStream>);
-
-impl Connected for PluginStream {
-    type ConnectInfo = ();
-
-    fn connect_info(&self) {}
-}
-
-impl AsyncRead for PluginStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for PluginStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
-    }
 }

@@ -20,10 +20,7 @@ const TRANSACTION_KEY: i8 = 1;
 const SHARE_KEY: i8 = 2;
 
 pub(super) fn require_on_group(access: &Access, operation: Operation, group: &str) -> Result<(), AuthorizationError> {
-    match access.allows(operation, ResourceType::Group, group) {
-        true => Ok(()),
-        false => Err(AuthorizationError(ResponseError::GroupAuthorizationFailed)),
-    }
+    super::require(access.allows(operation, ResourceType::Group, group), ResponseError::GroupAuthorizationFailed)
 }
 
 impl AuthorizeRequest for FindCoordinatorRequest {

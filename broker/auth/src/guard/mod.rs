@@ -16,10 +16,11 @@ mod transactions;
 pub use cluster::requests_cluster_status;
 pub use share_groups::DeniedShareOffsets;
 
+fn require(is_allowed: bool, refusal: ResponseError) -> Result<(), AuthorizationError> {
+    if is_allowed { Ok(()) } else { Err(AuthorizationError(refusal)) }
+}
+
 /// For requests that need an operation on the cluster resource.
 fn require_on_cluster(access: &Access, operation: Operation) -> Result<(), AuthorizationError> {
-    match access.allows(operation, ResourceType::Cluster, CLUSTER_NAME) {
-        true => Ok(()),
-        false => Err(AuthorizationError(ResponseError::ClusterAuthorizationFailed)),
-    }
+    require(access.allows(operation, ResourceType::Cluster, CLUSTER_NAME), ResponseError::ClusterAuthorizationFailed)
 }

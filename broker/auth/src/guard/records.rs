@@ -44,10 +44,10 @@ impl AuthorizeRequest for InitProducerIdRequest {
     /// Idempotent producers need IdempotentWrite on the cluster, or Write on any topic (KIP-679).
     fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
         if let Some(id) = &self.transactional_id {
-            return match access.allows(Operation::Write, ResourceType::TransactionalId, id) {
-                true => Ok(()),
-                false => Err(AuthorizationError(ResponseError::TransactionalIdAuthorizationFailed)),
-            };
+            return super::require(
+                access.allows(Operation::Write, ResourceType::TransactionalId, id),
+                ResponseError::TransactionalIdAuthorizationFailed,
+            );
         }
         let any_topic = access.allows_any(Operation::Write, ResourceType::Topic);
         match any_topic || access.allows(Operation::IdempotentWrite, ResourceType::Cluster, CLUSTER_NAME) {

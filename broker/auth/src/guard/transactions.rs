@@ -14,10 +14,10 @@ use super::require_on_cluster;
 use crate::{Access, AuthorizationError, AuthorizeRequest};
 
 fn require_write(access: &Access, id: &str) -> Result<(), AuthorizationError> {
-    match access.allows(Operation::Write, ResourceType::TransactionalId, id) {
-        true => Ok(()),
-        false => Err(AuthorizationError(ResponseError::TransactionalIdAuthorizationFailed)),
-    }
+    super::require(
+        access.allows(Operation::Write, ResourceType::TransactionalId, id),
+        ResponseError::TransactionalIdAuthorizationFailed,
+    )
 }
 
 impl AuthorizeRequest for AddPartitionsToTxnRequest {

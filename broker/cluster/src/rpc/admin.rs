@@ -13,26 +13,23 @@ use lockgate_log::store::{Offset, PartitionId};
 use tonic::{Code, Response, Status};
 
 use super::PeerError;
-use super::connection::PeerConnection;
 use super::mesh::PeerMesh;
-use super::wire::proto::cluster_client::ClusterClient;
+use super::transactions::Client;
 use super::wire::{self, JOURNAL_PROTOCOL, PROTOCOL, WireFormat, proto};
 
 impl PeerMesh {
     /// The cluster's status (JSON); `None` if the broker is not the controller.
     pub async fn describe_status(&self, to: &Address) -> Result<Option<Bytes>, PeerError> {
         let request = proto::DescribeStatusRequest { version: PROTOCOL };
-        let ask = |mut client: ClusterClient<PeerConnection>| async move { client.describe_status(request).await };
-        Ok(self.ask(to, ask).await?.status)
+        let ask = |mut client: Client, request| async move { client.describe_status(request).await };
+        Ok(self.ask(to, request, ask).await?.status)
     }
 
     /// Empty from a release without this request.
     pub async fn describe_damage(&self, to: &Address, saves_memory: bool) -> Result<Vec<NoticedDamage>, PeerError> {
         let request = proto::DescribeDamageRequest { version: PROTOCOL, saves_memory };
-        let ask = |mut client: ClusterClient<PeerConnection>| async move {
-            if_implemented(client.describe_damage(request).await)
-        };
-        let Some(response) = self.ask(to, ask).await? else { return Ok(Vec::new()) };
+        let ask = |mut client: Client, request| async move { if_implemented(client.describe_damage(request).await) };
+        let Some(response) = self.ask(to, request, ask).await? else { return Ok(Vec::new()) };
         serde_json::from_slice(&response.damage)
             .map_err(|error| PeerError::Broken { address: to.clone(), reason: error.to_string() })
     }
@@ -40,8 +37,8 @@ impl PeerMesh {
     /// Drains another broker, or lets it accept shards again. The inner error is the reason for a refusal.
     pub async fn drain(&self, to: &Address, drain: bool) -> Result<Result<(), String>, PeerError> {
         let request = proto::DrainRequest { version: PROTOCOL, drain };
-        let ask = |mut client: ClusterClient<PeerConnection>| async move { client.drain(request).await };
-        let refusal = self.ask(to, ask).await?.refusal;
+        let ask = |mut client: Client, request| async move { client.drain(request).await };
+        let refusal = self.ask(to, request, ask).await?.refusal;
         Ok(if refusal.is_empty() { Ok(()) } else { Err(refusal) })
     }
 
@@ -57,20 +54,14 @@ impl PeerMesh {
             address: lost.to_string(),
             running: running.map(|running| Bytes::copy_from_slice(running.0.as_bytes())),
         };
-        let ask = |mut client: ClusterClient<PeerConnection>| {
-            let request = request.clone();
-            async move { if_implemented(client.forget_members(request).await) }
-        };
+        let ask = |mut client: Client, request| async move { if_implemented(client.forget_members(request).await) };
         // An earlier release would count the running process as lost, too.
-        if self.ask(to, ask).await?.is_some() || running.is_some() {
+        if self.ask(to, request, ask).await?.is_some() || running.is_some() {
             return Ok(());
         }
         let request = proto::ForgetBrokerRequest { version: JOURNAL_PROTOCOL, address: lost.to_string() };
-        let ask = |mut client: ClusterClient<PeerConnection>| {
-            let request = request.clone();
-            async move { client.forget_broker(request).await }
-        };
-        self.ask(to, ask).await.map(drop)
+        let ask = |mut client: Client, request| async move { client.forget_broker(request).await };
+        self.ask(to, request, ask).await.map(drop)
     }
 
     /// Reports on a journal member, and returns for how long it is waited for. Without a report, returns all members that
@@ -81,11 +72,8 @@ impl PeerMesh {
         report: Option<&MemberReport>,
     ) -> Result<Option<Vec<AwaitedMember>>, PeerError> {
         let request = proto::AwaitMembersRequest { version: JOURNAL_PROTOCOL, report: report.map(WireFormat::encode) };
-        let ask = |mut client: ClusterClient<PeerConnection>| {
-            let request = request.clone();
-            async move { if_implemented(client.await_members(request).await) }
-        };
-        let Some(response) = self.ask(to, ask).await? else { return Ok(None) };
+        let ask = |mut client: Client, request| async move { if_implemented(client.await_members(request).await) };
+        let Some(response) = self.ask(to, request, ask).await? else { return Ok(None) };
         let members: Result<_, _> = response.members.into_iter().map(AwaitedMember::decode).collect();
         members.map(Some).map_err(|error| PeerError::Broken { address: to.clone(), reason: error.to_string() })
     }
@@ -98,11 +86,8 @@ impl PeerMesh {
         usages: &[QuotaUsage],
     ) -> Result<Vec<QuotaShare>, PeerError> {
         let request = wire::usages_request(itself, usages);
-        let ask = |mut client: ClusterClient<PeerConnection>| {
-            let request = request.clone();
-            async move { client.share_quotas(request).await }
-        };
-        Ok(wire::quota_parts(self.ask(to, ask).await?))
+        let ask = |mut client: Client, request| async move { client.share_quotas(request).await };
+        Ok(wire::quota_parts(self.ask(to, request, ask).await?))
     }
 
     /// Forwards a client's request. Returns the body of the response, or the reason for a refusal.
@@ -112,11 +97,8 @@ impl PeerMesh {
         relayed: &RelayedRequest,
     ) -> Result<Result<Bytes, String>, PeerError> {
         let request = relayed.encode();
-        let ask = |mut client: ClusterClient<PeerConnection>| {
-            let request = request.clone();
-            async move { client.answer_client(request).await }
-        };
-        let response = self.ask(to, ask).await?;
+        let ask = |mut client: Client, request| async move { client.answer_client(request).await };
+        let response = self.ask(to, request, ask).await?;
         Ok(if response.refusal.is_empty() { Ok(response.body) } else { Err(response.refusal) })
     }
 
@@ -126,9 +108,8 @@ impl PeerMesh {
         to: &Address,
         request: &SchemaLogRequest,
     ) -> Result<Result<SchemaLogResponse, String>, PeerError> {
-        let ask =
-            |mut client: ClusterClient<PeerConnection>| async move { client.exchange_schemas(request.encode()).await };
-        Ok(self.ask(to, ask).await?.into())
+        let ask = |mut client: Client, request| async move { client.exchange_schemas(request).await };
+        Ok(self.ask(to, request.encode(), ask).await?.into())
     }
 
     /// Log start and high watermark of those partitions that the other broker leads.
@@ -139,11 +120,8 @@ impl PeerMesh {
     ) -> Result<Vec<(PartitionId, Range<Offset>)>, PeerError> {
         partitions.sort_unstable();
         let request = wire::watermarks_request(&partitions);
-        let ask = |mut client: ClusterClient<PeerConnection>| {
-            let request = request.clone();
-            async move { client.high_watermarks(request).await }
-        };
-        Ok(wire::watermarks(&partitions, self.ask(to, ask).await?))
+        let ask = |mut client: Client, request| async move { client.high_watermarks(request).await };
+        Ok(wire::watermarks(&partitions, self.ask(to, request, ask).await?))
     }
 }
 

@@ -16,25 +16,25 @@ use super::mesh::{PeerMesh, RemoteBroker, failed, late};
 use super::wire::proto::cluster_client::ClusterClient;
 use super::wire::{self, WireFormat};
 
+pub(super) type Client = ClusterClient<PeerConnection>;
+
 impl PeerMesh {
     /// The transactions of these producers that another broker coordinates. Without its answer, nothing was searched.
     pub async fn find_transactions(&self, to: &Address, producer_ids: Vec<i64>) -> FoundTransactions {
         let request = wire::proto::FindTransactionsRequest { version: wire::PROTOCOL, producer_ids };
-        let ask = |mut client: ClusterClient<PeerConnection>| {
-            let request = request.clone();
-            async move { client.find_transactions(request).await }
-        };
-        self.ask(to, ask).await.ok().and_then(|response| FoundTransactions::decode(response).ok()).unwrap_or_default()
+        let ask = |mut client: Client, request| async move { client.find_transactions(request).await };
+        self.ask(to, request, ask)
+            .await
+            .ok()
+            .and_then(|response| FoundTransactions::decode(response).ok())
+            .unwrap_or_default()
     }
 
     /// Writes a marker to a partition that another broker leads.
     pub async fn write_marker(&self, to: &Address, marker_request: &MarkerRequest) -> MarkerOutcome {
         let request = marker_request.encode();
-        let write = |mut client: ClusterClient<PeerConnection>| {
-            let request = request.clone();
-            async move { client.write_marker(request).await }
-        };
-        match self.ask_within(self.timeouts().mark, to, write).await {
+        let write = |mut client: Client, request| async move { client.write_marker(request).await };
+        match self.ask_within(self.timeouts().mark, to, request, write).await {
             Ok(response) => response.into(),
             Err(error) => {
                 tracing::debug!(topic = %marker_request.topic, partition = marker_request.partition, %error, "transaction marker not written, retrying");
@@ -50,33 +50,33 @@ impl PeerMesh {
         verification: &VerifyPartitionsRequest,
     ) -> Result<TransactionPartitions, ResponseError> {
         let request = verification.encode();
-        let ask = |mut client: ClusterClient<PeerConnection>| {
-            let request = request.clone();
-            async move { client.add_or_verify(request).await }
-        };
+        let ask = |mut client: Client, request| async move { client.add_or_verify(request).await };
         let no_answer = |error: &dyn std::fmt::Display| {
             tracing::debug!(transactional_id = %verification.id, %error, "transaction coordinator did not respond");
             ResponseError::CoordinatorNotAvailable
         };
-        let response = self.ask(to, ask).await.map_err(|error| no_answer(&error))?;
+        let response = self.ask(to, request, ask).await.map_err(|error| no_answer(&error))?;
         wire::missing(response).unwrap_or_else(|malformed| Err(no_answer(&malformed)))
     }
 
-    pub(super) async fn ask<T, F: Future<Output = Result<Response<T>, Status>>>(
+    pub(super) async fn ask<R: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         to: &Address,
-        call: impl Fn(ClusterClient<PeerConnection>) -> F,
+        request: R,
+        call: impl Fn(Client, R) -> F,
     ) -> Result<T, PeerError> {
-        self.ask_within(self.timeouts().ask, to, call).await
+        self.ask_within(self.timeouts().ask, to, request, call).await
     }
 
-    async fn ask_within<T, F: Future<Output = Result<Response<T>, Status>>>(
+    async fn ask_within<R: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         time_limit: Duration,
         to: &Address,
-        call: impl Fn(ClusterClient<PeerConnection>) -> F,
+        request: R,
+        call: impl Fn(Client, R) -> F,
     ) -> Result<T, PeerError> {
-        self.ask_over(|peer| &peer.requests, time_limit, to, |connection| call(connection.client())).await
+        self.ask_over(|peer| &peer.requests, time_limit, to, |connection| call(connection.client(), request.clone()))
+            .await
     }
 
     /// Sends a request over the existing connection, and once more over a new one if that was closed before.

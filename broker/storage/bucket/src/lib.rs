@@ -87,15 +87,9 @@ pub use self::repair::{RepairedShard, repair};
 pub use self::settings::{BucketSettings, ShardEnvironment};
 pub use self::shard::{Shard, stored_epoch};
 pub use self::stats::WriteStats;
-use lockgate_log::store::{OpenPartition, PartitionId, PartitionOptions, StorageSpace, Store, StoreError};
-
-fn unknown(text: impl Display) -> StoreError {
-    StoreError::Unknown(text.to_string().into())
-}
-
-fn rejected(text: impl Display) -> StoreError {
-    StoreError::Rejected(text.to_string().into())
-}
+use lockgate_log::store::{
+    OpenPartition, PartitionId, PartitionOptions, StorageSpace, Store, StoreError, rejected, unknown,
+};
 
 fn corrupt(text: impl Display) -> StoreError {
     StoreError::Corrupt(text.to_string().into())

@@ -50,7 +50,6 @@ mod scrub_tests;
 mod tests;
 
 use std::collections::HashMap;
-use std::fmt::Display;
 use std::io;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
@@ -80,6 +79,7 @@ pub use self::state::fuzz as fuzz_files;
 use lockgate_log::descriptors::DescriptorPurpose;
 use lockgate_log::store::{
     OpenPartition, PartitionId, PartitionOptions, PartitionStore, ScrubStatus, StorageSpace, Store, StoreError,
+    rejected, unknown,
 };
 
 use self::wal::{WalSettings, WriteAheadLog};
@@ -159,14 +159,6 @@ pub struct LocalStore {
     table: Arc<PartitionTable>,
     threads: Mutex<Vec<thread::JoinHandle<()>>>,
     scrubber: OnceLock<Arc<Scrubber>>,
-}
-
-fn unknown(text: impl Display) -> StoreError {
-    StoreError::Unknown(text.to_string().into())
-}
-
-fn rejected(text: impl Display) -> StoreError {
-    StoreError::Rejected(text.to_string().into())
 }
 
 /// Runs work that waits for the disk on a thread for blocking tasks.

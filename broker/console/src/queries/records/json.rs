@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use lockgate_schema_formats::string_length;
+
 use super::text::shortened;
 use crate::limits::{TREE_DEPTH, TREE_LINES};
 
@@ -23,17 +25,6 @@ pub(super) fn tokens(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
 
 pub(super) fn is_punctuation(byte: u8) -> bool {
     matches!(byte, b'{' | b'}' | b'[' | b']' | b',' | b':')
-}
-
-/// With the quotes.
-fn string_length(text: &str) -> usize {
-    let mut is_escaped = false;
-    let end = text.bytes().skip(1).position(|byte| {
-        let is_end = byte == b'"' && !is_escaped;
-        is_escaped = byte == b'\\' && !is_escaped;
-        is_end
-    });
-    end.map_or(text.len(), |end| end + 2)
 }
 
 /// Control characters, and those that change the direction of the text after them.

@@ -347,3 +347,11 @@ pub trait PartitionStore: Send + Sync + 'static {
     /// Waits until all appends are durable, and ends the handle.
     fn close(&self) -> BoxFuture<'_, Result<(), StoreError>>;
 }
+
+pub fn unknown(text: impl std::fmt::Display) -> StoreError {
+    StoreError::Unknown(text.to_string().into())
+}
+
+pub fn rejected(text: impl std::fmt::Display) -> StoreError {
+    StoreError::Rejected(text.to_string().into())
+}
