@@ -26,10 +26,13 @@ MAKEFLAGS += --no-print-directory
 
 include tests/tests.mk
 
+# Built once, so without incremental data, and without the optimizations that only tests need.
+UNOPTIMIZED := $(foreach crate,lockgate-cluster-state zstd-sys,--config profile.dev.package.$(crate).opt-level=0)
+
 .PHONY: up
 up: ## Start a secured broker on this machine, with topics, users and ACLs created by Terraform
 	@scripts/requirements terraform
-	@$(CARGO) build $(WORKSPACE) --bin lockgate
+	@CARGO_INCREMENTAL=0 $(CARGO) build $(WORKSPACE) $(UNOPTIMIZED) --bin lockgate
 	@scripts/up
 
 .PHONY: down

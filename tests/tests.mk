@@ -116,7 +116,7 @@ $(SERIALIZERS)/java.done: $(wildcard $(CLIENTS)/serializers/java/*) | requiremen
 
 .PHONY: lint-python
 lint-python: $(SERIALIZERS)/python.done ## Lint the Python programs of the tests
-	$(SERIALIZERS)/python/bin/ruff check --no-cache --select E9,F ansible tests packaging scripts/version scripts/module-tables tests/kerberos/samba-domain
+	$(SERIALIZERS)/python/bin/ruff check --no-cache --select E9,F ansible tests packaging scripts/version scripts/size scripts/module-tables tests/kerberos/samba-domain
 
 .PHONY: interfaces
 interfaces: requirements-dist ## Add new interfaces to the lists of released ones, see CONTRIBUTING.md

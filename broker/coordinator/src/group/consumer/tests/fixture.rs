@@ -1,5 +1,6 @@
 //! A consumer group whose changes are durable at once, with a manual clock, its own topics and simple clients.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,8 @@ pub(super) struct ConsumerGroupFixture {
     pub(super) now: CurrentTime,
     /// All appended records, oldest first.
     pub(super) log: Vec<ConsumerRecord>,
+    /// The length of the log at the last replay, and its result. Replays take most of the time of random tests.
+    replayed: RefCell<Option<(usize, StoredState)>>,
     /// While set, appends fail.
     pub(super) fails_appends: bool,
     /// Topics that members may not describe.
@@ -68,6 +71,7 @@ impl ConsumerGroupFixture {
             zones: ShardZones::default(),
             now: CurrentTime { at: Instant::now(), wall_ms: 1_000_000 },
             log: Vec::new(),
+            replayed: RefCell::default(),
             fails_appends: false,
             hidden: Vec::new(),
         };
@@ -169,7 +173,10 @@ impl ConsumerGroupFixture {
     /// Checks that the records restore the state.
     #[track_caller]
     pub(super) fn check_log(&self) {
-        assert_eq!(stored_state(&self.reloaded()), stored_state(&self.group));
+        let mut replayed = self.replayed.borrow_mut();
+        replayed.take_if(|(records, _)| *records != self.log.len());
+        let (_, state) = replayed.get_or_insert_with(|| (self.log.len(), stored_state(&self.reloaded())));
+        assert_eq!(*state, stored_state(&self.group));
     }
 
     /// The group after a restart, from encoded records.

@@ -27,6 +27,8 @@ struct RandomSchedule {
     fixture: ConsumerGroupFixture,
     clients: Vec<Client>,
     created: usize,
+    /// The length of the log when it was last compacted.
+    compacted_records: usize,
     /// The highest epoch of the group, and of each member under its id.
     epoch: i32,
     epochs: BTreeMap<std::sync::Arc<str>, i32>,
@@ -36,7 +38,16 @@ impl RandomSchedule {
     fn new(seed: u64) -> Self {
         let fixture = ConsumerGroupFixture::new(&[("t", 4), ("u", 3)]);
         let random = lockgate_seed::rng(seed);
-        Self { seed, random, fixture, clients: Vec::new(), created: 0, epoch: 0, epochs: BTreeMap::new() }
+        Self {
+            seed,
+            random,
+            fixture,
+            clients: Vec::new(),
+            created: 0,
+            compacted_records: 0,
+            epoch: 0,
+            epochs: BTreeMap::new(),
+        }
     }
 
     fn run(&mut self) {
@@ -128,7 +139,9 @@ impl RandomSchedule {
     fn check(&mut self) {
         let (seed, group) = (self.seed, &self.fixture.group);
         self.fixture.check_log();
-        assert_eq!(stored_state(&self.fixture.compacted()), stored_state(group), "seed {seed}");
+        if std::mem::replace(&mut self.compacted_records, self.fixture.log.len()) != self.fixture.log.len() {
+            assert_eq!(stored_state(&self.fixture.compacted()), stored_state(group), "seed {seed}");
+        }
         assert!(group.epoch.epoch >= self.epoch, "seed {seed}: the group's epoch decreased");
         assert!(group.target_assignment_epoch <= group.epoch.epoch, "seed {seed}");
         self.epoch = group.epoch.epoch;
