@@ -18,6 +18,10 @@ impl AuthorizeRequest for MetadataRequest {
 
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
         let Some(topics) = &mut self.topics else { return Ok(Vec::new()) };
+        // Java's client sends an id with an empty name. Decided here, so that the handler finds the topic that was checked.
+        for topic in topics.iter_mut().filter(|topic| !topic.topic_id.is_nil()) {
+            topic.name.take_if(|name| name.is_empty());
+        }
         let visible = |topic: &mut MetadataRequestTopic| match &topic.name {
             Some(name) => access.allows(Operation::Describe, ResourceType::Topic, name),
             // The service answers that the id is unknown.

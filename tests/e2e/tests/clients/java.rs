@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use kafka_protocol::ResponseError;
-use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_client::admin::{AclOperation, AclResourceType, TopicId};
 use lockgate_harness::authority::Authority;
 use lockgate_harness::batch::{Batch, HEAD, seal};
 use lockgate_harness::broker::{Options, free_ports};
@@ -139,6 +139,17 @@ fn share_consumers_divide_a_partition_and_get_released_records_again() -> Result
     let start = offsets.into_values().next().context("no start offset")??;
     ensure!(start.start == 3000, "{start:?}");
     Ok(())
+}
+
+#[test]
+fn topics_are_described_by_id_and_subscribed_by_pattern() -> Result<()> {
+    let fixture = Fixture::start(cluster::size(), &Options::default())?;
+    let hidden = Operator::of(&fixture.cluster.brokers[0])?.topic("plans-of-another-team", 1, &[])?;
+    let mut command = vec!["/usr/bin/env".into(), format!("LG_HIDDEN_ID={}", TopicId(hidden.into_bytes())).into()];
+    command.extend(java_client(NEWEST)?);
+    command.pop();
+    command.push(workspace().join("tests/clients/java/newest/TopicIds.java"));
+    run(&command, &["describe", "pattern"], &fixture.environment).with_context(|| fixture.cluster.log_tails()).map(drop)
 }
 
 #[test]
