@@ -182,11 +182,17 @@ fn producers_continue_in_a_recreated_topic_of_a_single_broker() -> Result<()> {
 #[test]
 fn producers_continue_in_a_recreated_topic_of_a_cluster() -> Result<()> {
     let moved: Event = ("moved", |cluster, _| move_and_wait(&mut cluster.connect(0)?, &(TOPIC.to_owned(), 0)));
+    produce_to_recreated_topic(start(3)?, &[("recreated", |_, _| Ok(())), moved])
+}
+
+/// With clients that have seen no move: librdkafka ignores leaders whose epoch is below that of the deleted topic.
+#[test]
+fn producers_continue_in_a_recreated_topic_after_a_failover() -> Result<()> {
     let failover: Event = ("failed over", |cluster, leader| {
         cluster.brokers[leader].kill()?;
         cluster.settled_with((leader + 1) % 3, 2)
     });
-    produce_to_recreated_topic(start(3)?, &[("recreated", |_, _| Ok(())), moved, failover])
+    produce_to_recreated_topic(start(3)?, &[failover])
 }
 
 fn copy_while_stopped(cluster: &mut Cluster, from: &Path, to: &Path) -> Result<()> {

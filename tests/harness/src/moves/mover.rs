@@ -168,7 +168,7 @@ struct Client {
     /// The number of connections so far.
     connections: usize,
     rounds: usize,
-    moves: BTreeMap<Partition, AcceptedMove>,
+    moves: BTreeMap<Partition, RequestedMove>,
     /// The broker that each partition was last moved from.
     sources: HashMap<Partition, i32>,
 }
@@ -179,9 +179,11 @@ struct Session {
     leaders: HashMap<Partition, Leader>,
 }
 
-struct AcceptedMove {
+struct RequestedMove {
     epoch_before: i32,
     target: i32,
+    /// It was accepted or listed. A slow cluster also makes moves whose response comes too late.
+    is_stored: bool,
     last_listed: Instant,
 }
 
@@ -223,15 +225,16 @@ impl Client {
                 self.note(MoveEvent::Seen { connection, partition, leader: *leader });
             }
         }
-        for (partition, accepted) in std::mem::take(&mut self.moves) {
+        for (partition, requested) in std::mem::take(&mut self.moves) {
             let has_arrived =
-                |leader: &Leader| leader.broker == accepted.target && leader.epoch > accepted.epoch_before;
+                |leader: &Leader| leader.broker == requested.target && leader.epoch > requested.epoch_before;
             if moving.contains(&partition) {
-                self.moves.insert(partition, AcceptedMove { last_listed: Instant::now(), ..accepted });
-            } else if metadata.leaders.get(&partition).is_some_and(has_arrived) {
+                self.moves
+                    .insert(partition, RequestedMove { is_stored: true, last_listed: Instant::now(), ..requested });
+            } else if requested.is_stored && metadata.leaders.get(&partition).is_some_and(has_arrived) {
                 self.note(MoveEvent::Finished { partition });
-            } else if accepted.last_listed.elapsed() < MAX_UNLISTED {
-                self.moves.insert(partition, accepted);
+            } else if requested.last_listed.elapsed() < MAX_UNLISTED {
+                self.moves.insert(partition, requested);
             }
         }
         Ok((metadata, moving))
@@ -248,9 +251,9 @@ impl Client {
             let Some(replicas) = self.choose_replicas(&metadata, &group[0]) else { continue };
             moves.extend(group.iter().map(|partition| (partition.clone(), replicas.clone())));
         }
-        let mut refused = reassign(&mut session.connection, &moves)?;
+        let response = reassign(&mut session.connection, &moves);
         for (partition, replicas) in moves {
-            if let Some(reason) = refused.remove(&partition) {
+            if let Some(reason) = response.as_ref().ok().and_then(|refused| refused.get(&partition)).cloned() {
                 self.note(MoveEvent::Refused { partition, reason });
                 continue;
             }
@@ -259,11 +262,15 @@ impl Client {
                 && leader.broker != target
             {
                 self.sources.insert(partition.clone(), leader.broker);
-                let accepted = AcceptedMove { epoch_before: leader.epoch, target, last_listed: Instant::now() };
-                self.moves.insert(partition.clone(), accepted);
+                let (epoch_before, is_stored) = (leader.epoch, response.is_ok());
+                let requested = RequestedMove { epoch_before, target, is_stored, last_listed: Instant::now() };
+                self.moves.insert(partition.clone(), requested);
             }
-            self.note(MoveEvent::Accepted { partition, target });
+            if response.is_ok() {
+                self.note(MoveEvent::Accepted { partition, target });
+            }
         }
+        response?;
         self.delete_moving_topic(&mut session.connection, &metadata)
     }
 
