@@ -166,6 +166,11 @@ def transact(name, always_both):
         except ck.KafkaException as error:
             # The next producer with this id ends the open transaction.
             note("producer_lost", producer=name, reason=error.args[0].str())
+        except SystemError as error:
+            # The binding runs delivery callbacks while the exception of a fatal error is pending.
+            if not isinstance(error.__cause__, ck.KafkaException):
+                raise
+            note("producer_lost", producer=name, reason=error.__cause__.args[0].str())
     sender = ck.Producer(settings(transactional_id=name))
     try:
         until_done(sender.init_transactions)
