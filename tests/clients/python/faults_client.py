@@ -171,9 +171,9 @@ def transact(name, always_both):
             if not isinstance(error.__cause__, ck.KafkaException):
                 raise
             note("producer_lost", producer=name, reason=error.__cause__.args[0].str())
-    sender = ck.Producer(settings(transactional_id=name))
     try:
-        until_done(sender.init_transactions)
+        # A new producer for each attempt: librdkafka keeps the address of a coordinator whose id another broker has taken.
+        until_done(lambda seconds: ck.Producer(settings(transactional_id=name)).init_transactions(2 * seconds))
     except ck.KafkaException as error:
         note("stuck", what=f"{name} cannot end its last transaction: {error.args[0].str()}")
 
