@@ -22,11 +22,15 @@ pub struct SequenceProducer {
 impl SequenceProducer {
     /// Sends the numbers from 0 on to the topic, about one every 2 ms.
     pub fn start(kcat: &Kcat, topic: &str) -> Result<Self> {
+        Self::start_with(kcat, topic, &[])
+    }
+
+    pub fn start_with(kcat: &Kcat, topic: &str, flags: &[&str]) -> Result<Self> {
         // There is no timeout here, since the test limits the time.
         let timeout = "message.timeout.ms=0";
         let settings = ["enable.idempotence=true", "linger.ms=20", "partitioner=random", timeout];
         let settings = settings.iter().flat_map(|setting| ["-X", *setting]);
-        let args: Vec<_> = ["-P", "-t", topic].into_iter().chain(settings).collect();
+        let args: Vec<_> = ["-P", "-t", topic].into_iter().chain(flags.iter().copied()).chain(settings).collect();
         let mut kcat = kcat.command(&args).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let mut input = kcat.stdin.take().context("standard input")?;
         let stop = Arc::new(AtomicBool::new(false));

@@ -20,6 +20,7 @@ use lockgate_harness::fleet_file::{FleetFile, SECRET};
 use lockgate_harness::lab::{HOST, Lab, Machine};
 use lockgate_harness::lab_cluster::{LabCluster, USER, started};
 use lockgate_harness::sequence::Reader;
+use lockgate_harness::sequence::SequenceProducer;
 use lockgate_harness::sshd::Sshd;
 use lockgate_harness::{packages, until};
 use rand::Rng;
@@ -259,6 +260,27 @@ fn fleet_continues_after_it_was_killed() -> Result<()> {
         killed(&["restart"], Duration::from_secs(60))?;
     }
     restarted(&cluster, &before, || fleet.run(&["restart"]).map(drop))?;
+    cluster.delivered(flow)
+}
+
+#[test]
+#[ignore = "minutes: make lab"]
+fn journals_outlive_a_crash_of_all_services() -> Result<()> {
+    let Some(cluster) = boot(&LabCluster::BROKERS)? else { return Ok(()) };
+    let journal = "[config]\ncluster.acknowledge = \"journal\"\ncluster.journal_wait_ms = 120000\n";
+    fleet(&cluster, &LabCluster::BROKERS, journal)?.run(&["apply", "--yes"])?;
+    cluster.balanced("3")?;
+    cluster.done(&["topic", "create", "orders", "--partitions", "6"])?;
+    // Without the flag, kcat exits when all brokers are down.
+    let flow = SequenceProducer::start_with(&cluster.user()?, "orders", &["-E"])?;
+    thread::sleep(Duration::from_secs(10));
+    let on_all =
+        |command| LabCluster::BROKERS.iter().try_for_each(|name| cluster.lab.machine(name).run(command).map(drop));
+    // Paused first, so that none takes over from another.
+    on_all("systemctl kill --signal STOP lockgate")?;
+    on_all("systemctl kill --signal KILL lockgate")?;
+    cluster.balanced("3")?;
+    on_all("journalctl --unit lockgate | grep 'journal files found'")?;
     cluster.delivered(flow)
 }
 
