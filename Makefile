@@ -26,7 +26,7 @@ MAKEFLAGS += --no-print-directory
 
 include tests/tests.mk
 
-# Built once, so without incremental data, and without the optimizations that only tests need.
+# `make up` builds once, so it needs no incremental data, nor the optimizations that speed up tests.
 UNOPTIMIZED := $(foreach crate,lockgate-cluster-state zstd-sys,--config profile.dev.package.$(crate).opt-level=0)
 
 .PHONY: up

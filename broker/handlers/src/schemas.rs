@@ -88,7 +88,10 @@ pub(super) async fn update_protection(services: &Services, name: &str) -> Result
     });
     let updated = updated.await;
     updated.map_err(|_| {
-        TopicError::Protected(format!("cannot change topic '{name}' before the schema registry has read it ({reason}); try again. {HOW_TO_OVERRIDE}"))
+        TopicError::Protected(format!(
+            "cannot change topic '{name}' before the schema registry has read it ({reason}); try again. \
+             {HOW_TO_OVERRIDE}"
+        ))
     })
 }
 

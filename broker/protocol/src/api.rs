@@ -1,7 +1,7 @@
 //! The table of Kafka APIs that the broker serves, with every property that differs from API to API.
 //!
-//! Requests outside the table are not decoded. ApiVersions advertises it, and `service` derives its dispatch from it. A new API
-//! needs a row here, a request handler in `service` and an authorization rule in `auth::guard`.
+//! Requests outside the table are not decoded. ApiVersions advertises it, and `handlers` derives its dispatch from it. A new API
+//! needs a row here, a request handler in `handlers` and an authorization rule in `auth::guard`.
 
 use kafka_protocol::messages::ApiKey;
 

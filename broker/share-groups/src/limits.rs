@@ -1,4 +1,4 @@
-//! Limits of the delivery state, each with its reason.
+//! Limits of share groups, each with its reason.
 
 use std::time::Duration;
 

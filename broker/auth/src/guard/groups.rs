@@ -33,7 +33,7 @@ impl AuthorizeRequest for FindCoordinatorRequest {
             TRANSACTION_KEY => (ResourceType::TransactionalId, ResponseError::TransactionalIdAuthorizationFailed),
             // Only Kafka's brokers look for the coordinator of a share partition.
             SHARE_KEY => return super::require_on_cluster(access, Operation::ClusterAction).map(|()| Vec::new()),
-            // The service answers that the type is invalid.
+            // The handler answers that the type is invalid.
             _ => return Ok(Vec::new()),
         };
         let allowed = |key: &str| access.allows(Operation::Describe, resource, key);
@@ -113,7 +113,7 @@ pub struct DeniedOffsets {
 }
 
 impl AuthorizeRequest for OffsetFetchRequest {
-    /// If the request asks for all topics, the service omits those that the session may not describe.
+    /// If the request asks for all topics, the handler omits those that the session may not describe.
     type Denied = DeniedOffsets;
 
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
@@ -163,7 +163,7 @@ impl AuthorizeRequest for DescribeGroupsRequest {
 impl AuthorizeRequest for ListGroupsRequest {
     type Denied = ();
 
-    /// The service omits groups that the session may not describe.
+    /// The handler omits groups that the session may not describe.
     fn authorize(&mut self, _: &Access) -> Result<(), AuthorizationError> {
         Ok(())
     }

@@ -26,7 +26,7 @@ impl AuthorizeRequest for ProduceRequest {
         let allowed = |topic: &TopicProduceData| {
             let name = match topic.name.is_empty() {
                 false => &*topic.name,
-                // The service answers that the id is unknown.
+                // The handler answers that the id is unknown.
                 true => match image.topic_by_id(topic.topic_id) {
                     Some(found) => found.name.as_str(),
                     None => return true,

@@ -13,7 +13,7 @@ use lockgate_messages::{
 use super::groups::require_on_group;
 use crate::{Access, AuthorizationError, AuthorizeRequest};
 
-/// The service checks the topics, because a share session has more of them than its requests name.
+/// The handler checks the topics, because a share session has more of them than its requests name.
 macro_rules! session_requests {
     ($($request:ty),+) => {
         $(impl AuthorizeRequest for $request {
@@ -38,7 +38,7 @@ pub struct DeniedShareOffsets {
 }
 
 impl AuthorizeRequest for DescribeShareGroupOffsetsRequest {
-    /// If the request asks for all topics, the service omits those that the session may not describe.
+    /// If the request asks for all topics, the handler omits those that the session may not describe.
     type Denied = DeniedShareOffsets;
 
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {

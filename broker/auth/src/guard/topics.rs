@@ -24,7 +24,7 @@ impl AuthorizeRequest for MetadataRequest {
         }
         let visible = |topic: &mut MetadataRequestTopic| match &topic.name {
             Some(name) => access.allows(Operation::Describe, ResourceType::Topic, name),
-            // The service answers that the id is unknown.
+            // The handler answers that the id is unknown.
             None => access
                 .image()
                 .topic_by_id(topic.topic_id)

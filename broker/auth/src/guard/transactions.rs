@@ -23,7 +23,7 @@ fn require_write(access: &Access, id: &str) -> Result<(), AuthorizationError> {
 impl AuthorizeRequest for AddPartitionsToTxnRequest {
     type Denied = ();
 
-    /// The batched form (version 4 and later) is for brokers. The service checks the topics, because one denied topic
+    /// The batched form (version 4 and later) is for brokers. The handler checks the topics, because one denied topic
     /// cancels the whole request.
     fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
         if self.transactions.is_empty() {
@@ -92,7 +92,7 @@ impl AuthorizeRequest for DescribeTransactionsRequest {
 impl AuthorizeRequest for ListTransactionsRequest {
     type Denied = ();
 
-    /// The service omits transactional ids that the session may not describe.
+    /// The handler omits transactional ids that the session may not describe.
     fn authorize(&mut self, _: &Access) -> Result<(), AuthorizationError> {
         Ok(())
     }

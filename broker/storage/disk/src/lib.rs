@@ -60,6 +60,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lockgate_common::clock::Clock;
+use lockgate_log::descriptors::DescriptorPurpose;
+use lockgate_log::store::{
+    OpenPartition, PartitionId, PartitionOptions, PartitionStore, ScrubStatus, StorageSpace, Store, StoreError,
+    rejected, unknown,
+};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -76,11 +81,6 @@ use self::scrub::Scrubber;
 use self::segment::OpenSegmentCache;
 #[cfg(fuzzing)]
 pub use self::state::fuzz as fuzz_files;
-use lockgate_log::descriptors::DescriptorPurpose;
-use lockgate_log::store::{
-    OpenPartition, PartitionId, PartitionOptions, PartitionStore, ScrubStatus, StorageSpace, Store, StoreError,
-    rejected, unknown,
-};
 
 use self::wal::{WalSettings, WriteAheadLog};
 
