@@ -3,7 +3,7 @@
 //! The limits in [`BucketSettings`] apply to all shards of a broker together. Nothing here waits or refuses records:
 //! [`super::throttle`] slows producers before they append.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -24,6 +24,9 @@ pub struct BrokerMemory {
     shards: AtomicUsize,
     undurable: AtomicUsize,
     memtables: AtomicUsize,
+    /// Of each shard that is not flushing one: the bytes in its newest memtable.
+    active: Mutex<BTreeMap<usize, usize>>,
+    next_shard: AtomicUsize,
     recent: Mutex<RecentBatches>,
     /// Wakes all shards, because an idle one may have the largest memtable.
     pub(super) memtables_full: Notify,
@@ -47,12 +50,18 @@ impl BrokerMemory {
         self.memtables.load(Ordering::Acquire)
     }
 
-    fn are_memtables_nearly_full(&self, settings: &BucketSettings) -> bool {
-        self.memtable_bytes() > settings.memtable_bytes / 4 * 3
+    /// The shard with the largest memtable, if all together are too large. Flushes in turn give larger files than flushes at
+    /// the same time, and need less memory for their copies.
+    fn next_to_flush(&self, settings: &BucketSettings) -> Option<usize> {
+        let limit = (settings.memtable_bytes / 3).max(settings.l0_bytes / 8 * 9).min(settings.memtable_bytes / 4 * 3);
+        let active = self.active.lock();
+        // SlateDB flushes a full memtable by itself.
+        let is_full = active.values().map(|bytes| settings.l0_bytes.min(*bytes)).sum::<usize>() > limit;
+        active.iter().filter(|_| is_full).max_by_key(|(_, bytes)| **bytes).map(|(shard, _)| *shard)
     }
 
     pub(super) fn check_memtables(&self, settings: &BucketSettings) {
-        if self.are_memtables_nearly_full(settings) {
+        if self.next_to_flush(settings).is_some() {
             self.memtables_full.notify_waiters();
         }
     }
@@ -81,6 +90,7 @@ impl BrokerMemory {
 /// One shard's part of the broker's memory.
 pub(super) struct ShardMemory {
     pub(super) broker: Arc<BrokerMemory>,
+    id: usize,
     usage: Mutex<ShardUsage>,
 }
 
@@ -95,6 +105,7 @@ struct ShardUsage {
     /// Sequence number and bytes of each write in the memtables.
     memtable_writes: VecDeque<(u64, usize)>,
     memtable: usize,
+    is_flushing: bool,
     /// The shard has ended, and no longer counts for the broker.
     closed: bool,
 }
@@ -102,7 +113,7 @@ struct ShardUsage {
 impl ShardMemory {
     pub(super) fn new(broker: Arc<BrokerMemory>) -> Self {
         broker.shards.fetch_add(1, Ordering::Relaxed);
-        Self { broker, usage: Mutex::default() }
+        Self { id: broker.next_shard.fetch_add(1, Ordering::Relaxed), broker, usage: Mutex::default() }
     }
 
     /// Gives the shard's part to the other shards. Handles may outlive a shard for long.
@@ -113,6 +124,7 @@ impl ShardMemory {
             self.broker.undurable.fetch_sub(usage.undurable, Ordering::AcqRel);
             self.broker.memtables.fetch_sub(usage.memtable, Ordering::AcqRel);
         }
+        self.update_active(&usage);
     }
 
     /// Counts a batch until it is durable. Returns false if internal topics, which are not throttled, exceed their own limit.
@@ -145,7 +157,9 @@ impl ShardMemory {
                 self.broker.undurable.fetch_sub(bytes, Ordering::AcqRel);
             }
         }
-        self.broker.keep_recent(batches, settings.recent_bytes);
+        // Large memtables have most of the newest batches anyway.
+        let in_memtables = (self.broker.memtable_bytes() / 2).min(settings.recent_bytes / 4 * 3);
+        self.broker.keep_recent(batches, settings.recent_bytes - in_memtables);
     }
 
     /// Whether the shard may take more records. When the broker's memory is full, each shard still gets an equal part of it.
@@ -181,6 +195,7 @@ impl ShardMemory {
         if !usage.closed {
             self.broker.memtables.fetch_add(bytes, Ordering::AcqRel);
         }
+        self.update_active(&usage);
     }
 
     /// SlateDB's files have all writes up to this one.
@@ -192,16 +207,28 @@ impl ShardMemory {
                 self.broker.memtables.fetch_sub(bytes, Ordering::AcqRel);
             }
         }
+        self.update_active(&usage);
+    }
+
+    pub(super) fn set_flushing(&self, is_flushing: bool) {
+        let mut usage = self.usage.lock();
+        usage.is_flushing = is_flushing;
+        self.update_active(&usage);
+    }
+
+    fn update_active(&self, usage: &ShardUsage) {
+        match usage.closed || usage.is_flushing {
+            true => self.broker.active.lock().remove(&self.id),
+            false => self.broker.active.lock().insert(self.id, usage.memtable),
+        };
     }
 
     pub(super) fn has_memtable(&self) -> bool {
         self.usage.lock().memtable > 0
     }
 
-    /// Whether the broker's memtables are nearly full, and this shard's are among the larger ones.
     pub(super) fn should_flush_memtable(&self, settings: &BucketSettings) -> bool {
-        let average = self.broker.memtable_bytes() / self.broker.shards();
-        self.broker.are_memtables_nearly_full(settings) && self.usage.lock().memtable >= average
+        self.broker.next_to_flush(settings) == Some(self.id)
     }
 }
 
@@ -243,7 +270,11 @@ mod tests {
         assert!(!large.should_flush_memtable(&settings));
         small.add_to_memtable(2, 1);
         assert!(large.should_flush_memtable(&settings) && !small.should_flush_memtable(&settings));
+        large.set_flushing(true);
+        assert!(!small.should_flush_memtable(&settings), "the flush of the other one makes room");
+        small.add_to_memtable(3, 60);
+        assert!(small.should_flush_memtable(&settings), "a slow flush does not hold up the others");
         large.release_memtable(1);
-        assert_eq!(large.broker.memtable_bytes(), 46);
+        assert_eq!(large.broker.memtable_bytes(), 106);
     }
 }
