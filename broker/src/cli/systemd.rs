@@ -8,6 +8,8 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 /// Interval between checks for another status.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+/// Longer, so that an idle broker seldom wakes.
+const READY_STATUS_INTERVAL: Duration = Duration::from_secs(4);
 
 fn send(states: &[NotifyState<'_>]) {
     if let Err(error) = notify(states) {
@@ -38,7 +40,7 @@ pub(super) async fn report_status(not_ready: impl Fn() -> Option<String>) -> Inf
             send(&[NotifyState::Status(&status)]);
             reported = status;
         }
-        sleep(STATUS_INTERVAL).await;
+        sleep(if reported == "ready" { READY_STATUS_INTERVAL } else { STATUS_INTERVAL }).await;
     }
 }
 

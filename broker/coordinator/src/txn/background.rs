@@ -40,6 +40,7 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn on_loaded(self: &Arc<Self>, entry: &Arc<TransactionEntry>) {
+        self.id_added.notify_one();
         // The current status does not count: a request that has decided on an end since the load completes it.
         if entry.was_prepared {
             self.spawn_completion(entry, true);
@@ -59,6 +60,7 @@ impl Coordinator for TransactionCoordinator {
 
 impl TransactionCoordinator {
     async fn run_transaction_timeouts(self: &Arc<Self>) {
+        self.id_added.notified().await;
         loop {
             tokio::time::sleep(self.settings.timeout_check).await;
             self.abort_timed_out_transactions().await;

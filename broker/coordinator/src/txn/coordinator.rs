@@ -50,6 +50,8 @@ pub struct TransactionCoordinator {
     pub(super) markers: Arc<dyn MarkerWriter>,
     pub(super) producer_ids: Arc<dyn ProducerIdGenerator>,
     pub(super) timed_out: AtomicUsize,
+    /// Starts the check for timeouts, so that a broker without transactions does not wake for it.
+    pub(super) id_added: tokio::sync::Notify,
 }
 
 impl TransactionCoordinator {
@@ -67,6 +69,7 @@ impl TransactionCoordinator {
             markers,
             producer_ids,
             timed_out: AtomicUsize::new(0),
+            id_added: tokio::sync::Notify::new(),
         })
     }
 
@@ -338,6 +341,7 @@ impl TransactionCoordinator {
         let (producer_id, now_ms) = (self.producer_ids.next().await?, self.clock.now_ms());
         let entry = partition.get_or_insert(id, || {
             let epoch = self.runtime.log.leader_epoch(partition.index).map_err(|_| ResponseError::NotCoordinator)?;
+            self.id_added.notify_one();
             Ok(TransactionHandle::new(Transaction::new(producer_id, timeout_ms, now_ms), epoch, Some(holder), now_ms))
         })?;
         self.runtime.store_holder(&entry, entry.holder.as_ref(), now_ms);

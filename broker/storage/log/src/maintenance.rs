@@ -15,8 +15,8 @@ use super::log_manager::LogManager;
 use super::partition::{Partition, ReopenBackoff};
 use crate::store::StoreError;
 
-/// Interval of checks for failed handles that were not reported.
-const FAILURE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval of checks for failed handles that were not reported. A request reports its partition's at once.
+const FAILURE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// With many partitions, that interval is this for each, so that an idle broker stays idle.
 const FAILURE_CHECK_INTERVAL_PER_PARTITION: Duration = Duration::from_micros(500);
 /// Maximum time between checkpoints of a partition that is written to (ms).
