@@ -55,6 +55,10 @@ pub struct ClusterSettings {
     pub cache_bytes: u64,
     /// Memory for records on their way to the bucket and to consumers, shared by all shards (bytes).
     pub buffer_bytes: usize,
+    /// Memory for the journals of other brokers' shards (bytes).
+    pub journal_bytes: usize,
+    /// Time over which `acknowledge = "auto"` averages the load of a shard (milliseconds).
+    pub auto_average_ms: u64,
     /// Maximum size of the write-ahead log that the next owner of a shard has to replay (bytes).
     pub replay_bytes: usize,
     /// Age at which unused files in the bucket are deleted (milliseconds).
@@ -87,6 +91,8 @@ impl Default for ClusterSettings {
             flush_interval_ms: 100,
             cache_bytes: 128 << 20,
             buffer_bytes: 256 << 20,
+            journal_bytes: 128 << 20,
+            auto_average_ms: 20_000,
             replay_bytes: 32 << 20,
             garbage_age_ms: 300_000,
         }

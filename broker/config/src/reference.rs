@@ -71,7 +71,7 @@ const GENERAL: &[Setting] = &[
     setting(
         "mask_min_insync_replicas",
         "Whether `min.insync.replicas` is [described as 1](topic-configs.md#mininsyncreplicas), so that tools do not take \
-         partitions for under-replicated. By default true, except in clusters and data folders that release 0.1.0 created.",
+         partitions for under-replicated. By default true, except in [some upgraded clusters](upgrades.md#from-010).",
     ),
     setting("super_users", "Principals that need no ACLs."),
     setting(
@@ -186,6 +186,16 @@ const CLUSTER: &[Setting] = &[
         "Memory for new records, shared by all shards (bytes): a quarter for those that the bucket lacks, a quarter for \
          consumers at the end of the log, and half for SlateDB's memtables. When it is full, producers are \
          [slowed](bucket.md#back-pressure).",
+    ),
+    setting(
+        "journal_bytes",
+        "Memory for the [journals](durability.md#journal) of other brokers' shards (bytes); the journal folder has a copy. \
+         When it is full, their producers wait for the bucket.",
+    ),
+    setting(
+        "auto_average_ms",
+        "For experts: time over which [`acknowledge = \"auto\"`](durability.md#let-the-brokers-choose) averages the load \
+         of a shard, and for which a new leader stays in the journal (milliseconds).",
     ),
     setting(
         "replay_bytes",

@@ -239,6 +239,9 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
         "must be from 1024 to 67108864 (64 MiB)",
     );
     found.require(cluster.buffer_bytes >= 16 << 20, "cluster.buffer_bytes", "must be at least 16777216 (16 MiB)");
+    found.require(cluster.journal_bytes >= 16 << 20, "cluster.journal_bytes", "must be at least 16777216 (16 MiB)");
+    let is_average = (1_000..=3_600_000).contains(&cluster.auto_average_ms);
+    found.require(is_average, "cluster.auto_average_ms", "must be from 1000 to 3600000");
     found.require(cluster.garbage_age_ms >= 1_000, "cluster.garbage_age_ms", "must be at least 1000");
 }
 

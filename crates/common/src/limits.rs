@@ -158,10 +158,6 @@ pub const PEER_CONNECTION_WINDOW: u32 = 16 << 20;
 /// Size of HTTP/2 frames between brokers (bytes). Other requests on a connection wait for one at most.
 pub const PEER_FRAME_BYTES: u32 = 256 << 10;
 
-/// Writes that a broker keeps as a journal member until the bucket has them (bytes of memory). More are refused, and wait for
-/// the bucket.
-pub const JOURNAL_BYTES: usize = 128 << 20;
-
 /// Queued status messages for one broker. Newer ones replace the oldest.
 pub const PEER_QUEUE: usize = 64;
 

@@ -15,7 +15,6 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use lockgate_cluster_state::journal::{JournalMember, JournalRefusal, JournalTails, Sequence};
 use lockgate_cluster_state::{Epoch, Incarnation, ShardId, View};
-use lockgate_common::limits;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::task::JoinHandle;
@@ -100,10 +99,10 @@ pub enum TailError {
 
 impl JournalKeeper {
     /// `own`: this process.
-    pub fn new(own: Incarnation, folder: Option<JournalFolder>) -> Arc<Self> {
+    pub fn new(own: Incarnation, folder: Option<JournalFolder>, max_bytes: usize) -> Arc<Self> {
         Arc::new(Self {
             own,
-            tails: Mutex::new(JournalTails::new(limits::JOURNAL_BYTES)),
+            tails: Mutex::new(JournalTails::new(max_bytes)),
             folder: folder.map(Mutex::new),
             memberships: Mutex::default(),
             closed: AtomicBool::new(false),

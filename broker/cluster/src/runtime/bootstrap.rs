@@ -111,7 +111,8 @@ impl ClusterBootstrap {
     pub fn join(mut self, config: &Config, advertised: AdvertisedListeners, stop: CancellationToken) -> JoinedCluster {
         let disconnect = CancellationToken::new();
         let mesh = Arc::new(PeerMesh::new(self.address.clone(), self.tls.clone(), disconnect.clone()));
-        let journal_keeper = JournalKeeper::new(self.incarnation, self.journal_folder.take());
+        let journal_keeper =
+            JournalKeeper::new(self.incarnation, self.journal_folder.take(), config.cluster.journal_bytes);
         let journal_reader =
             PeerJournalReader::new(mesh.clone(), journal_keeper.clone(), self.incarnation, &config.cluster);
         let environment = bucket_environment(config, self.cluster_clock.clone(), journal_reader.clone());

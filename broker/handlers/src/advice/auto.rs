@@ -13,8 +13,6 @@ use crate::limits::AUTO_CONNECTIONS;
 
 /// Time between decisions.
 const WINDOW: Duration = Duration::from_secs(1);
-/// Costs are those of the average load of this time, and a new leader stays in the journal for as long.
-const AVERAGED: Duration = Duration::from_secs(20);
 const MAX_STAY: Duration = Duration::from_secs(6 * 3_600);
 /// Typical time of a write to the bucket, in addition to the flush interval.
 const WRITE_TIME: Duration = Duration::from_millis(50);
@@ -25,6 +23,8 @@ const SLOWED: f64 = 0.75;
 
 #[derive(Default)]
 pub(super) struct AutoChoices {
+    /// Costs are those of the average load of this time, and a new leader stays in the journal for as long.
+    averaged: Duration,
     window_start: Option<Instant>,
     shards: BTreeMap<u32, ShardChoice>,
     /// With the shards to which each has written in this window.
@@ -46,6 +46,10 @@ struct ShardChoice {
 }
 
 impl AutoChoices {
+    pub(super) fn new(averaged: Duration) -> Self {
+        Self { averaged, ..Self::default() }
+    }
+
     /// `prices` is called once in a window.
     pub(super) fn uses_bucket(&mut self, shard: u32, epoch: i32, prices: impl FnOnce() -> Prices) -> bool {
         let now = Instant::now();
@@ -60,8 +64,8 @@ impl AutoChoices {
             requests: 0.0,
             bytes: 0.0,
             measured: Duration::ZERO,
-            stay: AVERAGED,
-            stay_ends: now + AVERAGED,
+            stay: self.averaged,
+            stay_ends: now + self.averaged,
         };
         let choice = self.shards.entry(shard).or_insert_with(new);
         if choice.epoch != epoch {
@@ -94,7 +98,7 @@ impl AutoChoices {
         for (shard, choice) in &mut self.shards {
             let mut producers = self.connections.values().filter(|(_, to)| to.contains(shard)).map(|(load, _)| load);
             let is_slowed = (choice.window.bytes as f64) < choice.bytes * elapsed.as_secs_f64() * SLOWED;
-            choice.update_averages(elapsed);
+            choice.update_averages(elapsed, self.averaged);
             let (bucket, journal) = (prices.of_flushes(choice.requests), prices.of_copies(choice.bytes));
             let used_bucket = choice.uses_bucket;
             if !used_bucket {
@@ -118,9 +122,9 @@ impl AutoChoices {
 }
 
 impl ShardChoice {
-    fn update_averages(&mut self, elapsed: Duration) {
+    fn update_averages(&mut self, elapsed: Duration, averaged: Duration) {
         let ShardLoad { requests, bytes } = std::mem::take(&mut self.window);
-        self.measured = (self.measured + elapsed).min(AVERAGED).max(elapsed);
+        self.measured = (self.measured + elapsed).min(averaged).max(elapsed);
         let weight = elapsed.div_duration_f64(self.measured);
         for (average, count) in [(&mut self.requests, requests), (&mut self.bytes, bytes)] {
             *average += (count as f64 / elapsed.as_secs_f64() - *average) * weight;
@@ -174,13 +178,17 @@ mod tests {
             ("full batches of 100 KiB", (200, 100), (33, 100), vec![20, 21, 61, 62, 142, 143]),
             ("a program that waits for each record", (2_000, 4), (6, 4), vec![20, 21, 61, 62, 142, 143]),
         ] {
-            assert_eq!(switches(&mut AutoChoices::default(), 200, in_journal, in_bucket).await, expected, "{name}");
+            assert_eq!(
+                switches(&mut AutoChoices::new(Duration::from_secs(20)), 200, in_journal, in_bucket).await,
+                expected,
+                "{name}"
+            );
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn journal_is_used_again_with_less_traffic_and_by_a_new_leader() {
-        let mut choices = AutoChoices::default();
+        let mut choices = AutoChoices::new(Duration::from_secs(20));
         assert_eq!(switches(&mut choices, 30, (20, 500), (20, 500)).await, [20]);
         assert_eq!(switches(&mut choices, 100, (20, 1), (20, 1)).await.len(), 1);
         assert_eq!(switches(&mut choices, 30, (20, 500), (20, 500)).await.len(), 1);

@@ -129,7 +129,8 @@ impl ProduceSample {
         match shard.and_then(|shard| Some((shard, cluster.membership.leader(shard)?.epoch))) {
             Some((shard, epoch)) => {
                 let prices = || cluster.membership.view().map(|view| Prices::of(config, &view)).unwrap_or_default();
-                let uses_bucket = self.load.auto.get_or_init(Mutex::default).lock().uses_bucket(shard, epoch, prices);
+                let new = || Mutex::new(AutoChoices::new(Duration::from_millis(config.cluster.auto_average_ms)));
+                let uses_bucket = self.load.auto.get_or_init(new).lock().uses_bucket(shard, epoch, prices);
                 partition.bypass_journal(uses_bucket);
                 self.auto_batches.push((shard, bytes));
             }

@@ -62,11 +62,11 @@ impl Size {
 
     fn settings(self) -> &'static [(&'static str, u64)] {
         match self {
-            // The buffer also bounds the journal: a broker keeps a quarter of it for each of two others.
             Self::Small => &[
                 ("worker_threads", 1),
                 ("cluster.cache_bytes", 32 << 20),
                 ("cluster.buffer_bytes", 96 << 20),
+                ("cluster.journal_bytes", 48 << 20),
                 ("limits.request_bytes", 16 << 20),
                 ("limits.in_flight_bytes", 64 << 20),
             ],

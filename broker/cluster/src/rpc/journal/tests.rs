@@ -25,7 +25,7 @@ fn open(folder: &TempDir, origin: &'static str) -> Result<JournalFolder, Journal
 }
 
 fn start(folder: &TempDir, number: u128) -> Arc<JournalKeeper> {
-    JournalKeeper::new(process(number), Some(open(folder, "boot 1").expect("a folder")))
+    JournalKeeper::new(process(number), Some(open(folder, "boot 1").expect("a folder")), 128 << 20)
 }
 
 fn join(keeper: &Arc<JournalKeeper>, joined: Sequence) -> OwnerStream {
@@ -155,7 +155,7 @@ fn damaged_or_missing_file_is_never_a_shorter_journal() {
 #[test]
 fn files_of_another_boot_are_discarded() {
     let (folder, _) = left_behind();
-    let keeper = JournalKeeper::new(process(2), Some(open(&folder, "boot 2").expect("a folder")));
+    let keeper = JournalKeeper::new(process(2), Some(open(&folder, "boot 2").expect("a folder")), 128 << 20);
     assert!(read(&keeper, 1, OWNER, 10).is_none() && !files(&folder).exists());
 }
 

@@ -238,7 +238,7 @@ impl Broker {
             marked: Mutex::new(Box::new(|_| async { MarkerOutcome::Written }.boxed())),
             asked: Mutex::new(Box::new(|verification| async { Ok(verification.partitions) }.boxed())),
             status: Mutex::default(),
-            journal: JournalKeeper::new(Incarnation(Uuid::from_u128(7)), None),
+            journal: JournalKeeper::new(Incarnation(Uuid::from_u128(7)), None, 128 << 20),
             forgotten: Mutex::default(),
         });
         let stop = CancellationToken::new();
