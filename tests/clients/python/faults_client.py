@@ -18,9 +18,9 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 BUCKET, JOURNAL, SWITCHING, TRIMMED = "bucket", "journal", "switching", "trimmed"
 TRANSACTIONAL_BUCKET, TRANSACTIONAL_JOURNAL = "transactional-bucket", "transactional-journal"
-COMPACTED, EXPIRING = "compacted", "expiring"
+COMPACTED, EXPIRING, AUTO = "compacted", "expiring", "auto"
 PARTITIONS = {BUCKET: 4, JOURNAL: 2, SWITCHING: 2, TRIMMED: 1, TRANSACTIONAL_BUCKET: 3, TRANSACTIONAL_JOURNAL: 3}
-PARTITIONS |= {COMPACTED: 1, EXPIRING: 1}
+PARTITIONS |= {COMPACTED: 1, EXPIRING: 1, AUTO: 1}
 # What retention has to keep in EXPIRING: a small record takes at most 100 bytes, with the header of its batch.
 RETAINED_RECORDS = int(os.environ["LG_RETENTION_BYTES"]) // 100
 GROUP = "readers"
@@ -30,6 +30,9 @@ ONE_BATCH, SEVERAL_BATCHES = [1_100_000], [64_000] * 18
 BURST_INTERVAL, MAX_BURSTS = float(os.environ["LG_BURST_INTERVAL"]), int(os.environ["LG_MAX_BURSTS"])
 # Together they exceed the memory that a broker of the fault tests has for recent records.
 MIN_BURSTS = 4
+HAS_AUTO = bool(os.environ["LG_AUTO"])
+# During a wave, the records of AUTO are so large that the bucket is cheaper than the journal. Seconds, and bytes.
+WAVE, WAVE_RECORD = 3, 100_000
 # The request timeout is short, so that clients soon leave a paused broker.
 TIMEOUT_MS = 4000
 RECOVERY_TIMEOUT = float(os.environ["LG_TIMEOUT"])
@@ -148,6 +151,25 @@ def write(name, targets, burst_targets):
             note("writer_failed", producer=producer, reason=repr(error.__cause__ or error))
 
 
+def write_waves(name):
+    """Makes the leader of AUTO switch between journal and bucket."""
+    for generation in itertools.count():
+        producer = f"{name}r{generation}"
+        sender, numbers = Sender(message_timeout_ms=0), itertools.count()
+        try:
+            while not stopping.is_set():
+                # Large records do not pile up while a broker is away.
+                is_wave = HAS_AUTO and time.monotonic() // WAVE % 2 and len(sender.producer) < 30
+                sender.send((AUTO, 0), f"{producer}-{next(numbers)}", WAVE_RECORD if is_wave else 0)
+                sender.producer.poll(0)
+                time.sleep(0.04 if is_wave else 0.1)
+            if left := sender.producer.flush(RECOVERY_TIMEOUT):
+                note("writer_failed", producer=producer, reason=f"{left} records are neither delivered nor refused")
+            return
+        except (ck.KafkaException, SystemError) as error:
+            note("writer_failed", producer=producer, reason=repr(error.__cause__ or error))
+
+
 def transact(name, always_both):
     """Transactions, one after the other, with the same transactional id for ever."""
     number = 0
@@ -231,8 +253,9 @@ class Administrator:
     def set_acknowledge(self, kinds):
         resources = []
         for topic, by in kinds.items():
-            if by == "journal":
-                note("acknowledges", topic=topic, by=by)
+            # `auto` promises what the journal does.
+            if by != "bucket":
+                note("acknowledges", topic=topic, by="journal")
             entry = ConfigEntry("acknowledge", by, incremental_operation=AlterConfigOpType.SET)
             resources.append(ConfigResource("topic", topic, incremental_configs=[entry]))
         is_set = succeeds(self.client.incremental_alter_configs(resources, request_timeout=TIMEOUT_MS / 1000))
@@ -245,6 +268,7 @@ class Administrator:
 
     def configure(self):
         kinds = {BUCKET: "bucket", TRANSACTIONAL_BUCKET: "bucket", JOURNAL: "journal", TRANSACTIONAL_JOURNAL: "journal"}
+        kinds |= {AUTO: "auto"} if HAS_AUTO else {}
         while not self.set_acknowledge(kinds):
             time.sleep(0.2)
         note("configured")
@@ -362,6 +386,7 @@ def main():
     work = [
         (write, "w1", places(BUCKET), [(BUCKET, 0)]),
         (write, "w2", places(JOURNAL, SWITCHING, COMPACTED, EXPIRING), [(TRIMMED, 0), (JOURNAL, 0), (SWITCHING, 0)]),
+        (write_waves, "w3"),
         (transact, "t1", True),
         (transact, "t2", False),
         (consume, "m1"),

@@ -12,7 +12,7 @@ use super::clocks::WallClock;
 use super::load::{Load, LoadSettings, create_topics, finish_mover, start_mover};
 use super::plan::{BROKERS, Blackout, Fault, FaultPlan, FaultStep, Resize};
 use crate::bench::store::{DataObjects, Delays, MeteredStore, ObjectKind, Traffic};
-use lockgate_harness::broker::{Options, free_ports};
+use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::moves::{MoveEvent, Mover};
 use lockgate_harness::peer_network::PeerLink;
@@ -27,6 +27,8 @@ const RESTART: Duration = Duration::from_secs(1);
 /// records of a partition, so some are read from the bucket.
 const CLUSTER: [&str; 4] =
     ["garbage_age_ms = 4000", "replay_bytes = 16384", "flush_interval_ms = 300", "buffer_bytes = 16777216"];
+/// `auto` follows the waves of its load.
+const AUTO_AVERAGE: &str = "auto_average_ms = 1000";
 /// Compaction and retention run several times during the faults.
 const MAINTENANCE: &str = "maintenance_interval_ms = 1000";
 /// `cluster.journal_wait_ms` of the first brokers. It is longer than all faults, so members that are only paused or cut off
@@ -65,6 +67,7 @@ pub(super) struct Played {
 fn options(plan: &FaultPlan, journal_wait: Duration, clock: Option<&WallClock>) -> Result<Options> {
     let mut cluster: Vec<_> = CLUSTER.map(str::to_owned).into();
     cluster.extend(plan.journal.then(|| "acknowledge = \"journal\"".to_owned()));
+    cluster.push(AUTO_AVERAGE.to_owned());
     cluster.push(format!("journal_wait_ms = {}", journal_wait.as_millis()));
     let mut environment = MeteredStore::environment();
     environment.extend(clock.map(WallClock::environment).transpose()?.unwrap_or_default());
@@ -103,6 +106,7 @@ impl FaultFixture {
     pub(super) fn play(&mut self, plan: &FaultPlan, folder: &Path) -> Result<Played> {
         let settings = LoadSettings {
             journal_is_default: plan.journal,
+            has_auto: true,
             later_ports: &self.later_ports,
             burst_interval: BURST_INTERVAL,
             max_bursts: MAX_BURSTS,
@@ -169,7 +173,9 @@ impl FaultFixture {
         let calm = Instant::now();
         // A deletion that takes too much has to precede the last reads.
         let is_early = |fixture: &Self| {
-            let is_exercised = fixture.data_objects().deleted_objects > 0 && !mover.finished().is_empty();
+            let is_exercised = fixture.data_objects().deleted_objects > 0
+                && !mover.finished().is_empty()
+                && !fixture.switches().contains(&0);
             calm.elapsed() < if is_exercised { FAULT_FREE_TIME } else { plan.recovery_timeout }
         };
         while is_early(self) || self.restarts.values().any(Option::is_some) {
@@ -299,6 +305,13 @@ impl FaultFixture {
             }
         }
         Ok(())
+    }
+
+    /// How often `auto` has switched to the bucket, and back.
+    pub(super) fn switches(&self) -> [usize; 2] {
+        let logs: String = self.cluster.brokers.iter().map(Broker::log_text).collect();
+        let lines = || logs.lines().filter(|line| line.contains("acknowledgement switched"));
+        ["true", "false"].map(|uses_bucket| lines().filter(|line| line.contains(uses_bucket)).count())
     }
 
     /// The requests for data objects so far.

@@ -17,10 +17,11 @@ use lockgate_harness::program::{installed, workspace};
 use lockgate_harness::until;
 
 /// Names and partitions. The load gives each the `acknowledge` that its name says, and changes that of `switching`.
-const TOPICS: [(&str, i32); 8] = [
+const TOPICS: [(&str, i32); 9] = [
     ("bucket", 4),
     ("journal", 2),
     ("switching", 2),
+    ("auto", 1),
     ("trimmed", 1),
     ("compacted", 1),
     ("expiring", 1),
@@ -83,6 +84,8 @@ pub(super) fn finish_mover(mover: Mover, folder: &Path, timeout: Duration) -> Re
 pub(super) struct LoadSettings<'a> {
     /// The brokers have `cluster.acknowledge = "journal"`.
     pub(super) journal_is_default: bool,
+    /// The topic `auto` gets that value, and waves of large records. Earlier releases do not know it.
+    pub(super) has_auto: bool,
     /// Further bootstrap servers, at which brokers will listen later.
     pub(super) later_ports: &'a [u16],
     /// A burst is more than 1 MiB of large records for one partition.
@@ -111,6 +114,7 @@ impl Load {
             .arg(workspace().join("tests/clients/python/faults_client.py"))
             .env("LG_BOOTSTRAP", bootstrap.join(","))
             .env("LG_ACKNOWLEDGE", if settings.journal_is_default { "journal" } else { "bucket" })
+            .env("LG_AUTO", if settings.has_auto { "1" } else { "" })
             .env("LG_BURST_INTERVAL", settings.burst_interval.as_secs_f64().to_string())
             .env("LG_MAX_BURSTS", settings.max_bursts.to_string())
             .env("LG_RETENTION_BYTES", RETENTION_BYTES)

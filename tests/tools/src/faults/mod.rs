@@ -41,6 +41,8 @@ pub struct Outcome {
     pub expired: usize,
     /// The requests for data objects.
     pub objects: Traffic,
+    /// Of `acknowledge = "auto"`: to the bucket, and back.
+    pub switches: [usize; 2],
     pub violations: Vec<Violation>,
     /// Contains the history, the moves, the brokers' logs and the plan. Removed after a run without violations.
     pub folder: PathBuf,
@@ -76,14 +78,14 @@ pub fn play(name: &str, plan: FaultPlan) -> Result<Outcome> {
     let played = fixture.play(&plan, &folder);
     let mut violations = fixture.wait_for_leavers(plan.recovery_timeout);
     violations.extend(keep_logs(&fixture.cluster, &folder)?);
-    let objects = fixture.data_objects();
+    let (objects, switches) = (fixture.data_objects(), fixture.switches());
     drop(fixture);
     let read = played.and_then(|played| Ok((history::read(&played.history)?, played.moves)));
     let (history, moves) = read.with_context(|| format!("{plan}: {}", folder.display()))?;
     let (compacted, expired) = removed_records(&history);
     violations.extend(check(&history));
     violations.extend(check_moves(&moves));
-    violations.extend(not_exercised(objects));
+    violations.extend(not_exercised(objects, switches));
     if violations.is_empty() {
         std::fs::remove_dir_all(&folder)?;
     }
@@ -97,6 +99,7 @@ pub fn play(name: &str, plan: FaultPlan) -> Result<Outcome> {
         compacted,
         expired,
         objects,
+        switches,
         violations,
         folder,
     })
@@ -118,10 +121,16 @@ fn finished_moves(events: &[(Duration, MoveEvent)]) -> usize {
     events.iter().filter(|(_, event)| matches!(event, MoveEvent::Finished { .. })).count()
 }
 
-fn not_exercised(objects: Traffic) -> Option<Violation> {
-    let counts = [(objects.puts, "written"), (objects.read_bytes, "read"), (objects.deleted_objects, "deleted")];
-    let (_, action) = counts.into_iter().find(|(count, _)| *count == 0)?;
-    Some(Violation { kind: Kind::NotExercised, what: format!("not exercised: no data object was {action}") })
+fn not_exercised(objects: Traffic, [to_bucket, to_journal]: [usize; 2]) -> Option<Violation> {
+    let counts = [
+        (objects.puts, "no data object was written"),
+        (objects.read_bytes, "no data object was read"),
+        (objects.deleted_objects, "no data object was deleted"),
+        (to_bucket as u64, "auto has not switched to the bucket"),
+        (to_journal as u64, "auto has not switched back to the journal"),
+    ];
+    let (_, missing) = counts.into_iter().find(|(count, _)| *count == 0)?;
+    Some(Violation { kind: Kind::NotExercised, what: format!("not exercised: {missing}") })
 }
 
 impl fmt::Display for Outcome {
@@ -130,7 +139,7 @@ impl fmt::Display for Outcome {
         write!(
             f,
             "{:>4} {verdict} {:.0} s, {} records ({} compacted, {} expired), {} transactions, {} moves, \
-             {} data objects ({} deleted): {}",
+             {} data objects ({} deleted), {} switches: {}",
             self.name,
             self.seconds,
             self.acknowledged,
@@ -140,6 +149,7 @@ impl fmt::Display for Outcome {
             self.moves,
             self.objects.puts,
             self.objects.deleted_objects,
+            self.switches.iter().sum::<usize>(),
             self.plan
         )?;
         for violation in &self.violations {
@@ -163,11 +173,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn run_has_to_write_read_and_delete_data_objects() {
+    fn run_has_to_use_data_objects_and_to_switch_in_both_directions() {
         let all = Traffic { puts: 1, read_bytes: 1, deleted_objects: 1, ..Traffic::default() };
-        assert_eq!(not_exercised(all), None);
+        assert_eq!(not_exercised(all, [1, 1]), None);
+        assert!(not_exercised(all, [3, 0]).is_some() && not_exercised(all, [0, 1]).is_some());
         for lacking in [Traffic::default(), Traffic { read_bytes: 0, ..all }, Traffic { deleted_objects: 0, ..all }] {
-            assert_eq!(not_exercised(lacking).map(|violation| violation.kind), Some(Kind::NotExercised));
+            assert_eq!(not_exercised(lacking, [1, 1]).map(|violation| violation.kind), Some(Kind::NotExercised));
         }
     }
 }

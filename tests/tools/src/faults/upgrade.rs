@@ -75,6 +75,7 @@ impl Upgrade {
         create_topics(&self.cluster, TIMEOUT)?;
         let settings = LoadSettings {
             journal_is_default: journal,
+            has_auto: false,
             later_ports: &[],
             burst_interval: Duration::from_secs(6),
             max_bursts: 1_000,
