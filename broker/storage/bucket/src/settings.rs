@@ -26,7 +26,7 @@ const CONCURRENT_L0_UPLOADS: usize = 2;
 const MAX_DRAINS: usize = 8;
 /// Pieces that a merge holds of each source, and their size (bytes).
 const MERGE_FETCH_TASKS: usize = 2;
-const MERGE_FETCH_BYTES: usize = 768 << 10;
+const MERGE_FETCH_BYTES: usize = 512 << 10;
 /// Size of merged files (bytes), with small and with large blocks. Every flush writes a manifest that lists all files, and a
 /// merge holds the index of one file for each source, about 2 MiB.
 const MERGED_FILE_BYTES: [usize; 2] = [256 << 20, 512 << 20];

@@ -27,7 +27,7 @@ const TARGET_LATENCY: Duration = Duration::from_secs(1);
 const MIN_WINDOW_BYTES: usize = 512 << 10;
 const FIRST_WINDOW_BYTES: usize = 4 << 20;
 /// Memory that SlateDB needs to write a batch to its write-ahead log, as a multiple of the batch.
-const INLINE_COPIES: f64 = 1.5;
+const INLINE_COPIES: f64 = 2.0;
 /// The rate at which throttling begins (bytes per second), and how often it can be halved.
 const FIRST_RATE: f64 = (128 << 20) as f64;
 const MAX_HALVINGS: f64 = 9.0;

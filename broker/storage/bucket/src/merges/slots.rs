@@ -1,6 +1,6 @@
 //! The slots for merges, which all shards of a broker share. Shards get them in the order in which they asked.
 //!
-//! A large merge holds 1.5 MiB of each of its up to 16 sources, their indexes, and a part of 10 MiB of its output.
+//! A large merge holds 1 MiB of each of its up to 16 sources, their indexes, and a part of 10 MiB of its output.
 
 use std::collections::HashMap;
 use std::sync::Arc;
