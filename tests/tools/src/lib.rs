@@ -9,3 +9,4 @@ pub mod faults;
 pub mod java_calls;
 pub mod kafka_tools;
 pub mod provider_size;
+pub mod soak;

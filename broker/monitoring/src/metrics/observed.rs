@@ -149,6 +149,7 @@ pub(super) struct ObservedGauges {
     cpu_seconds: Counter<f64, AtomicU64>,
     resident_bytes: Gauge,
     open_files: Gauge,
+    tasks: Gauge,
     machine: MachineGauges,
 }
 
@@ -230,6 +231,7 @@ impl ObservedGauges {
         let help = "Resident memory of the process";
         registry.register_with_unit("process_resident_memory", help, Unit::Bytes, self.resident_bytes.clone());
         registry.register("process_open_fds", "Open file descriptors", self.open_files.clone());
+        registry.register("lockgate_tasks", "Asynchronous tasks of the broker", self.tasks.clone());
     }
 
     fn register_groups(&self, registry: &mut Registry) {
@@ -289,6 +291,8 @@ impl ObservedGauges {
         self.cpu_seconds.inner().store(process.cpu_seconds.to_bits(), Ordering::Relaxed);
         self.resident_bytes.set(gauge(process.resident_bytes));
         self.open_files.set(gauge(process.open_files));
+        let runtime = tokio::runtime::Handle::try_current();
+        self.tasks.set(gauge(runtime.map_or(0, |runtime| runtime.metrics().num_alive_tasks() as u64)));
         self.machine.read();
     }
 

@@ -117,6 +117,10 @@ impl MeteredStore {
         *self.state.counts.lock()
     }
 
+    pub(crate) fn count_objects(&self, is_counted: impl Fn(&str) -> bool) -> usize {
+        self.state.objects.lock().with_prefix("", "").filter(|(key, _)| is_counted(key)).count()
+    }
+
     /// Key and content of the last object with this prefix. Is not counted.
     pub(super) fn last_object(&self, prefix: &str) -> Result<(String, Vec<u8>)> {
         let last = self.state.objects.lock().with_prefix(prefix, "").last().map(|(key, it)| (key.clone(), it.clone()));
