@@ -310,7 +310,7 @@ mod tests {
         let broker = |id: i32, zone: &str, up_seconds, clock_ahead_ms| BrokerStatus {
             id,
             zone: format!("eu-central-1{zone}"),
-            release: "0.1.0".to_owned(),
+            release: "0.3.0".to_owned(),
             revision: None,
             address: Some(format!("10.0.{id}.12:9094")),
             incarnation: Some(format!("{id}f0c3a52-6b1e-4d0e-9a51-3c1f2d7e8b90")),

@@ -203,7 +203,7 @@ pub(super) async fn run(args: ProduceArgs, connection: &ConnectionArgs, output: 
 }
 
 fn print_result(sent: &ProduceResult, output: Output) -> CliResult {
-    let line = format!("Wrote {} records to {}.", sent.records, sent.topic);
+    let line = format!("Wrote {} record{} to {}.", sent.records, if sent.records == 1 { "" } else { "s" }, sent.topic);
     if output.is_json() {
         output.print_line(sent, &line)?;
     } else {

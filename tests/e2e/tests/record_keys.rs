@@ -126,7 +126,7 @@ fn produce_keeps_partitions_or_hashes_as_librdkafka() -> Result<()> {
     site.says("echo k2:- | lockgate produce default -K : --null-marker -", &["line 1: the tombstone misses its key"])?;
     site.says(
         r#"echo "{\"value\":\"v\",\"timestamp\":$(date +%s)}" | lockgate produce small --json-lines"#,
-        &["line 1: the time", "looks like seconds", "Wrote 1 records"],
+        &["line 1: the time", "looks like seconds", "Wrote 1 record "],
     )?;
 
     site.run(&Guide::read("docs/cli-records.md")?.section("## Keys and partitions")?.block("sh")?)?;

@@ -28,7 +28,13 @@ async fn client_cannot_relay_a_query_about_mirrors() {
 
 #[test]
 fn own_api_keys_are_unique_and_documented() {
-    let keys = [console::QUERY_API_KEY, mirrors::QUERY_API_KEY, dead_letter_sources::QUERY_API_KEY];
+    let keys = [
+        console::QUERY_API_KEY,
+        mirrors::QUERY_API_KEY,
+        crate::dead_letter_status::QUERY_API_KEY,
+        crate::usage::peers::QUERY_API_KEY,
+        dead_letter_sources::QUERY_API_KEY,
+    ];
     assert!(keys.is_sorted_by(|a, b| a < b), "{keys:?}");
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/protocol-extensions.md"));
     let page = page.expect("the page exists");

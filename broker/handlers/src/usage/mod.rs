@@ -1,7 +1,7 @@
 //! Who uses how much: the limits that all principals share, and the namespaces.
 
 mod free;
-mod peers;
+pub(crate) mod peers;
 mod traffic;
 
 use std::collections::{BTreeMap, HashMap};

@@ -62,7 +62,7 @@ pub struct AuditArgs {
     /// Only entries about this principal, such as User:alice or alice
     #[arg(long, value_name = "NAME")]
     principal: Option<String>,
-    /// Only changes, without denied operations and failed authentications
+    /// Only changes that succeeded, without logins and denied operations
     #[arg(long)]
     changes: bool,
 }

@@ -35,8 +35,8 @@ pub enum MirrorCommand {
     },
     /// Change a mirror's settings or its secret
     ///
-    /// Settings without a flag stay as they are; a repeatable flag replaces its whole list. Another address, CA,
-    /// mechanism or token endpoint needs the secret again.
+    /// Settings without a flag stay as they are; a repeatable flag replaces its whole list. Any change of the
+    /// source needs the secret again.
     Alter {
         name: String,
         /// Settings to remove, separated by commas

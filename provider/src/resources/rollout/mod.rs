@@ -80,8 +80,8 @@ impl Resource for RolloutResource {
                 Attribute::optional(
                     "revision",
                     Type::String,
-                    "The setting `revision` that all brokers must report. Brokers of release 0.1.0 report none: the resource \
-                     then waits until those that ran before the change are gone, and warns that it could not check more.",
+                    "The setting `revision` that all brokers must report. If they report none, the resource \
+                     waits until those that ran before the change are gone, and warns that it could not check more.",
                 ),
                 Attribute::optional("version", Type::String, "The version that all brokers must run, such as `0.2.0`."),
                 Attribute::optional(

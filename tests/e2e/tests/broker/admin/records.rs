@@ -101,7 +101,7 @@ fn produce_restores_output_of_consume() -> Result<()> {
     ensure!(timestamps(&json).len() == 4 && timestamps(&json) == timestamps(&again), "{json}\n{again}");
 
     let strict = admin(&["produce", "open-b", "-K", r"\t", "--require-key"])?;
-    fails(start(strict, b"a\t1\nno separator\n")?, &["Wrote 1 records", "Line 2 has no key"])
+    fails(start(strict, b"a\t1\nno separator\n")?, &["Wrote 1 record ", "Line 2 has no key"])
 }
 
 #[test]
