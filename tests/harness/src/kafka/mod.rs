@@ -43,6 +43,8 @@ pub struct KafkaOptions {
     pub tls: Option<PathBuf>,
     /// Makes it one of several nodes.
     pub node: Option<KafkaNode>,
+    /// A command that runs the server's JVM, with its first arguments.
+    pub wrapper: Vec<String>,
 }
 
 /// A node of a cluster. Node 1 is also the controller. Replicas are sent with TLS.
@@ -92,7 +94,7 @@ impl KafkaNode {
 
 impl Default for KafkaOptions {
     fn default() -> Self {
-        Self { heap: "512M", properties: Vec::new(), tls: None, node: None }
+        Self { heap: "512M", properties: Vec::new(), tls: None, node: None, wrapper: Vec::new() }
     }
 }
 
@@ -141,7 +143,13 @@ impl Kafka {
         let (folder, ports) = (temporary.path().to_owned(), Ports::free());
         let properties = format(&folder, ports, options)?;
         let began = Instant::now();
-        let mut command = Box::new(server(java(options.heap, jvm_flags)?, &folder, &properties)?);
+        let mut jvm = java(options.heap, jvm_flags)?;
+        if let [program, arguments @ ..] = &options.wrapper[..] {
+            let mut wrapper = Command::new(program);
+            wrapper.args(arguments).args(jvm.get_args());
+            jvm = wrapper;
+        }
+        let mut command = Box::new(server(jvm, &folder, &properties)?);
         let mut child = command.spawn()?;
         let ready = wait_ready(&mut child, local(ports.plain));
         let kafka = Self {

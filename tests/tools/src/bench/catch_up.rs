@@ -45,7 +45,7 @@ const ROWS: &[Row] = &[
 ];
 
 pub(super) fn run(args: &[String]) -> Result<()> {
-    rows::run(ROWS, args)
+    rows::run("catch-up", ROWS, args)
 }
 
 fn few(size: &Size) -> Result<()> {

@@ -84,9 +84,21 @@ pub fn run(mib_wanted: usize) -> Result<()> {
         "{:<26} {:>8} {:>20} {:>10} {:>8} {:>20} {:>8} {:>12} {:>10}",
         "three brokers, 1 KiB", "p50 ms", "p99 ms", "commit p50", "p99", "CPU s/GiB", "MiB/s", "peak MiB", "PUT/s"
     );
+    super::figures::begin("cluster", "all");
     for ((name, side), rounds) in sides.iter().zip(rounds) {
         let middle = |figure: fn(&Figures) -> f64| median(rounds.iter().map(figure).collect(), |value: &f64| *value);
         let spread = |figure: fn(&Figures) -> f64| Spread::of(rounds.iter().map(figure).collect()).to_string();
+        let peak = side.usage()?.iter().map(|usage| mib(usage.peak_bytes)).fold(0.0, f64::max);
+        for (measure, value) in [
+            ("p50 ms", middle(|figures| figures.produced.p50)),
+            ("p99 ms", middle(|figures| figures.produced.p99)),
+            ("commit p50 ms", middle(|figures| figures.committed.p50)),
+            ("CPU s/GiB", middle(|figures| figures.cpu_per_gib)),
+            ("MiB/s", middle(|figures| figures.mib_per_second)),
+            ("peak MiB", peak),
+        ] {
+            super::figures::record(&format!("{name}: {measure}"), value);
+        }
         println!(
             "{name:<26} {:>8.2} {:>20} {:>10.1} {:>8.1} {:>20} {:>8.0} {:>12.0} {:>10}",
             middle(|figures| figures.produced.p50),
@@ -95,7 +107,7 @@ pub fn run(mib_wanted: usize) -> Result<()> {
             middle(|figures| figures.committed.p99),
             spread(|figures| figures.cpu_per_gib),
             middle(|figures| figures.mib_per_second),
-            side.usage()?.iter().map(|usage| mib(usage.peak_bytes)).fold(0.0, f64::max),
+            peak,
             side.puts_at_steady_load()?.map_or("-".to_owned(), |puts| format!("{puts:.1}")),
         );
     }
@@ -121,8 +133,11 @@ impl KafkaNodes {
 
     /// Node 1 has to be the first.
     pub(super) fn start(&self, id: usize) -> Result<Kafka> {
-        let node = KafkaNode { id, ..self.0.clone() };
-        Kafka::start(&KafkaOptions { heap: "1G", node: Some(node), ..KafkaOptions::default() })
+        self.start_with(id, KafkaOptions { heap: "1G", ..KafkaOptions::default() })
+    }
+
+    pub(super) fn start_with(&self, id: usize, options: KafkaOptions) -> Result<Kafka> {
+        Kafka::start(&KafkaOptions { node: Some(KafkaNode { id, ..self.0.clone() }), ..options })
     }
 }
 

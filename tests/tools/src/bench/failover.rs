@@ -54,7 +54,10 @@ pub fn run(tables: &[String]) -> Result<()> {
     let names = TABLES.map(|(name, _)| name);
     ensure!(tables.iter().all(|table| names.contains(&table.as_str())), "the tables are {}", names.join(", "));
     let mut wanted = TABLES.iter().filter(|(name, _)| tables.is_empty() || tables.iter().any(|table| table == name));
-    wanted.try_for_each(|(_, print)| print())
+    wanted.try_for_each(|(name, print)| {
+        super::figures::begin("failover", name);
+        print()
+    })
 }
 
 type Table = fn() -> Result<()>;

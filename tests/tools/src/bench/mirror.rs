@@ -68,7 +68,7 @@ const ROWS: &[Row] = &[
 ];
 
 pub(super) fn run(args: &[String]) -> Result<()> {
-    rows::run(ROWS, args)
+    rows::run("mirror", ROWS, args)
 }
 
 /// A broker with default settings.

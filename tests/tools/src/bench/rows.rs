@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
+use super::figures;
 use super::measure::{decimal, fill_page_cache};
 use super::store::{BANDWIDTH, Delays};
 
@@ -47,7 +48,7 @@ impl Size {
 }
 
 /// Runs the rows that `args` select. A row that fails does not end the others, and a missed goal is not an error.
-pub(super) fn run(rows: &[Row], args: &[String]) -> Result<()> {
+pub(super) fn run(part: &str, rows: &[Row], args: &[String]) -> Result<()> {
     let (selected, size) = parse(rows, args)?;
     let Delays { write, read } = Delays::S3;
     println!(
@@ -58,6 +59,7 @@ pub(super) fn run(rows: &[Row], args: &[String]) -> Result<()> {
     let mut failed = Vec::new();
     for row in selected {
         println!("\n{}: {}", row.name, row.title);
+        figures::begin(part, row.name);
         let began = Instant::now();
         match (row.run)(&size) {
             Ok(()) => println!("  took {} s", began.elapsed().as_secs()),
@@ -115,10 +117,12 @@ impl Goal {
 }
 
 pub(super) fn print_figure(name: &str, value: f64) {
+    figures::record(name, value);
     println!("  {name:<52} {:>10}", decimal(value));
 }
 
 pub(super) fn print_goal(name: &str, value: f64, goal: Goal) {
+    figures::record(name, value);
     println!("  {name:<52} {:>10}   {}", decimal(value), goal.verdict(value));
 }
 

@@ -10,16 +10,13 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use lockgate_harness::broker::{Broker, Options, binary};
-use lockgate_harness::command::stdout_of;
+use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::kafka::{Kafka, KafkaOptions};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{QUICK_JVM, installed, workspace};
-use lockgate_harness::until;
 
 use super::cluster::start_kafka;
-use super::load::{Flood, Until, consume};
-use super::measure::mib;
+use super::machines;
 use super::metered::{JOURNAL, MeteredCluster, Setup};
 use super::rows::Goal::AtMost;
 use super::rows::{self, Row, Size, print_figure, print_goal};
@@ -54,13 +51,19 @@ const ROWS: &[Row] = &[
         name: "machines",
         title: "three brokers of `init --size small`; needs root",
         is_default: true,
-        run: machines,
+        run: machines::lockgate,
+    },
+    Row {
+        name: "machines-kafka",
+        title: "the smallest machines for Apache Kafka; needs root",
+        is_default: true,
+        run: machines::kafka,
     },
     Row { name: "kafka", title: "Apache Kafka, 300 partitions, 500 records a second", is_default: true, run: kafka },
 ];
 
 pub(super) fn run(args: &[String]) -> Result<()> {
-    rows::run(ROWS, args)
+    rows::run("small", ROWS, args)
 }
 
 /// This build, and the baseline if there is one.
@@ -203,44 +206,6 @@ fn context_switches(brokers: &[Broker]) -> Result<f64> {
         }
     }
     Ok(sum)
-}
-
-/// A broker that exceeds its memory is killed, which fails the row.
-fn machines(size: &Size) -> Result<()> {
-    let (journals, program) = (tempfile::tempdir_in("/dev/shm")?, workspace().join("tests/tools/small-machine"));
-    let mut environment = vec![
-        ("PROGRAM", binary("lockgate")?.display().to_string()),
-        ("JOURNALS", journals.path().display().to_string()),
-    ];
-    let folder = size.folder().join("small");
-    stdout_of(Command::new(binary("lockgate")?).args(["init", "aws", "--size", "small", "--output"]).arg(&folder))?;
-    let main = fs::read_to_string(folder.join("main.tf"))?;
-    for line in main.lines().skip_while(|line| !line.contains("of the size")).skip(1) {
-        let Some((name, value)) = line.split_once('=') else { break };
-        let name = name.trim().trim_matches('"').replace('.', "__").to_uppercase();
-        environment.push((format!("LOCKGATE_{name}").leak(), value.trim().to_owned()));
-    }
-    let setup = Setup {
-        brokers: 3,
-        settings: &[JOURNAL],
-        program: program.to_str(),
-        environment: &environment,
-        ..Setup::default()
-    };
-    let mut cluster = MeteredCluster::start(setup)?;
-    let topic = cluster.create_topic(TOPIC, 100)?;
-    let (produced, _) = cluster.count(|| Flood { bytes: size.bytes(4_096), batch_records: 16 }.run(&topic))?;
-    print_figure("MiB/s of a producer at full speed", mib(produced.bytes) / produced.elapsed.as_secs_f64());
-    print_figure("peak resident MiB", mib(cluster.peak_bytes()?));
-    let (consumed, _) = cluster.catch_up(&topic, &produced)?;
-    print_figure("MiB/s of a catch-up after a restart", mib(produced.bytes) / consumed.elapsed.as_secs_f64());
-    let killed = Instant::now();
-    cluster.brokers.pop().context("no broker")?.kill()?;
-    let read_all = || consume(&cluster.find_again(&topic).ok()?, Until::End(&produced)).ok();
-    until(Duration::from_secs(600), "two brokers serve all records", read_all)?;
-    print_figure("seconds from a kill until all is read again", killed.elapsed().as_secs_f64());
-    print_figure("peak resident MiB of these two", mib(cluster.peak_bytes()?));
-    Ok(())
 }
 
 fn kafka(size: &Size) -> Result<()> {

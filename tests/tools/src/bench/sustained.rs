@@ -58,7 +58,7 @@ const ROWS: &[Row] = &[
         is_default: true,
         run: |size| {
             let peak = peak_mib(size, 1, &[SMALL_CACHE, "shards = 8", FIXED_SHARDS], MANY_PARTITIONS, 16)?;
-            print_figure(PEAK, peak);
+            print_goal(PEAK, peak, AtMost(400.0));
             Ok(())
         },
     },
@@ -68,7 +68,8 @@ const ROWS: &[Row] = &[
         is_default: true,
         run: java_producer::run,
     },
-    Row { name: "costs", title: "requests of three brokers, by load", is_default: true, run: costs::run },
+    Row { name: "costs", title: "requests of three brokers, by load", is_default: true, run: costs::lockgate },
+    Row { name: "costs-kafka", title: "CPU of Apache Kafka at the same loads", is_default: true, run: costs::kafka },
     Row {
         name: "steady",
         title: "1,000 partitions in one shard with 10 MiB/s, idempotent producers",
@@ -84,7 +85,7 @@ const ROWS: &[Row] = &[
 ];
 
 pub(super) fn run(args: &[String]) -> Result<()> {
-    rows::run(ROWS, args)
+    rows::run("sustained", ROWS, args)
 }
 
 fn speed(size: &Size) -> Result<()> {

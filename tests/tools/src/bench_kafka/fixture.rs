@@ -175,7 +175,7 @@ fn start_kafka(folder: &Path) -> Result<Kafka> {
         // The initial rebalance delay of three seconds would count as time of the consumer.
         properties: vec!["group.initial.rebalance.delay.ms=0".to_owned()],
         tls: Some(store),
-        node: None,
+        ..KafkaOptions::default()
     })
 }
 

@@ -18,6 +18,7 @@ use lockgate_harness::until;
 use lockgate_harness::wire::Connection;
 
 use super::super::cluster::start_kafka;
+use super::super::figures;
 use super::super::metered::JOURNAL;
 use super::super::store::{DataObjects, Delays, MeteredStore};
 use super::{NO_BALANCING, PARTITIONS, REQUEST, TIMEOUT, TOPIC};
@@ -114,6 +115,7 @@ fn print_header(title: &str) {
 fn print_row(name: &str, takeover: &Takeover, goal_seconds: Option<u64>) {
     let is_missed = goal_seconds.is_some_and(|goal| takeover.took > Duration::from_secs(goal) || takeover.refused > 0);
     let goal = goal_seconds.map_or_else(String::new, |goal| goal.to_string());
+    figures::record(name, takeover.took.as_secs_f64());
     let verdict = if is_missed { "  missed" } else { "" };
     println!("{name:<42} {:>8.2} {goal:>6} {:>20}{verdict}", takeover.took.as_secs_f64(), takeover.refused);
 }

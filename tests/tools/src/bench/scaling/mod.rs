@@ -55,7 +55,7 @@ const ROWS: &[Row] = &[
 ];
 
 pub(super) fn run(args: &[String]) -> Result<()> {
-    rows::run(ROWS, args)
+    rows::run("scaling", ROWS, args)
 }
 
 fn grow(size: &Size) -> Result<()> {

@@ -39,5 +39,5 @@ const ROWS: &[Row] = &[
 ];
 
 pub(super) fn run(args: &[String]) -> Result<()> {
-    rows::run(ROWS, args)
+    rows::run("share-groups", ROWS, args)
 }

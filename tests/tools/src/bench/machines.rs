@@ -1,0 +1,110 @@
+//! Three brokers with the memory and the baseline CPU of small machines: a producer at full speed, a catch-up and a failover.
+//! A broker that exceeds its memory is killed.
+
+use std::fs;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use lockgate_harness::broker::binary;
+use lockgate_harness::command::stdout_of;
+use lockgate_harness::kafka::{Kafka, KafkaOptions};
+use lockgate_harness::program::workspace;
+use lockgate_harness::until;
+
+use super::cluster::{KafkaNodes, create_kafka_topic};
+use super::load::{Flood, Produced, Topic, Until, consume, in_parallel};
+use super::measure::mib;
+use super::metered::{JOURNAL, MeteredCluster, Setup};
+use super::rows::{Size, print_figure};
+
+const TOPIC: &str = "bench-machines";
+const PARTITIONS: usize = 100;
+const MIB: u64 = 4_096;
+const WRAPPER: &str = "tests/tools/small-machine";
+const TIMEOUT: Duration = Duration::from_secs(600);
+/// GiB, percent of a core, and Kafka's heap: t4g.micro, t4g.small and t4g.medium.
+const KAFKA_MACHINES: [(u32, u32, &str); 3] = [(1, 20, "384M"), (2, 40, "1G"), (4, 40, "1G")];
+/// What the system needs of a machine's memory.
+const SYSTEM_MIB: u32 = 256;
+
+/// The settings that `lockgate init --size` writes, as environment variables.
+pub(super) fn environment_of(size: &str) -> Result<Vec<(&'static str, String)>> {
+    let folder = tempfile::tempdir()?;
+    let output = folder.path().join(size);
+    stdout_of(Command::new(binary("lockgate")?).args(["init", "aws", "--size", size, "--output"]).arg(&output))?;
+    let main = fs::read_to_string(output.join("main.tf"))?;
+    let settings = main.lines().skip_while(|line| !line.contains("of the size")).skip(1);
+    let variable = |(name, value): (&str, &str)| {
+        let name = name.trim().trim_matches('"').replace('.', "__").to_uppercase();
+        (&*format!("LOCKGATE_{name}").leak(), value.trim().to_owned())
+    };
+    Ok(settings.map_while(|line| line.split_once('=')).map(variable).collect())
+}
+
+pub(super) fn lockgate(size: &Size) -> Result<()> {
+    let (journals, program) = (tempfile::tempdir_in("/dev/shm")?, workspace().join(WRAPPER));
+    let mut environment = environment_of("small")?;
+    environment.push(("PROGRAM", binary("lockgate")?.display().to_string()));
+    environment.push(("JOURNALS", journals.path().display().to_string()));
+    let program = program.to_str();
+    let setup = Setup { brokers: 3, settings: &[JOURNAL], program, environment: &environment, ..Setup::default() };
+    let mut cluster = MeteredCluster::start(setup)?;
+    let topic = cluster.create_topic(TOPIC, PARTITIONS)?;
+    let (produced, _) = cluster.count(|| flood(size, &topic))?;
+    print_figure("peak resident MiB", mib(cluster.peak_bytes()?));
+    let (consumed, _) = cluster.catch_up(&topic, &produced)?;
+    print_figure("MiB/s of a catch-up after a restart", mib(produced.bytes) / consumed.elapsed.as_secs_f64());
+    cluster.brokers.pop().context("no broker")?.kill()?;
+    let took = read_all(|| cluster.find_again(&topic), &produced)?;
+    print_figure("seconds from a kill until all is read again", took);
+    print_figure("peak resident MiB of these two", mib(cluster.peak_bytes()?));
+    Ok(())
+}
+
+pub(super) fn kafka(size: &Size) -> Result<()> {
+    for (gib, percent, heap) in KAFKA_MACHINES {
+        let limits = [format!("MEMORY_MIB={}", (gib << 10) - SYSTEM_MIB), format!("CPU_PERCENT={percent}")];
+        let mut wrapper = Vec::from(["env", "PROGRAM=java", "JOURNALS="].map(str::to_owned));
+        wrapper.extend(limits.into_iter().chain([workspace().join(WRAPPER).display().to_string()]));
+        match kafka_with(size, KafkaOptions { heap, wrapper, ..KafkaOptions::default() }) {
+            Ok(()) => {
+                print_figure("GiB of the smallest machines", gib.into());
+                return Ok(());
+            }
+            Err(error) => println!("  {gib} GiB are not enough: {error:#}"),
+        }
+    }
+    bail!("no machine was large enough")
+}
+
+fn kafka_with(size: &Size, options: KafkaOptions) -> Result<()> {
+    let settings = KafkaNodes::new(size.folder())?;
+    let mut nodes = vec![settings.start_with(1, options.clone())?];
+    nodes.extend(in_parallel(2..=3, |id| settings.start_with(id, options.clone()))?);
+    create_kafka_topic(&nodes[0], TOPIC, PARTITIONS as i32)?;
+    let seed = nodes[0].plaintext_address();
+    let topic = Topic::when_open(seed, TOPIC, PARTITIONS)?;
+    let produced = flood(size, &topic)?;
+    // The first node is the only controller, which the others need for their start.
+    in_parallel(&mut nodes[1..], Kafka::crash)?;
+    let took = read_all(|| topic.find_again(seed), &produced)?;
+    print_figure("MiB/s of a catch-up after a restart", mib(produced.bytes) / took);
+    nodes.pop();
+    print_figure("seconds from a kill until all is read again", read_all(|| topic.find_again(seed), &produced)?);
+    Ok(())
+}
+
+fn flood(size: &Size, topic: &Topic) -> Result<Produced> {
+    let produced = Flood { bytes: size.bytes(MIB), batch_records: 16 }.run(topic)?;
+    print_figure("MiB of batches", mib(produced.bytes));
+    print_figure("MiB/s of a producer at full speed", mib(produced.bytes) / produced.elapsed.as_secs_f64());
+    Ok(produced)
+}
+
+/// Returns the seconds until an attempt has succeeded.
+fn read_all(topic: impl Fn() -> Result<Topic>, produced: &Produced) -> Result<f64> {
+    let began = Instant::now();
+    until(TIMEOUT, "all records are served", || consume(&topic().ok()?, Until::End(produced)).ok())?;
+    Ok(began.elapsed().as_secs_f64())
+}
