@@ -17,7 +17,25 @@ defaults:
     shell: bash
 
 jobs:
+  check:
+    runs-on: ubuntu-24.04
+    steps:
+      - name: Require the signing key
+        env:
+          HAS_KEY: ${{ secrets.GPG_PRIVATE_KEY != '' }}
+        run: |
+          [ "$HAS_KEY" = true ] || { echo "::error::Unsigned files are not published: set the secret GPG_PRIVATE_KEY." && exit 1; }
+      - uses: actions/checkout@93cb6efe18208431cddfb8368fd83d5badbf9bfd # v5.0.1
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
+      - name: Install Rust
+        run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+      - name: Check the advisories
+        run: make advisories
+
   build:
+    needs: check
     strategy:
       matrix:
         include:
@@ -30,7 +48,7 @@ jobs:
     env:
       LOCKGATE_BIN: target/${{ matrix.target }}/release
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@93cb6efe18208431cddfb8368fd83d5badbf9bfd # v5.0.1
         with:
           persist-credentials: false
       - name: Compare the tag with the version
@@ -49,7 +67,7 @@ jobs:
           export DIST=target/linux
           LOCKGATE_MANUAL=target/debug/examples/manual scripts/package
           mv "$(scripts/container)" "$DIST/lockgate-image-${{ matrix.image }}.tar"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: ${{ matrix.target }}
           # Two patterns, so that the paths in the artifact start below target/.
@@ -64,35 +82,57 @@ jobs:
     permissions:
       contents: write
       packages: write
+      # For signatures and provenance without a stored key.
+      id-token: write
+      attestations: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@93cb6efe18208431cddfb8368fd83d5badbf9bfd # v5.0.1
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
         with:
           path: target
           merge-multiple: true
+      - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
+      - name: Install syft and cosign
+        run: |
+          micromamba create --quiet --yes --prefix "$RUNNER_TEMP/tools" --channel conda-forge syft=1.44.0 cosign=3.0.4
+          echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
       - name: Write the files of the release
         env:
           GPG_PRIVATE_KEY: ${{ secrets.GPG_PRIVATE_KEY }}
         run: |
-          if [ -n "$GPG_PRIVATE_KEY" ]; then
-            gpg --batch --import <<<"$GPG_PRIVATE_KEY"
-            GPG_KEY=$(gpg --list-secret-keys --with-colons | awk -F : '$1 == "fpr" && !seen++ { print $10 }')
-            export GPG_KEY
-          fi
+          gpg --batch --import <<<"$GPG_PRIVATE_KEY"
+          GPG_KEY=$(gpg --list-secret-keys --with-colons | awk -F : '$1 == "fpr" && !seen++ { print $10 }')
+          export GPG_KEY
           LOCKGATE_BIN=target/x86_64-unknown-linux-gnu/release scripts/dist aarch64-unknown-linux-gnu {aarch64,x86_64}-apple-darwin
           cp -r target/linux/. target/dist/
+          scripts/sbom
           scripts/download
-      - name: Publish the container image
+          for signature in target/dist/{download,release}/*_SHA256SUMS.sig; do gpg --verify "$signature" "${signature%.sig}"; done
+      - uses: actions/attest-build-provenance@96278af6caaf10aea03fd8d33a09a777ca52d62f # v3.2.0
+        with:
+          subject-path: |
+            target/dist/download/*
+            target/dist/release/*
+      - name: Publish and sign the container image
+        id: image
         env:
           TOKEN: ${{ github.token }}
         run: |
-          image=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}
-          podman login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          name=ghcr.io/${GITHUB_REPOSITORY,,}
+          # cosign and the attestation read Docker's logins, and podman falls back to them.
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
           podman manifest create images
           for archive in target/dist/lockgate-image-*.tar; do podman manifest add images "oci-archive:$archive"; done
-          podman manifest push --all images "docker://$image"
+          podman manifest push --all --digestfile target/digest images "docker://$name:${GITHUB_REF_NAME#v}"
+          cosign sign --yes --recursive "$name@$(cat target/digest)"
+          printf 'name=%s\ndigest=%s\n' "$name" "$(cat target/digest)" >>"$GITHUB_OUTPUT"
+      - uses: actions/attest-build-provenance@96278af6caaf10aea03fd8d33a09a777ca52d62f # v3.2.0
+        with:
+          subject-name: ${{ steps.image.outputs.name }}
+          subject-digest: ${{ steps.image.outputs.digest }}
+          push-to-registry: true
       - name: Publish the files
         env:
           GH_TOKEN: ${{ github.token }}
@@ -104,7 +144,6 @@ jobs:
           GH_TOKEN: ${{ secrets.PROVIDER_TOKEN }}
           REPOSITORY: ${{ vars.PROVIDER_REPOSITORY }}
         run: |
-          ls target/dist/release/*.sig || { echo "::error::The registry needs a signature: set the secret GPG_PRIVATE_KEY." && exit 1; }
           gh auth setup-git
           gh repo clone "$REPOSITORY" target/provider
           cd target/provider
@@ -116,3 +155,22 @@ jobs:
           git tag "$GITHUB_REF_NAME"
           git push origin HEAD "$GITHUB_REF_NAME"
           gh release create "$GITHUB_REF_NAME" --repo "$REPOSITORY" --verify-tag --notes "" ../dist/release/*
+
+  manual:
+    needs: publish
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: read
+      pages: write
+      id-token: write
+    environment: github-pages
+    steps:
+      - uses: actions/checkout@93cb6efe18208431cddfb8368fd83d5badbf9bfd # v5.0.1
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
+      - run: make manual
+      - uses: actions/upload-pages-artifact@7b1f4a764d45c48632c6b24a0339c27f5614fb0b # v4.0.0
+        with:
+          path: target/manual
+      - uses: actions/deploy-pages@d6db90164ac5ed86f2b6aed7e0febac5b3c0c03e # v4.0.5
