@@ -10,10 +10,11 @@ BUILD_RELEASE := $(CARGO) build --release $(WORKSPACE)
 BUILD_DIST := $(CARGO) build --release --locked
 NEXTEST := $(CARGO) nextest run --workspace --locked
 
-# Cargo subcommands, as .cache/NAME/VERSION/bin/NAME.
+# Programs in Rust, as .cache/NAME/VERSION/bin/NAME.
 NEXTEST_BIN := .cache/cargo-nextest/0.9.132/bin/cargo-nextest
 MACHETE_BIN := .cache/cargo-machete/0.9.1/bin/cargo-machete
 DENY_BIN := .cache/cargo-deny/0.19.0/bin/cargo-deny
+MDBOOK_BIN := .cache/mdbook/0.5.2/bin/mdbook
 
 # scripts/requirements installs Terraform in .cache/bin, and Rust in ~/.cargo/bin.
 export PATH := $(CURDIR)/.cache/bin:$(CURDIR)/$(dir $(NEXTEST_BIN)):$(HOME)/.cargo/bin:$(PATH)
@@ -66,7 +67,7 @@ test-clients-install:
 
 test-static:
 	@$(MAKE) -j1 $(NEXTEST_BIN) \
-		$(addprefix timed-,lint-version lint-shell lint-terraform lint-workflows machete deny lint-ansible lint-packer checkov providers)
+		$(addprefix timed-,lint-version lint-shell lint-terraform lint-workflows lint-docs machete deny lint-ansible lint-packer checkov providers)
 
 # These compute the most, and test-up has a time limit.
 timed-test-terraform timed-test-container: NICE := nice
@@ -74,23 +75,8 @@ timed-%:
 	@$(NICE) scripts/timed $* $(MAKE) $*
 
 .PHONY: test-release
-test-release: ## Run everything that a release has to pass: make test, java-calls, check-macos, test-seeds, simulate-shards, test-damage, test-backups, test-mirrors, test-one-address, test-chart, test-terraform-versions, test-connect, test-ansible-modules, lab, test-aws and test-account-emulated
-	@$(MAKE) test
-	@$(MAKE) java-calls
-	@$(MAKE) check-macos
-	@$(MAKE) test-seeds
-	@$(MAKE) simulate-shards
-	@$(MAKE) test-damage
-	@$(MAKE) test-backups
-	@$(MAKE) test-mirrors
-	@$(MAKE) test-one-address
-	@$(MAKE) test-chart
-	@$(MAKE) test-terraform-versions
-	@$(MAKE) test-connect
-	@$(MAKE) test-ansible-modules
-	@$(MAKE) lab
-	@$(MAKE) test-aws
-	@$(MAKE) test-account-emulated
+test-release: $(NEXTEST_BIN) ## Run every suite that has not passed for this commit, and print a table; takes many hours and needs root. ONLY="lab fuzz" runs these, ONLY=--table none
+	@scripts/test-release $(ONLY)
 
 .PHONY: check
 check: ## Check types and lints of all Rust code without building it
@@ -113,6 +99,15 @@ e2e: $(NEXTEST_BIN) test-deps ## Run the end-to-end tests; NAME=quotas runs thos
 docs: $(NEXTEST_BIN) ## Update the pages that are generated from the code
 	$(BUILD)
 	LOCKGATE_WRITE_DOCS=1 $(NEXTEST) -E 'test(/page_is_current|registry_docs/)'
+
+.PHONY: manual
+manual: $(MDBOOK_BIN) ## Build the manual as a site with navigation and search in target/manual, and check its links
+	scripts/manual $(MDBOOK_BIN)
+
+.PHONY: lint-docs
+lint-docs: manual ## Check the manual's links, its figures against the benchmarks' data, and the list of suites
+	scripts/figures --check
+	scripts/test-release --check
 
 .PHONY: version
 version: ## Print the version; VERSION=1.2.3 sets it in all files
@@ -149,13 +144,17 @@ $(ACTIONLINT)/bin/actionlint:
 deny: $(DENY_BIN) ## Check licences, sources and banned crates
 	$(DENY_BIN) --all-features check licenses bans sources
 
+.PHONY: advisories
+advisories: $(DENY_BIN) ## Check the dependencies against RustSec's database, which is downloaded
+	$(DENY_BIN) --all-features check advisories
+
 .PHONY: machete
 machete: $(MACHETE_BIN) ## Check for unused dependencies
 	$(MACHETE_BIN)
 
 # Compiling these takes minutes even without optimization, so conda-forge's builds are tried first.
-$(NEXTEST_BIN) $(MACHETE_BIN) $(DENY_BIN): ROOT = $(CURDIR)/$(@D:/bin=)
-$(NEXTEST_BIN) $(MACHETE_BIN) $(DENY_BIN):
+$(NEXTEST_BIN) $(MACHETE_BIN) $(DENY_BIN) $(MDBOOK_BIN): ROOT = $(CURDIR)/$(@D:/bin=)
+$(NEXTEST_BIN) $(MACHETE_BIN) $(DENY_BIN) $(MDBOOK_BIN):
 	{ command -v micromamba >/dev/null && \
 		micromamba create --quiet --yes --prefix $(ROOT) --channel conda-forge $(@F)=$(notdir $(ROOT)); } || \
 		RUSTC_WORKSPACE_WRAPPER= CARGO_PROFILE_DEV_DEBUG=0 \

@@ -118,9 +118,11 @@ $(SERIALIZERS)/java.done: $(wildcard $(CLIENTS)/serializers/java/*) | requiremen
 	javac -nowarn --release 17 -cp '$(SERIALIZERS)/java/lib/*' -d $(SERIALIZERS)/java/classes $(CLIENTS)/serializers/java/*.java
 	@touch $@
 
+TYPED_SCRIPTS := scripts/figures scripts/manual scripts/test-release
+
 .PHONY: lint-python
 lint-python: $(SERIALIZERS)/python.done ## Lint the Python programs of the tests
-	$(SERIALIZERS)/python/bin/ruff check --no-cache --select E9,F ansible tests packaging scripts/version scripts/size scripts/module-tables terraform tests/modules/machine tests/kerberos/samba-domain
+	$(SERIALIZERS)/python/bin/ruff check --no-cache --select E9,F ansible tests packaging scripts/version scripts/size scripts/module-tables $(TYPED_SCRIPTS) terraform tests/modules/machine tests/kerberos/samba-domain
 
 .PHONY: interfaces
 interfaces: requirements-dist ## Add new interfaces to the lists of released ones, see CONTRIBUTING.md
@@ -299,6 +301,11 @@ faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load
 	$(BUILD)
 	target/debug/suite faults $(SEEDS) $(JOBS) $(if $(JOURNAL),--journal) $(if $(WRITE),--write)
 
+.PHONY: test-soak
+test-soak: $(TEST_CACHE)/venv.done ## Run three brokers for two hours with all kinds of clients, restarts and moves; MINUTES=10 only checks that nothing is lost
+	$(BUILD)
+	target/debug/suite soak $(MINUTES)
+
 .PHONY: test-share-faults
 test-share-faults: $(NEXTEST_BIN) ## Kill workers of a share group and brokers at random, on one broker and on three with a journal; LONGER=1 for a short run
 	$(BUILD)
@@ -323,9 +330,8 @@ $(LAST_RELEASE_FOLDER)/lockgate:
 		$(CARGO) build $(WORKSPACE) --manifest-path $$source/Cargo.toml --target-dir $$source/target --bin lockgate && \
 		cp $$source/target/debug/lockgate $@
 
-# In `make test` only the lifecycle test uses all kinds of access to the cluster; here all tests do.
 .PHONY: provider-access
-provider-access: requirements-terraform
+provider-access: requirements-terraform ## Run the provider's tests with each kind of access to the cluster; in make test only the lifecycle test does
 	$(BUILD)
 	for access in password certificate tunnel; do \
 		LOCKGATE_ACCESS=$$access $(E2E) -E 'test(/^provider::/) - test(/^provider::(examples|export|fleet_resource|interrupted_apply|migration|size)::/)' || exit 1; \
@@ -428,6 +434,7 @@ lint-ansible: $(ANSIBLE)/done ## Lint Ansible roles and playbooks with the produ
 	tests/lab/warnings $(ANSIBLE)
 	ansible/tests/local $(ANSIBLE)
 	$(ANSIBLE)/bin/mypy --cache-dir /dev/null --explicit-package-bases --ignore-missing-imports --follow-imports skip ansible/plugins ansible/roles/connect/files
+	$(ANSIBLE)/bin/mypy --cache-dir /dev/null --strict --scripts-are-modules $(TYPED_SCRIPTS)
 
 .PHONY: lint-packer
 lint-packer: $(ANSIBLE)/done requirements-packer ## Validate the Packer templates for all clouds
@@ -606,6 +613,20 @@ bench-kafka: kafka-deps tools-deps $(RDKAFKA_PERFORMANCE) ## Measure Apache Kafk
 bench-kafka-write: kafka-deps tools-deps $(RDKAFKA_PERFORMANCE) ## Run all workloads, and update docs/performance.md
 	$(BUILD_RELEASE) --bin lockgate --bin bench
 	$(TUNED) target/release/bench kafka --write $(MIB)
+
+.PHONY: bench-write
+bench-write: export LOCKGATE_FIGURES := $(CURDIR)/docs/figures.tsv
+bench-write: ## Measure all figures of the README and the manual, and write their tables; takes three hours and needs root
+	$(MAKE) bench-kafka-write MIB=256
+	$(MAKE) bench PART=cluster MIB=256
+	$(MAKE) bench-small
+	$(MAKE) bench PART=sustained ROWS=speed,memory-journal,memory-partitions,memory-both,costs,costs-kafka,steady-keys
+	$(MAKE) failover-deps bench PART="failover takeover kafka"
+	$(MAKE) bench PART=scaling ROWS=share
+	$(MAKE) bench PART=catch-up ROWS=few
+	$(MAKE) bench-mirror ROWS=small
+	$(MAKE) bench-share-groups ROWS=single
+	scripts/figures
 
 .PHONY: differential
 differential: kafka-deps ## Compare the responses of Apache Kafka and of the broker field by field
