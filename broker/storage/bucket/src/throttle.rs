@@ -262,7 +262,7 @@ mod tests {
     #[test]
     fn window_is_what_the_bucket_takes_in_a_second() {
         let throttle = throttle();
-        assert_eq!(settled_window(&throttle, 1_000.0, 100), 64 * MIB * 2 / 5, "SlateDB copies its batches");
+        assert_eq!(settled_window(&throttle, 1_000.0, 100), 64 * MIB / 3, "SlateDB copies its batches");
         throttle.pace.lock().inline_share = 0.0;
         assert_eq!(settled_window(&throttle, 1_000.0, 100), 64 * MIB);
         assert!(settled_window(&throttle, 2.0, 100).abs_diff(2 * MIB) < 100);

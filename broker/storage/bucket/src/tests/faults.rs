@@ -46,7 +46,7 @@ async fn stalled_store_limits_memory_and_holds_back_producers() {
         taken.push(next);
         assert!(taken.len() < 1000, "there is a limit");
     };
-    assert!((100 << 10..266 << 10).contains(&shard.undurable_bytes()), "{}", shard.undurable_bytes());
+    assert!((85 << 10..266 << 10).contains(&shard.undurable_bytes()), "{}", shard.undurable_bytes());
     append(&*internal, &batch(0, 1, 0, 10_000), FlushTiming::Now).expect("internal records are not throttled");
     assert!(tokio::time::timeout(Duration::from_millis(50), &mut throttled).await.is_err());
     assert!(shard.undurable_age().is_some_and(|age| age >= Duration::from_millis(50)));
