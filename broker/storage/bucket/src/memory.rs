@@ -24,7 +24,7 @@ pub struct BrokerMemory {
     shards: AtomicUsize,
     undurable: AtomicUsize,
     memtables: AtomicUsize,
-    /// Of each shard that is not flushing one: the bytes in its newest memtable.
+    /// Bytes in the memtables of each shard whose flusher is free.
     active: Mutex<BTreeMap<usize, usize>>,
     next_shard: AtomicUsize,
     recent: Mutex<RecentBatches>,
