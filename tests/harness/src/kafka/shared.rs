@@ -38,6 +38,8 @@ fn options() -> KafkaOptions {
         format!("super.users=User:ANONYMOUS;User:{SUPER_USER}"),
         "auto.create.topics.enable=false".to_owned(),
         "group.initial.rebalance.delay.ms=0".to_owned(),
+        // On a busy machine the controller would fence its own broker, which changes leaders and epochs.
+        "broker.session.timeout.ms=120000".to_owned(),
         // As many as Lockgate has: the descriptions of transactions contain the partition.
         "offsets.topic.num.partitions=50".to_owned(),
         "share.coordinator.state.topic.num.partitions=1".to_owned(),

@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -19,8 +18,6 @@ use lockgate_harness::wire::{Connection, check};
 /// A topic whose configs are only changed to detect when brokers are up to date.
 pub(super) const TOPIC: &str = "settle";
 const CONFIG: &str = "retention.ms";
-/// The parts of a broker apply a change one after the other.
-const APPLY_DELAY: Duration = Duration::from_millis(20);
 /// Requests that brokers forward to the controller.
 const CHANGES: [ApiKey; 11] = [
     ApiKey::CreateTopics,
@@ -58,9 +55,16 @@ impl Settling {
 
     /// Waits until the broker has applied all changes so far.
     pub(crate) fn settle(&self) -> Result<()> {
+        // A busy broker applies several changes in one step, and shows their configs before it creates their logs. The
+        // second change is in a later step.
+        let mut connection = Connection::plain(self.address)?;
+        Self::change_and_wait(&mut connection)?;
+        Self::change_and_wait(&mut connection)
+    }
+
+    fn change_and_wait(connection: &mut Connection) -> Result<()> {
         static VALUES: AtomicU64 = AtomicU64::new(1_000_000);
         let value = text(&VALUES.fetch_add(1, Ordering::Relaxed).to_string());
-        let mut connection = Connection::plain(self.address)?;
         let config = AlterableConfig::default().with_name(text(CONFIG)).with_value(Some(value.clone()));
         let resource = AlterConfigsResource::default()
             .with_resource_type(2)
@@ -78,9 +82,7 @@ impl Settling {
             let answer = connection.call(&question, 4).ok()?;
             let shown = answer.results.first()?.configs.first()?.value.clone();
             (shown.as_ref() == Some(&value)).then_some(())
-        })?;
-        thread::sleep(APPLY_DELAY);
-        Ok(())
+        })
     }
 }
 

@@ -44,7 +44,13 @@ pub(super) fn lines(text: &str, own: &[(&str, &str)]) -> Vec<String> {
     let renumber = |id: &Captures| (id[0].parse::<i64>().expect("15 digits fit") % PRODUCER_ID_STEP).to_string();
     let mut text = PRODUCER_ID.replace_all(text, renumber).into_owned();
     for (value, placeholder) in own {
-        text = text.replace(value, placeholder);
+        text = match value.parse::<u16>() {
+            // The digits of a port may also be part of a time or of a size.
+            Ok(port) => {
+                Regex::new(&format!(r"\b{port}\b")).expect("digits").replace_all(&text, *placeholder).into_owned()
+            }
+            Err(_) => text.replace(value, placeholder),
+        };
     }
     let plain = |line: &str| {
         PLACEHOLDERS
@@ -139,6 +145,7 @@ mod tests {
             "Topic: t\tTopicId: dF7nsD2fQXeRq1XzZ3m0_g\tPartitionCount: 3\n\nat localhost:1234  x\n1733000000000 12\n";
         let expected = ["Topic: t TopicId: <id> PartitionCount: 3", "at <broker> x", "<time> 12"];
         assert_eq!(lines(text, &[("localhost:1234", "<broker>")]), expected);
+        assert_eq!(lines("port 20000, 7200000 ms", &[("20000", "<port>")]), ["port <port>, 7200000 ms"]);
         let refusal = "o.a.k.common.errors.InvalidTopicException: topic `a b`\n\tat java.base/java.lang.X\n";
         assert_eq!(lines(refusal, &[]), ["o.a.k.common.errors.InvalidTopicException: <message>"]);
         assert_eq!(
