@@ -183,8 +183,8 @@ const CLUSTER: &[Setting] = &[
     setting("cache_bytes", "Size of the cache for data read from the bucket, shared by all shards (bytes)."),
     setting(
         "buffer_bytes",
-        "Memory for new records, shared by all shards (bytes): a quarter for those that the bucket lacks, a quarter for \
-         consumers at the end of the log, and half for SlateDB's memtables. When it is full, producers are \
+        "Memory for new records, shared by all shards (bytes): a quarter for those that the bucket lacks, up to a quarter \
+         for consumers at the end of the log, and half for SlateDB's memtables. When it is full, producers are \
          [slowed](bucket.md#back-pressure).",
     ),
     setting(

@@ -59,6 +59,8 @@ pub(super) fn run(args: ServeArgs) -> ExitCode {
         Ok(config) => config,
         Err(error) => return refuse_settings(error.to_string()),
     };
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    crate::allocator::start();
     let buffer = config.log.bucket.then(|| LogBuffer::new(config.log.bucket_bytes_per_minute, Arc::new(SystemClock)));
     let level = match logging::start(&config.log, buffer.clone()) {
         Ok(level) => level,

@@ -53,7 +53,7 @@ impl BrokerMemory {
     /// The shard with the largest memtable, if all together are too large. Flushes in turn give larger files than flushes at
     /// the same time, and need less memory for their copies.
     fn next_to_flush(&self, settings: &BucketSettings) -> Option<usize> {
-        let limit = (settings.memtable_bytes / 3).max(settings.l0_bytes / 8 * 9).min(settings.memtable_bytes / 4 * 3);
+        let limit = (settings.memtable_bytes / 4).max(settings.l0_bytes / 8 * 9).min(settings.memtable_bytes / 4 * 3);
         let active = self.active.lock();
         // SlateDB flushes a full memtable by itself.
         let is_full = active.values().map(|bytes| settings.l0_bytes.min(*bytes)).sum::<usize>() > limit;

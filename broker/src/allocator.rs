@@ -1,0 +1,142 @@
+//! The allocator with glibc: mimalloc for small blocks, where it is faster, and glibc's for large ones.
+//!
+//! mimalloc rounds a large block up by as much as a quarter, and keeps free memory apart for each size, so that the peaks of
+//! batches, their copies and merges add up. glibc joins free blocks and reuses them for any size.
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+use mimalloc::MiMalloc;
+
+const MAX_SMALL_BYTES: usize = 8 << 10;
+/// Smaller blocks are reused instead of being mapped for each request. This is the largest value that glibc accepts.
+const MMAP_THRESHOLD_BYTES: i32 = 32 << 20;
+/// Free memory at the end of the heap that is kept between bursts.
+const TRIM_THRESHOLD_BYTES: i32 = 256 << 20;
+/// Each of glibc's arenas has its own lock, but also keeps its own free memory.
+const CORES_PER_ARENA: usize = 4;
+const TRIM_DELAY: Duration = Duration::from_secs(10);
+
+/// The thread sleeps until a large block is freed, so that it does not wake an idle broker.
+static TRIM_THREAD: OnceLock<Thread> = OnceLock::new();
+static HAS_FREED: AtomicBool = AtomicBool::new(false);
+
+pub(crate) struct Allocator;
+
+fn is_small(size: usize) -> bool {
+    size <= MAX_SMALL_BYTES
+}
+
+// SAFETY: the size of a block decides its allocator, and callers pass that size again to resize or free it.
+unsafe impl GlobalAlloc for Allocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        unsafe { if is_small(layout.size()) { MiMalloc.alloc(layout) } else { System.alloc(layout) } }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        unsafe { if is_small(layout.size()) { MiMalloc.alloc_zeroed(layout) } else { System.alloc_zeroed(layout) } }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        if is_small(layout.size()) {
+            return unsafe { MiMalloc.dealloc(block, layout) };
+        }
+        unsafe { System.dealloc(block, layout) };
+        if !HAS_FREED.load(Ordering::Relaxed)
+            && let Some(thread) = TRIM_THREAD.get()
+        {
+            HAS_FREED.store(true, Ordering::Relaxed);
+            thread.unpark();
+        }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        match (is_small(layout.size()), is_small(new_size)) {
+            (true, true) => unsafe { MiMalloc.realloc(block, layout, new_size) },
+            (false, false) => unsafe { System.realloc(block, layout, new_size) },
+            // SAFETY: the caller guarantees that the new size is valid with this alignment.
+            _ => unsafe {
+                let moved = self.alloc(Layout::from_size_align_unchecked(new_size, layout.align()));
+                if !moved.is_null() {
+                    moved.copy_from_nonoverlapping(block, new_size.min(layout.size()));
+                    self.dealloc(block, layout);
+                }
+                moved
+            },
+        }
+    }
+}
+
+/// Sets glibc's options for a broker, and starts the thread that returns free memory. Call it before other threads start.
+pub(crate) fn start() {
+    let arenas = thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(CORES_PER_ARENA));
+    // SAFETY: it takes only numbers. A refused option costs only memory or time.
+    unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, arenas as i32);
+        libc::mallopt(libc::M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, TRIM_THRESHOLD_BYTES);
+    }
+    let trim = || {
+        loop {
+            thread::park();
+            thread::sleep(TRIM_DELAY);
+            HAS_FREED.store(false, Ordering::Relaxed);
+            trim_if_mostly_free();
+        }
+    };
+    if let Ok(started) = thread::Builder::new().name("trim".to_owned()).spawn(trim) {
+        _ = TRIM_THREAD.set(started.thread().clone());
+    }
+}
+
+/// A busy broker keeps its free memory: it would need it again at once.
+fn trim_if_mostly_free() {
+    // SAFETY: both functions take glibc's locks, and touch no block that is in use.
+    unsafe {
+        // mallinfo2 needs glibc 2.33. Above 4 GiB these wrap, which only causes or delays a trim.
+        let heap = libc::mallinfo();
+        if heap.fordblks as u32 > heap.uordblks as u32 {
+            libc::malloc_trim(0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn block_keeps_content_and_alignment_when_it_changes_allocator() {
+        #[derive(Clone, Debug, PartialEq)]
+        #[repr(align(64))]
+        struct Aligned(usize);
+
+        let mut items = Vec::new();
+        for count in [1, 128, 129, 100_000, 129, 128, 1] {
+            let known = items.len();
+            items.extend((known..count).map(Aligned));
+            items.truncate(count);
+            items.shrink_to_fit();
+            assert!(items.as_ptr().is_aligned());
+            assert!(items.iter().map(|item| item.0).eq(0..count), "{count} items");
+        }
+    }
+
+    #[test]
+    fn trim_returns_free_memory_below_a_block_in_use() {
+        let resident_pages = || -> usize {
+            let text = std::fs::read_to_string("/proc/self/statm").unwrap();
+            text.split(' ').nth(1).unwrap().parse().unwrap()
+        };
+        let mut blocks: Vec<_> = (0..4096).map(|_| vec![1_u8; 32 << 10]).collect();
+        let last = blocks.pop();
+        drop(std::hint::black_box(blocks));
+        let before = resident_pages();
+        trim_if_mostly_free();
+        assert!(resident_pages() < before / 2, "{} of {before} pages are left", resident_pages());
+        drop(std::hint::black_box(last));
+    }
+}
