@@ -27,8 +27,10 @@ use crate::usage::limit;
 
 /// Sessions that were not used for this long may be evicted for a new one (Kafka's value).
 const MIN_EVICTION_AGE: Duration = Duration::from_secs(120);
-/// Longest time between full reads of a session that always has records.
-const FULL_READ_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between full reads of a session that always has records. It grows with the partitions, which bounds their cost.
+const FULL_READ_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(2);
+const MIN_FULL_READ_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_FULL_READ_INTERVAL: Duration = Duration::from_secs(5);
 /// Subscriptions need three times the memory of their sessions, so they end with their request once sessions have this size.
 const MAX_SUBSCRIBED_BYTES: usize = limits::FETCH_SESSION_BYTES / 4;
 /// Epoch of requests without a session, or that end one.
@@ -144,7 +146,9 @@ impl FetchSessions {
         }
         session.unfinished.iter().for_each(|key| plan.add(key, &session.partitions));
         let (read_at, version) = session.last_full_read;
-        if subscriptions.is_none() || version != catalog_version || read_at.elapsed() >= FULL_READ_INTERVAL {
+        let interval = FULL_READ_INTERVAL_PER_PARTITION * session.partitions.len() as u32;
+        let is_due = read_at.elapsed() >= interval.clamp(MIN_FULL_READ_INTERVAL, MAX_FULL_READ_INTERVAL);
+        if subscriptions.is_none() || version != catalog_version || is_due {
             session.add_all(&mut plan);
         }
         Ok((plan, subscriptions.unwrap_or_default()))

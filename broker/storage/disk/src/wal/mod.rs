@@ -57,6 +57,8 @@ const VOLUME_PART: u64 = 512;
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 4 << 20..=16 << 20;
 /// Partitions are flushed in the background after this number of bytes. With more, writes to the log would wait behind them.
 const FLUSH_BYTES: u64 = 4 << 20;
+/// Each partition needs a flush of its own, so that thousands of them wait until they have this many bytes on average.
+const MIN_FLUSH_BYTES_PER_PARTITION: u64 = 8 << 10;
 /// Bytes per write while a segment is allocated, and the pause after each, for the same reason.
 const FILL_BYTES: usize = 512 << 10;
 const FILL_PAUSE: Duration = Duration::from_millis(10);
@@ -247,7 +249,7 @@ impl WriteAheadLog {
         if state.disabled {
             return false;
         }
-        if state.unflushed_bytes >= FLUSH_BYTES {
+        if state.unflushed_bytes >= FLUSH_BYTES.max(state.logged.len() as u64 * MIN_FLUSH_BYTES_PER_PARTITION) {
             // With so much data that the background is behind, writing it twice would cost more than it saves.
             if state.is_flushing {
                 return false;
