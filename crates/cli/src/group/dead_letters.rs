@@ -104,9 +104,10 @@ pub(super) async fn resend(admin: &Admin, args: ResendArgs, output: Output) -> C
     let outcome = resend.send_all(&mut letters).await;
     let Counts { sent, of_other_topics, of_other_groups, without_copy, dry_run } = resend.counts;
     let line = format!(
-        "{} {sent} records from {from} to {topic}. Skipped {of_other_topics} dead letters of other topics, \
+        "{} {sent} record{} from {from} to {topic}. Skipped {of_other_topics} dead letters of other topics, \
          {of_other_groups} of other groups, and {without_copy} without a copy of their record.",
-        if dry_run { "Would send" } else { "Sent" }
+        if dry_run { "Would send" } else { "Sent" },
+        if sent == 1 { "" } else { "s" }
     );
     output.print_line(&resend.counts, &line)?;
     if sent > 0 {
