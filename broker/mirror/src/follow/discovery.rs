@@ -205,12 +205,6 @@ impl<'a> Discovery<'a> {
             {
                 continue;
             }
-            if known.len() + found.len() + refused.len() >= MAX_TOPICS {
-                self.warnings.push(format!(
-                    "topic limit reached: a mirror has at most {MAX_TOPICS} topics; use several mirrors"
-                ));
-                break;
-            }
             let status = MirrorTopicStatus {
                 name: local_name(spec, name),
                 source_name: name.clone(),
@@ -218,6 +212,14 @@ impl<'a> Discovery<'a> {
                 partition_count: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
                 ..MirrorTopicStatus::default()
             };
+            if known.len() + found.len() + refused.len() >= MAX_TOPICS {
+                let reason =
+                    format!("topic limit reached: a mirror has at most {MAX_TOPICS} topics; use several mirrors");
+                // It stands for all later ones, so that a promotion is refused.
+                refused.push(skipped(status, format!("{reason} for this topic and those after it")));
+                self.warnings.push(reason);
+                break;
+            }
             match topic.error {
                 Some(error) => {
                     let reason = format!("the source answers {}", code_name(error));

@@ -6,7 +6,8 @@ use lockgate_catalog::mirrors::{MirrorOutcome, TopicMirrorState};
 use lockgate_common::extensions::MirrorState;
 
 use super::Fixture;
-use crate::follow::plan;
+use crate::follow::limits::MAX_TOPICS;
+use crate::follow::{inspect_topics, plan};
 use crate::source::mock::Reply;
 
 fn refuse_configs(fixture: &Fixture, error: ResponseError) {
@@ -139,4 +140,15 @@ async fn unused_topic_of_the_registry_is_adopted_and_compacted() {
     let adopted = fixture.topic("_schemas");
     assert_eq!((adopted.id, fixture.state("_schemas")), (unused.id, Some(TopicMirrorState::Mirroring)));
     assert_eq!(adopted.configs["cleanup.policy"], "compact");
+}
+
+#[tokio::test]
+async fn topics_beyond_the_limit_are_a_problem_for_a_promotion() {
+    let fixture = Fixture::new(&["*"]).await;
+    for number in 0..MAX_TOPICS + 2 {
+        fixture.create_at_source(&format!("t{number:05}"), 1);
+    }
+    let found = inspect_topics(&fixture.services, &fixture.mirror, &fixture.source).await.expect("findings");
+    let expected = format!("t{MAX_TOPICS} is skipped: topic limit reached");
+    assert!(matches!(&found.problems[..], [only] if only.message.starts_with(&expected)), "{:?}", found.problems);
 }
