@@ -7,6 +7,7 @@
 
 mod admission;
 mod deletion;
+mod growth;
 mod placement;
 
 use std::collections::{BTreeMap, HashMap};
@@ -32,7 +33,8 @@ use uuid::Uuid;
 
 pub(super) use self::admission::{TopicAdmission, partition_limit, partitions_by_holder};
 pub(super) use self::deletion::{delete_partitions, delete_topic};
-use super::{ControlError, Services, acknowledgement, mirrors, schemas};
+pub(super) use self::growth::{add_partitions, grow_topic};
+use super::{ControlError, Services, acknowledgement};
 
 /// How long the creation of a topic waits until partitions of this broker are open, and how often it checks.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -411,108 +413,6 @@ fn partitions_from(
     let config = Arc::new(topic.log_config(&services.topic_defaults(&image)));
     let id = topic.id;
     (first..topic.partitions).map(move |index| (PartitionId { topic: id, index }, Arc::clone(&config)))
-}
-
-/// Adds partitions to a topic, up to `count`.
-pub(super) async fn add_partitions(
-    services: &Services,
-    session: &Session,
-    name: &str,
-    count: i32,
-    validate_only: bool,
-) -> Result<(), TopicError> {
-    if let Some(topic) = services.cluster.catalog.image().topic(name) {
-        mirrors::check_own_partitions(topic)?;
-    }
-    grow_topic(services, session, name, count, validate_only).await
-}
-
-pub(super) async fn grow_topic(
-    services: &Services,
-    session: &Session,
-    name: &str,
-    count: i32,
-    validate_only: bool,
-) -> Result<(), TopicError> {
-    let grown = grow(services, session.principal.as_str(), name, count, validate_only).await;
-    if !validate_only {
-        let resource = format!("Topic:{name} partitions={count}");
-        services.audit().log_result(session, "CreatePartitions", &resource, grown.as_ref().err().map(TopicError::code));
-    }
-    grown
-}
-
-async fn grow(
-    services: &Services,
-    holder: &str,
-    name: &str,
-    count: i32,
-    validate_only: bool,
-) -> Result<(), TopicError> {
-    schemas::update_protection(services, name).await?;
-    let _lock = lock_topic_changes(services).await;
-    let image = services.cluster.catalog.image();
-    let topic = image.topic(name).cloned().ok_or(TopicError::Unknown)?;
-    let wanted = topic_with_partitions(services, &image, &topic, holder, count)?;
-    TopicAdmission::new(services, &image, false).admit_partitions(&wanted, count - topic.partitions)?;
-    if validate_only {
-        return Ok(());
-    }
-    if services.cluster.membership.is_single_broker() {
-        let created = stream::iter(partitions_from(services, &wanted, topic.partitions))
-            .map(|(id, config)| services.cluster.logs.open(id, config, true))
-            .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
-        // Waits for all partitions, so that none is created after the others are deleted.
-        let created = created.fold(Ok(()), |created, opened| future::ready(created.and(opened.map(drop))));
-        if let Err(error) = created.await {
-            delete_partitions(&services.cluster, &wanted, topic.partitions).await;
-            return Err(error.into());
-        }
-    }
-    let changed = services.cluster.catalog.change(|image| {
-        // Configs may have changed meanwhile. If partitions were added, this change fails.
-        let current = image.topic_by_id(topic.id).ok_or(TopicError::Unknown)?;
-        let grown = Arc::new(topic_with_partitions(services, image, current, holder, count)?);
-        TopicAdmission::new(services, image, true).admit_partitions(&grown, count - current.partitions)?;
-        Ok::<_, TopicError>((vec![CatalogRecord::Topic(Topic::clone(&grown))], grown))
-    });
-    let grown = changed.await?;
-    match services.cluster.membership.is_single_broker() {
-        // The topic may have changed since the new partitions were opened.
-        true => super::configs::configure_topic_logs(services, grown),
-        false => wait_for_own_partitions(services, std::iter::once(&grown)).await,
-    }
-    Ok(())
-}
-
-/// A topic with more partitions. One without a holder gets this one.
-fn topic_with_partitions(
-    services: &Services,
-    image: &CatalogImage,
-    topic: &Topic,
-    holder: &str,
-    count: i32,
-) -> Result<Topic, TopicError> {
-    let partitions = check_partition_count(topic, count)?;
-    schemas::check_unprotected(&services.config, image, topic, "add partitions to")?;
-    let mut shards = topic.shards.clone();
-    shards.extend(assign_shards(services, image, &topic.shards, partitions - topic.partitions)?);
-    let holder = topic.holder.clone().or_else(|| Some(holder.into()));
-    Ok(Topic { partitions, shards, holder, ..Topic::clone(topic) })
-}
-
-fn check_partition_count(topic: &Topic, count: i32) -> Result<i32, TopicError> {
-    if is_internal(topic.name.as_str()) {
-        return Err(TopicError::Reserved(format!("cannot change or delete internal topic '{}'", topic.name)));
-    }
-    let count = check_topic_partitions(count)?;
-    if count <= topic.partitions {
-        return Err(TopicError::Partitions(format!(
-            "topic '{}' already has {} partitions; the new count {count} must be greater",
-            topic.name, topic.partitions
-        )));
-    }
-    Ok(count)
 }
 
 #[cfg(test)]
