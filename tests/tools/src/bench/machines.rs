@@ -48,7 +48,9 @@ pub(super) fn lockgate(size: &Size) -> Result<()> {
     environment.push(("PROGRAM", binary("lockgate")?.display().to_string()));
     environment.push(("JOURNALS", journals.path().display().to_string()));
     let program = program.to_str();
-    let setup = Setup { brokers: 3, settings: &[JOURNAL], program, environment: &environment, ..Setup::default() };
+    // The benchmark's consumer does not follow a partition that moves.
+    let settings = &[JOURNAL, "balance = false"];
+    let setup = Setup { brokers: 3, settings, program, environment: &environment, ..Setup::default() };
     let mut cluster = MeteredCluster::start(setup)?;
     let topic = cluster.create_topic(TOPIC, PARTITIONS)?;
     let (produced, _) = cluster.count(|| flood(size, &topic))?;

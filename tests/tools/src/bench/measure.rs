@@ -1,7 +1,7 @@
 //! Measurements that all benchmarks share.
 
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -99,12 +99,12 @@ pub(crate) fn fill_page_cache(folder: &Path) -> Result<()> {
         let line = text.lines().find_map(|line| line.strip_prefix("MemFree:")).context("no MemFree")?;
         Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? << 10)
     };
-    let path = folder.join("filler");
-    if !path.exists() {
-        File::create(&path)?.set_len(64 << 30)?;
-    }
-    let mut file = File::open(&path)?;
+    // Only what is free now is added: where the kernel reclaims idle pages by itself, the cache never gets full.
+    let wanted = free()?.saturating_sub(500 << 20);
+    let mut file = File::options().create(true).truncate(false).read(true).write(true).open(folder.join("filler"))?;
+    let end = file.seek(SeekFrom::End(0))?;
+    file.set_len(end + wanted)?;
     let mut piece = vec![0; 1 << 20];
-    while free()? > 500 << 20 && file.read(&mut piece)? > 0 {}
+    while file.read(&mut piece)? > 0 {}
     Ok(())
 }
