@@ -302,7 +302,7 @@ faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load
 	target/debug/suite faults $(SEEDS) $(JOBS) $(if $(JOURNAL),--journal) $(if $(WRITE),--write)
 
 .PHONY: test-soak
-test-soak: $(TEST_CACHE)/venv.done ## Run three brokers for two hours with all kinds of clients, restarts and moves; MINUTES=10 only checks that nothing is lost
+test-soak: $(TEST_CACHE)/venv.done streams-deps requirements-kerberos requirements-kcat ## Run three brokers for two hours with all kinds of clients, restarts and moves; MINUTES=10 only checks that nothing is lost
 	$(BUILD)
 	target/debug/suite soak $(MINUTES)
 

@@ -22,6 +22,13 @@ CLUSTER = {
     "sasl.password": os.environ["LG_PASSWORD"],
     "log_level": 0,
 }
+WITH_TOKEN = {name: value for name, value in CLUSTER.items() if not name.startswith("sasl.")} | {
+    "sasl.mechanism": "OAUTHBEARER",
+    "sasl.oauthbearer.method": "oidc",
+    "sasl.oauthbearer.client.id": "app",
+    "sasl.oauthbearer.client.secret": "secret",
+    "sasl.oauthbearer.token.endpoint.url": os.environ["LG_TOKEN_URL"],
+}
 SOURCE = {"bootstrap.servers": os.environ["LG_SOURCE"]}
 
 stopping = threading.Event()
@@ -103,6 +110,19 @@ def consume(protocol, topics):
             read[place] += 1
 
 
+def follow_counts(topic, source, partitions):
+    """Kafka Streams counts the records of each key exactly once, so each count is the next."""
+    consumer, counts = ck.Consumer({**CLUSTER, "group.id": "soak.counts"}), collections.Counter()
+    consumer.assign([ck.TopicPartition(topic, 0, ck.OFFSET_BEGINNING)])
+    while True:
+        for message in (message for message in consumer.consume(100, 0.2) if not message.error()):
+            key, count = int(message.key()), int.from_bytes(message.value(), "big")
+            counts[key] += 1
+            if count != counts[key]:
+                fail(f"key {key} has the count {count} instead of {counts[key]} at offset {message.offset()}")
+            read[source, key % partitions] += 1
+
+
 def work(topic):
     """Jobs come in any order, and may be repeated."""
     consumer, early = ck.ShareConsumer({**CLUSTER, "group.id": "soak.workers"}), set()
@@ -138,16 +158,18 @@ def start(job, *arguments):
 def main():
     writers = [
         start(write, CLUSTER, "soak.journal", 6),
-        start(write, CLUSTER, "soak.bucket", 3),
+        start(write, WITH_TOKEN, "soak.bucket", 3),
         # In every other minute, the bucket is cheaper than the journal.
         start(write, CLUSTER, "soak.auto", 1, lambda seconds: 150_000 if seconds // 60 % 2 else 100),
         start(write, CLUSTER, "soak.jobs", 2),
         start(write, CLUSTER, "soak.compacted", 1),
+        start(write, CLUSTER, "soak.counted-in", 2),
         start(write, SOURCE, "mirrored", 2),
         start(transact, "soak.transactions", 3),
     ]
     start(consume, "classic", ["soak.journal", "soak.transactions", "mirrored"])
     start(consume, "consumer", ["soak.bucket", "soak.auto", "soak.compacted"])
+    start(follow_counts, "soak.counted-out", "soak.counted-in", 2)
     start(work, "soak.jobs")
     sys.stdin.read()
     stopping.set()

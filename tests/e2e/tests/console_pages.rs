@@ -5,13 +5,12 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
+use lockgate_harness::console::ask;
 use lockgate_harness::guide::shell;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::wire::{Connection, check, tls_config};
 use lockgate_harness::{streams, until};
 use serde_json::{Value, json};
-
-use crate::console_sessions::ask;
 
 fn page(broker: &Broker, is_post: bool, path: &str, fields: Value) -> Result<String> {
     let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(broker)?)?;

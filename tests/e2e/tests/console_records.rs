@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use lockgate_harness::broker::{Broker, Options};
+use lockgate_harness::console::ask;
 use lockgate_harness::operator::admin_login;
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, tls_config};
 use serde_json::{Value, json};
-
-use crate::console_sessions::ask;
 
 #[test]
 fn sent_records_count_for_the_quota_and_are_audited_without_their_content() -> Result<()> {

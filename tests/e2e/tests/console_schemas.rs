@@ -2,11 +2,10 @@
 
 use anyhow::Result;
 use lockgate_harness::broker::{Broker, Options};
+use lockgate_harness::console::ask;
 use lockgate_harness::operator::admin_login;
 use lockgate_harness::wire::{Connection, tls_config};
 use serde_json::json;
-
-use crate::console_sessions::ask;
 
 #[test]
 fn pages_say_how_to_enable_the_registry() -> Result<()> {

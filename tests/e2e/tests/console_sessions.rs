@@ -5,12 +5,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use kafka_protocol::messages::{DescribeClusterRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
+use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use lockgate_client::admin::ScramMechanism;
 use lockgate_client::{Admin, Settings, TlsSettings};
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
+use lockgate_harness::console::{LinkSession, ask};
 use lockgate_harness::http::{Request, reply};
 use lockgate_harness::issuer::{Issuer, now};
 use lockgate_harness::operator::Operator;
@@ -18,20 +19,11 @@ use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, Login, check, tls_config};
 use serde_json::{Value, json};
 
-const CONSOLE_TAG: i32 = 10_006;
-const RESULT_TAG: i32 = 10_000;
 /// Of the token and the certificate (seconds).
 const LIFETIME: i64 = 6;
 
 fn page_request() -> Value {
     json!({"Page": {"is_post": false, "path": "topics", "fields": {}}})
-}
-
-/// Sends a request of `lockgate console`.
-pub(crate) fn ask(connection: &mut Connection, request: &Value) -> Result<Value> {
-    let request = DescribeClusterRequest::default().with_unknown_tagged_field(CONSOLE_TAG, request.to_string().into());
-    let response = connection.call(&request, 0)?;
-    Ok(serde_json::from_slice(response.unknown_tagged_fields.get(&RESULT_TAG).context("no result")?)?)
 }
 
 fn assert_ended(response: &Value, reason: &str) {
@@ -40,40 +32,6 @@ fn assert_ended(response: &Value, reason: &str) {
         error["status"] == 401 && error["message"].as_str().is_some_and(|text| text.contains(reason)),
         "{response}"
     );
-}
-
-/// A session on the operations listener, from a login link.
-struct LinkSession {
-    url: String,
-    cookies: tempfile::NamedTempFile,
-}
-
-impl LinkSession {
-    fn open(response: &Value) -> Result<Self> {
-        let link = response["Ok"]["Redirect"].as_str().with_context(|| format!("no link: {response}"))?;
-        let (origin, form) = link.split_once("/console/link?").context("not a link")?;
-        let cookies = tempfile::NamedTempFile::new()?;
-        let mut curl = Command::new("curl");
-        curl.args([
-            "--silent",
-            "--write-out",
-            "%{redirect_url}",
-            "--data",
-            form,
-            "--header",
-            &format!("Origin: {origin}"),
-        ]);
-        let url = stdout_of(curl.arg(format!("{origin}/console/link")).arg("--cookie-jar").arg(cookies.path()))?;
-        let session = Self { url, cookies };
-        ensure!(session.status()? == "200", "the link does not log in");
-        Ok(session)
-    }
-
-    fn status(&self) -> Result<String> {
-        let mut curl = Command::new("curl");
-        curl.args(["--silent", "--output", "/dev/null", "--write-out", "%{http_code}", &self.url, "--cookie"]);
-        stdout_of(curl.arg(self.cookies.path()))
-    }
 }
 
 #[test]

@@ -6,13 +6,12 @@ use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use lockgate_harness::broker::{Broker, Options};
+use lockgate_harness::console::ask;
 use lockgate_harness::guide::{Guide, shell};
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::operator::admin_login;
 use lockgate_harness::wire::{Connection, tls_config};
 use serde_json::{Value, json};
-
-use crate::console_sessions::ask;
 
 struct Site {
     broker: Broker,

@@ -8,13 +8,20 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
+use lockgate_harness::console::{LinkSession, ask};
+use lockgate_harness::issuer::Issuer;
+use lockgate_harness::kcat::Kcat;
+use lockgate_harness::kdc::Kdc;
 use lockgate_harness::moves::{Mover, MoverSettings};
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::{installed, workspace};
+use lockgate_harness::streams::{Streams, output_tail};
 use lockgate_harness::until;
+use lockgate_harness::wire::{Connection, tls_config};
 
 use crate::bench::{DataObjects, Delays, MeteredStore, mib};
 
@@ -28,31 +35,46 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 const MEASURES: [&str; 5] = ["resident MiB", "open files", "tasks", "bucket objects", "requests a second"];
 
 /// Name, partitions, and a config besides the retention.
-const TOPICS: [(&str, i32, (&str, &str)); 6] = [
+const TOPICS: [(&str, i32, (&str, &str)); 8] = [
     ("soak.journal", 6, ("acknowledge", "journal")),
     ("soak.bucket", 3, ("acknowledge", "bucket")),
     ("soak.auto", 1, ("acknowledge", "auto")),
     ("soak.transactions", 3, ("acknowledge", "journal")),
     ("soak.jobs", 2, ("acknowledge", "journal")),
     ("soak.compacted", 1, ("cleanup.policy", "compact")),
+    ("soak.counted-in", 2, ("acknowledge", "journal")),
+    ("soak.counted-out", 1, ("acknowledge", "journal")),
 ];
 const RETENTION: [(&str, &str); 2] = [("retention.ms", "600000"), ("segment.ms", "60000")];
 const MIRRORED: &str = "mirrored";
+/// The subject of the issuer's tokens, and a principal in Kerberos.
+const APPLICATION: &str = "app";
+const TOKEN_LIFETIME_SECONDS: i64 = 120;
 
 pub fn run(duration: Duration) -> Result<()> {
     let folder = workspace().join("target/soak");
     fs::create_dir_all(&folder)?;
     let store = MeteredStore::start(Delays::S3, DataObjects::Keep)?;
-    let mut cluster = Cluster::of_store_at(store.address(), 3, |_| options())?;
+    let (issuer, kdc) = (Issuer::start()?, Kdc::start()?);
+    issuer.set_lifetime(TOKEN_LIFETIME_SECONDS);
+    kdc.add_principal(APPLICATION)?;
+    let mut cluster = Cluster::of_store_at(store.address(), 3, |_| options(&issuer, &kdc))?;
     cluster.settled()?;
     let source = Broker::start(&Options { plaintext: true, ..Options::default() })?;
     prepare(&cluster, &source)?;
     let login = admin_login(&cluster.brokers[0])?;
+    let (state, java_log) = (tempfile::tempdir()?, folder.join("streams.log"));
+    File::create(&java_log)?;
+    let streams =
+        Streams { bootstrap: cluster.bootstrap(), login: Some((cluster.brokers[0].ca_path(), login.clone())) };
+    let arguments = ["Instance", "streams", "soak", &state.path().to_string_lossy()];
+    let mut counting = streams.start_with_prefix("soak.", &arguments, &java_log)?;
     let mut clients = Command::new(installed("venv/bin/python")?)
         .arg(workspace().join("tests/clients/python/soak_client.py"))
         .envs([("LG_BOOTSTRAP", cluster.bootstrap()), ("LG_SOURCE", source.plaintext_address().to_string())])
         .envs([("LG_USER", login.user), ("LG_PASSWORD", login.password)])
         .env("LG_CA", cluster.brokers[0].ca_path())
+        .env("LG_TOKEN_URL", issuer.token_url())
         .stdin(Stdio::piped())
         .spawn()?;
     let partitions = TOPICS.iter().flat_map(|(topic, count, _)| (0..*count).map(|index| ((*topic).to_owned(), index)));
@@ -64,11 +86,13 @@ pub fn run(duration: Duration) -> Result<()> {
     let mut last = (began, requests(&store));
     for number in 1..=SAMPLES {
         administer(&cluster.brokers[0])?;
+        log_in(&cluster.brokers[0], &kdc)?;
         if number % SAMPLES_FOR_EACH_RESTART == SAMPLES_FOR_EACH_RESTART / 2 {
             restart(&mut cluster, number / SAMPLES_FOR_EACH_RESTART)?;
         }
         sleep((duration / SAMPLES * number).saturating_sub(began.elapsed()));
         ensure!(clients.try_wait()?.is_none(), "the clients have failed\n{}", cluster.log_tails());
+        ensure!(counting.0.try_wait()?.is_none(), "Kafka Streams has failed\n{}", output_tail(&java_log));
         let now = (Instant::now(), requests(&store));
         let sample = sample(&cluster.brokers[0], &store, (now.1 - last.1) as f64 / (now.0 - last.0).as_secs_f64())?;
         writeln!(table, "{}", sample.map(|value| format!("{value:.0}")).join("\t"))?;
@@ -79,6 +103,7 @@ pub fn run(duration: Duration) -> Result<()> {
     mover.finish(TIMEOUT)?;
     drop(clients.stdin.take());
     ensure!(clients.wait()?.success(), "the clients have failed\n{}", cluster.log_tails());
+    ensure!(issuer.tokens_issued() > 0, "no client has used a token");
     ensure!(moves > 0, "no partition has moved");
     ensure!(!cluster.brokers.iter().any(|broker| broker.log_text().contains("panicked at")), "a broker has panicked");
     let grown = print_growth(&samples);
@@ -86,7 +111,7 @@ pub fn run(duration: Duration) -> Result<()> {
     Ok(())
 }
 
-fn options() -> Options {
+fn options(issuer: &Issuer, kdc: &Kdc) -> Options {
     let [registry] = free_ports();
     let cluster = [
         "acknowledge = \"journal\"",
@@ -99,10 +124,12 @@ fn options() -> Options {
     ];
     let mut environment = MeteredStore::environment();
     environment.push(("LOCKGATE_LOG__BUCKET", "true".to_owned()));
+    let registry = format!("\n[schema_registry]\nenabled = true\nbind = \"127.0.0.1:{registry}\"");
     Options {
+        listener: vec![r#"mechanisms = ["SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "GSSAPI"]"#.to_owned()],
         top: vec!["topic_deletion_grace_ms = 120000".to_owned()],
         cluster: cluster.map(str::to_owned).into(),
-        tables: vec![format!("\n[schema_registry]\nenabled = true\nbind = \"127.0.0.1:{registry}\"")],
+        tables: [vec![registry], issuer.settings(), kdc.broker_options().tables].concat(),
         environment,
         plaintext: true,
         real_timing: true,
@@ -119,6 +146,7 @@ fn prepare(cluster: &Cluster, source: &Broker) -> Result<()> {
     for (topic, partitions, config) in TOPICS {
         operator.topic(topic, partitions, &[RETENTION[0], RETENTION[1], config])?;
     }
+    operator.allow(APPLICATION, AclResourceType::Topic, "soak.", &[AclOperation::Write])?;
     operator.configure_group("soak.workers", &[("share.auto.offset.reset", "earliest")])?;
     Operator::of(source)?.topic(MIRRORED, 2, &RETENTION)?;
     let address = source.plaintext_address();
@@ -137,6 +165,21 @@ fn administer(broker: &Broker) -> Result<()> {
         lockgate(broker, "topic delete soak.short --yes").ok()
     })?;
     ["schema list", "group list", "mirror status source"].into_iter().try_for_each(retried)
+}
+
+/// A new login with a Kerberos ticket, and a new session of the console.
+fn log_in(broker: &Broker, kdc: &Kdc) -> Result<()> {
+    let config = tempfile::NamedTempFile::new()?;
+    fs::write(config.path(), Kdc::kcat_config(&broker.bootstrap(), &broker.ca_path()))?;
+    kdc.login(APPLICATION)?;
+    let mut kcat = Kcat::configured(config.path()).command(&["-m", "60", "-L"]);
+    ensure!(stdout_of(kcat.envs(kdc.environment(APPLICATION)))?.contains("soak.journal"), "kcat sees no topics");
+    let (tls, login) = (tls_config(&broker.ca_path())?, admin_login(broker)?);
+    let open = || {
+        let mut connection = Connection::login(broker.address(), tls.clone(), &login)?;
+        LinkSession::open(&ask(&mut connection, &"LoginLink".into())?).map(drop)
+    };
+    until(TIMEOUT, "the console has a session", || open().ok()).or_else(|_| open())
 }
 
 fn lockgate(broker: &Broker, arguments: &str) -> Result<()> {

@@ -10,6 +10,7 @@ use lockgate_client::admin::{Acl, AclOperation, AclPatternType, AclPermission, A
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
+use lockgate_harness::console::ask;
 use lockgate_harness::guide::{Guide, shell};
 use lockgate_harness::issuer::{AUDIENCE, Algorithm, ISSUER, Issuer, now};
 use lockgate_harness::operator::Operator;
@@ -18,7 +19,6 @@ use lockgate_harness::wire::{Connection, tls_config};
 use serde_json::{Value, json};
 
 use super::tokens::bearer;
-use crate::console_sessions::ask;
 
 const PAGE: &str = "docs/identities.md";
 const MECHANISMS: &str = "mechanisms = ['OAUTHBEARER', 'SCRAM-SHA-512', 'SCRAM-SHA-256']";
