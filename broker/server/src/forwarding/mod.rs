@@ -4,6 +4,7 @@
 //! at most once, to the same listener there, and has its own socket. An id that is not known closes it.
 
 pub(super) mod header;
+#[cfg_attr(not(target_os = "linux"), path = "buffered.rs")]
 mod splice;
 
 use std::io;

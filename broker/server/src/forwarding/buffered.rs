@@ -1,0 +1,42 @@
+//! Moves bytes from one socket to another through a buffer, on systems without splice.
+
+use std::io;
+use std::time::Duration;
+
+use lockgate_monitoring::metrics::Counter;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+const PIECE_BYTES: usize = 32 << 10;
+
+#[derive(Default)]
+pub(super) struct Pipes(());
+
+impl Pipes {
+    /// Copies until `from` ends, and passes that on. Fails if `to` takes nothing for the time `stall`.
+    pub(super) async fn copy(
+        &self,
+        from: &TcpStream,
+        to: &TcpStream,
+        stall: Duration,
+        bytes: &Counter,
+    ) -> io::Result<()> {
+        let mut piece = vec![0; PIECE_BYTES];
+        loop {
+            let count = from.async_io(Interest::READABLE, || Ok(rustix::io::read(from, &mut piece[..])?)).await?;
+            if count == 0 {
+                return Ok(rustix::net::shutdown(to, rustix::net::Shutdown::Write)?);
+            }
+            let mut sent = 0;
+            while sent < count {
+                let write = || Ok(rustix::io::write(to, &piece[sent..count])?);
+                let written = timeout(stall, to.async_io(Interest::WRITABLE, write)).await??;
+                sent += written;
+            }
+            bytes.inc_by(count as u64);
+            // Sockets that are always ready would keep the thread.
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+}
