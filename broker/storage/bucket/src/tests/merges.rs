@@ -74,7 +74,7 @@ async fn shards_merge_on_two_levels_without_waiting_for_polls() {
         ..settings()
     };
     let (bucket, environment) = (in_memory(), environment(settings));
-    // More shards than slots.
+    // More shards than slots. Not shard 0, which counts as lost if shard 1 exists first.
     let fill = async |number| {
         let shard = Shard::open(&bucket, number, None, environment.clone()).await.expect("opened");
         let store = store_of(shard.clone());
@@ -89,7 +89,7 @@ async fn shards_merge_on_two_levels_without_waiting_for_polls() {
         assert!(read_all(&*handle, 0, 64, 1 << 20).await == all);
         store.close().await.expect("closed");
     };
-    tokio::join!(fill(0), fill(1), fill(2));
+    tokio::join!(fill(1), fill(2), fill(3));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,7 +111,7 @@ async fn large_merges_of_three_shards_finish_on_a_slow_bucket() {
         assert!(read_all(&*handle, 0, 16, 16 << 20).await == all);
         store.close().await.expect("closed");
     };
-    tokio::join!(fill(0), fill(1), fill(2));
+    tokio::join!(fill(1), fill(2), fill(3));
 }
 
 #[tokio::test(flavor = "multi_thread")]
