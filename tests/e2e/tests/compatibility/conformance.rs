@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use lockgate_tools::conformance::expectations::Expectations;
 use lockgate_tools::conformance::kafka_python::KafkaPython;
 use lockgate_tools::conformance::librdkafka::{GroupProtocol, Librdkafka};
-use lockgate_tools::conformance::{Selection, Suite, list_path, run_and_check};
+use lockgate_tools::conformance::{Selection, Suite, is_match, list_path, run_and_check};
 
 /// Quick tests of librdkafka, over produce, fetch, groups, offsets and administration.
 const LIBRDKAFKA: &[&str] = &[
@@ -32,16 +32,16 @@ const LIBRDKAFKA: &[&str] = &[
 const CONSUMER_PROTOCOL: &[&str] =
     &["0018_cgrp_term", "0022_consume_batch", "0029_assign_offset", "0030_offset_commit", "0113_cooperative_rebalance"];
 
-/// The same for kafka-python.
+/// The same for kafka-python, without the tests that give a request or a rebalance only 0.5 to 5 s.
 const KAFKA_PYTHON: &[&str] = &[
     "test_create_describe_delete_acls",
     "test_describe_configs",
     "test_create_delete_topics",
     "test_create_partitions",
-    "test_delete_records",
+    "test_delete_records_with_errors",
     "test_paused",
-    "test_kafka_consumer_max_bytes",
-    "test_kafka_consumer_offsets_for_time",
+    "test_kafka_consumer_max_bytes_simple",
+    "test_kafka_consumer_offsets_for_time$",
     "test_end_to_end",
     "test_idempotent_producer_max_in_flight",
     "test_sasl_integration.py::test_produce_and_consume",
@@ -51,7 +51,7 @@ const KAFKA_PYTHON: &[&str] = &[
 fn check_subset(suite: &dyn Suite, brokers: usize, patterns: &[&str]) -> Result<()> {
     let list = Expectations::read(&list_path(suite.name(), brokers))?;
     for pattern in patterns {
-        let listed = list.passed().any(|test| test.contains(pattern));
+        let listed = list.passed().any(|test| is_match(test, pattern));
         ensure!(listed, "no test of {} that is listed as passed is called {pattern}", suite.name());
     }
     let patterns = patterns.iter().map(|pattern| pattern.to_string()).collect();
@@ -68,7 +68,7 @@ const CLUSTER: &[&str] = &[
     "test_create_partitions",
     "test_delete_groups",
     "test_describe_topic_partitions",
-    "test_kafka_consumer_offsets_for_time",
+    "test_kafka_consumer_offsets_for_time$",
     "test_end_to_end[None]",
     "test_transactional_producer_offsets",
 ];

@@ -47,7 +47,7 @@ pub trait Suite {
 pub struct Selection {
     /// Number of brokers. Several share a bucket.
     pub brokers: usize,
-    /// Only tests whose name contains one of these texts; all if empty.
+    /// Only tests that [match](is_match) one of these texts; all if empty.
     pub patterns: Vec<String>,
     /// Writes the outcomes into the list instead of only comparing them.
     pub write: bool,
@@ -71,6 +71,11 @@ impl Default for Selection {
     }
 }
 
+/// Whether the name contains the pattern. A `$` at the end of the pattern stands for the end of the name.
+pub fn is_match(test: &str, pattern: &str) -> bool {
+    pattern.strip_suffix('$').map_or_else(|| test.contains(pattern), |end| test.ends_with(end))
+}
+
 /// Path of a suite's list. Clusters have their own.
 pub fn list_path(suite: &str, brokers: usize) -> PathBuf {
     let list = if brokers == 1 { format!("{suite}.txt") } else { format!("cluster/{suite}.txt") };
@@ -85,7 +90,7 @@ pub fn run_and_check(suite: &dyn Suite, selection: &Selection) -> Result<Summary
     let gone: Vec<&str> = list.names().filter(|name| !tests.iter().any(|test| test == name)).collect();
     ensure!(gone.is_empty(), "{} lists tests that the suite does not have: {gone:?}", path.display());
     let chosen = |test: &&String| {
-        selection.patterns.is_empty() || selection.patterns.iter().any(|pattern| test.contains(pattern))
+        selection.patterns.is_empty() || selection.patterns.iter().any(|pattern| is_match(test, pattern))
     };
     let mut stages = BTreeMap::new();
     let mut summary = Summary::default();
