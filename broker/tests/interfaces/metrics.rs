@@ -13,6 +13,7 @@ pub(crate) fn entries() -> Vec<String> {
     metrics.record_request(3, RequestOutcome::Answered, Duration::from_millis(1));
     metrics.traffic("clients");
     metrics.count_registry_request(200);
+    metrics.forwarded_bytes("clients");
     metrics.count_produced("orders", 1);
     metrics.count_fetched("orders", 1);
     metrics.count_by_zone("a");
@@ -74,6 +75,8 @@ fn observed() -> ObservedState {
             },
             ..ObservedCluster::default()
         },
+        throttled: vec![("producer_byte_rate", 1, 1)],
+        auto_choices: vec![(1, true)],
         advice: vec![("orders".to_owned(), "small_batches")],
         bucket_requests: vec![ObservedRequests {
             kind: "put",
