@@ -103,7 +103,9 @@ pub(super) fn rights(fixture: &mut ToolFixture<'_>) -> Result<()> {
         "kafka-cluster cluster-id",
         "kafka-console-consumer --topic @shut --group @g --timeout-ms 5000",
     ])?;
-    fixture.run_with("kafka-console-producer --topic @open", "a record\n")?;
+    // An idempotent producer is also refused its id, and reports whichever refusal comes first.
+    fixture
+        .run_with("kafka-console-producer --topic @open --command-property enable.idempotence=false", "a record\n")?;
     fixture.become_user(&Login { user: fixture.own("nobody"), password: "secret".to_owned() })?;
     fixture.run(&["kafka-topics --list", "kafka-consumer-groups --list"])?;
     fixture.become_user(&Login { password: "wrong".to_owned(), ..mallory })?;
