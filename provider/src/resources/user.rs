@@ -393,9 +393,9 @@ impl UserResource {
         }
         let detail = format!(
             "One resource of the configuration deletes the user {username:?}, and another one creates it. Terraform may \
-             do both in any order, so both need the same password, and a login with the new one failed. If it is the \
-             same user at another address, use a moved block or terraform state mv; with for_each instead of count, \
-             addresses do not depend on the order of a list."
+             do both in any order, so both need the same password, and a login with the new one failed, as it always \
+             does on a listener without SCRAM. If it is the same user at another address, use a moved block or \
+             terraform state mv; with for_each instead of count, addresses do not depend on the order of a list."
         );
         Some(Diagnostic::error("The user belongs to two resources", detail).at(AttributePath::root("username")))
     }

@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::terraform::Terraform;
 
+use super::access::Access;
 use super::fixture::ProviderFixture;
 use super::with;
 
@@ -137,6 +138,12 @@ pub(crate) fn configured_objects_survive_changes(
 #[test]
 fn configured_acls_exist_after_each_apply() -> Result<()> {
     let fixture = ProviderFixture::new()?;
+    if matches!(Access::of_this_run()?, Access::Certificate) {
+        // Its listener has no SCRAM, so the provider cannot find out whether the passwords are the same.
+        fixture.applies(&clients("old", &names(COUNT)), "3 added")?;
+        fixture.configure(&clients("new", &names(COUNT)))?;
+        return fixture.run(&["plan"])?.refused(1, "The user belongs to two resources");
+    }
     configured_objects_survive_changes(&fixture, fixture.block(), &fixture.operator)?;
     fixture.destroys(1)
 }
