@@ -140,7 +140,7 @@ fn configured_acls_exist_after_each_apply() -> Result<()> {
     let fixture = ProviderFixture::new()?;
     if matches!(Access::of_this_run()?, Access::Certificate) {
         // Its listener has no SCRAM, so the provider cannot find out whether the passwords are the same.
-        fixture.applies(&clients("old", &names(COUNT)), "3 added")?;
+        fixture.applies(&clients("old", &names(COUNT)), "3 added, 0 changed, 0 destroyed")?;
         fixture.configure(&clients("new", &names(COUNT)))?;
         return fixture.run(&["plan"])?.refused(1, "The user belongs to two resources");
     }
