@@ -12,10 +12,12 @@ use lockgate_harness::command::stdout_of;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{ProgramEnvironment, installed, run, workspace};
 use lockgate_harness::sequence::{SequenceProducer, each_once};
+use lockgate_harness::until;
 use lockgate_harness::wire::Login;
 
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 8;
+const BATCH_HEADER_BYTES: usize = 61;
 
 fn create_test_topic(cluster: &Cluster, by: usize) -> Result<()> {
     Operator::of(&cluster.brokers[by])?.topic(TOPIC, PARTITIONS, &[])?;
@@ -133,8 +135,14 @@ fn commands_work_as_soon_as_brokers_are_ready() -> Result<()> {
         let lines = tempfile::NamedTempFile::new()?;
         std::fs::write(&lines, "one\ntwo\nthree\nfour\n")?;
         let file = lines.path().display().to_string();
-        stdout_of(&mut kcat.command(&["-P", "-t", TOPIC, "-X", "acks=0", "-l", &file]))?;
-        thread::sleep(Duration::from_millis(30));
+        stdout_of(&mut kcat.command(&["-P", "-t", TOPIC, "-X", "acks=0", "-X", "batch.num.messages=1", "-l", &file]))?;
+        // Without acknowledgements, only the metrics show that the brokers have read the requests.
+        let series = format!("lockgate_topic_produced_bytes_total{{topic=\"{TOPIC}\"}} ");
+        until(Duration::from_secs(30), "four batches are appended", || {
+            let metrics = cluster.brokers.iter().map(|broker| broker.metrics()).collect::<Result<String>>().ok()?;
+            let bytes = metrics.lines().filter_map(|line| line.strip_prefix(&series)?.parse::<usize>().ok());
+            (bytes.sum::<usize>() > 4 * BATCH_HEADER_BYTES).then_some(())
+        })?;
 
         // When all brokers stop, none can hand its shards over.
         let stopping = Instant::now();
