@@ -14,12 +14,16 @@ use crate::limits::AUTO_CONNECTIONS;
 /// Time between decisions.
 const WINDOW: Duration = Duration::from_secs(1);
 const MAX_STAY: Duration = Duration::from_secs(6 * 3_600);
+/// After this time without a return, the next stay is as short as the first.
+const STAY_RESET: Duration = Duration::from_secs(5 * 60);
 /// Typical time of a write to the bucket, in addition to the flush interval.
 const WRITE_TIME: Duration = Duration::from_millis(50);
 /// Requests cannot grow much beyond this with the clients' default limit of 1 MB (bytes).
 const FULL_REQUEST: u64 = 768 << 10;
-/// Producers that always wait are held back if their shard gets less than this share of its average.
+/// Producers that always wait are held back if their shard gets less than this share of its average requests and bytes.
 const SLOWED: f64 = 0.75;
+/// One slow write and the backlog after it also slow a shard and fill requests, but for fewer windows than this.
+const STRAINED_WINDOWS: u32 = 3;
 
 #[derive(Default)]
 pub(super) struct AutoChoices {
@@ -27,8 +31,17 @@ pub(super) struct AutoChoices {
     averaged: Duration,
     window_start: Option<Instant>,
     shards: BTreeMap<u32, ShardChoice>,
-    /// With the shards to which each has written in this window.
-    connections: HashMap<usize, (ConnectionLoad, BTreeSet<u32>)>,
+    connections: HashMap<usize, Producer>,
+}
+
+/// A connection in the current window.
+#[derive(Default)]
+struct Producer {
+    load: ConnectionLoad,
+    shards: BTreeSet<u32>,
+    /// Time with at least one request in flight.
+    busy: Duration,
+    last_response: Option<Instant>,
 }
 
 struct ShardChoice {
@@ -40,6 +53,8 @@ struct ShardChoice {
     requests: f64,
     bytes: f64,
     measured: Duration,
+    /// Rises in windows in which a producer cannot put more into its requests, and falls in others.
+    strain: u32,
     /// The last stay in the journal: its length, and its earliest end.
     stay: Duration,
     stay_ends: Instant,
@@ -64,6 +79,7 @@ impl AutoChoices {
             requests: 0.0,
             bytes: 0.0,
             measured: Duration::ZERO,
+            strain: 0,
             stay: self.averaged,
             stay_ends: now + self.averaged,
         };
@@ -83,9 +99,10 @@ impl AutoChoices {
             }
         }
         if self.connections.len() < AUTO_CONNECTIONS || self.connections.contains_key(&connection) {
-            let (load, shards) = self.connections.entry(connection).or_default();
-            load.add(batches.iter().map(|(_, bytes)| *bytes), waited);
-            shards.extend(batches.iter().map(|(shard, _)| *shard));
+            let (producer, now) = (self.connections.entry(connection).or_default(), Instant::now());
+            producer.load.add(batches.iter().map(|(_, bytes)| *bytes), waited);
+            producer.shards.extend(batches.iter().map(|(shard, _)| *shard));
+            producer.busy += producer.last_response.replace(now).map_or(waited, |last| waited.min(now - last));
         }
     }
 
@@ -96,18 +113,24 @@ impl AutoChoices {
 
     fn decide(&mut self, now: Instant, elapsed: Duration, prices: &Prices) {
         for (shard, choice) in &mut self.shards {
-            let mut producers = self.connections.values().filter(|(_, to)| to.contains(shard)).map(|(load, _)| load);
-            let is_slowed = (choice.window.bytes as f64) < choice.bytes * elapsed.as_secs_f64() * SLOWED;
+            let mut producers = self.connections.values().filter(|producer| producer.shards.contains(shard));
+            // A producer that has less to send keeps the number of its requests.
+            let is_slowed = [(choice.window.requests, choice.requests), (choice.window.bytes, choice.bytes)]
+                .iter()
+                .all(|(count, average)| (*count as f64) < average * elapsed.as_secs_f64() * SLOWED);
             choice.update_averages(elapsed, self.averaged);
             let (bucket, journal) = (prices.of_flushes(choice.requests), prices.of_copies(choice.bytes));
             let used_bucket = choice.uses_bucket;
             if !used_bucket {
                 let waits = (prices.flush_interval + WRITE_TIME).div_duration_f64(elapsed);
                 let is_due = now >= choice.stay_ends && is_cheaper(bucket, journal);
-                choice.uses_bucket = is_due && !producers.any(|load| would_be_limited(load, waits));
-            } else if producers.any(|load| is_held_back(load, elapsed, is_slowed)) {
+                choice.uses_bucket = is_due && !producers.any(|producer| would_be_limited(&producer.load, waits));
+                // Right after a switch, the switch is the likely cause.
+                choice.strain = STRAINED_WINDOWS - 1;
+            } else if choice.is_held_back(producers.map(|producer| producer.strain(elapsed, is_slowed)).max()) {
                 // Each return pauses the shard's journal.
-                choice.stay = MAX_STAY.min(choice.stay * 2);
+                let last_stay = if now >= choice.stay_ends + STAY_RESET { self.averaged } else { choice.stay };
+                choice.stay = MAX_STAY.min(last_stay * 2);
                 (choice.uses_bucket, choice.stay_ends) = (false, now + choice.stay);
             } else if journal <= bucket {
                 (choice.uses_bucket, choice.stay_ends) = (false, now + choice.stay);
@@ -122,6 +145,14 @@ impl AutoChoices {
 }
 
 impl ShardChoice {
+    fn is_held_back(&mut self, strain: Option<u32>) -> bool {
+        self.strain = match strain {
+            None | Some(0) => self.strain.saturating_sub(1),
+            Some(strain) => self.strain + strain,
+        };
+        self.strain >= STRAINED_WINDOWS
+    }
+
     fn update_averages(&mut self, elapsed: Duration, averaged: Duration) {
         let ShardLoad { requests, bytes } = std::mem::take(&mut self.window);
         self.measured = (self.measured + elapsed).min(averaged).max(elapsed);
@@ -138,13 +169,19 @@ fn would_be_limited(load: &ConnectionLoad, waits: f64) -> bool {
     load.requests as f64 * waits >= FULL_PIPELINES[1].start && SMALL_FULL_BATCH.contains(&load.batch_bytes())
 }
 
-/// Whether it always waits with all requests that it may send, and cannot put more into them.
-fn is_held_back(load: &ConnectionLoad, elapsed: Duration, is_slowed: bool) -> bool {
-    let [one, five] = FULL_PIPELINES.map(|full| full.contains(&load.waited.div_duration_f64(elapsed)));
-    let cannot_grow = is_slowed || load.bytes / load.requests >= FULL_REQUEST;
-    // A single small request may be that of a program that waits for each record.
-    one && (cannot_grow || load.batch_bytes() < SMALL_FULL_BATCH.end)
-        || five && (cannot_grow || SMALL_FULL_BATCH.contains(&load.batch_bytes()))
+impl Producer {
+    /// Zero unless it always waits with all requests that it may send, and cannot put more into them.
+    fn strain(&self, elapsed: Duration, is_slowed: bool) -> u32 {
+        let load = &self.load;
+        let [one, five] = FULL_PIPELINES.map(|full| full.contains(&load.waited.div_duration_f64(elapsed)));
+        // Several requests in a part of the window, as at a producer's start or end, also average one.
+        let one = one && self.busy.div_duration_f64(elapsed) >= FULL_PIPELINES[0].start;
+        // A single small request may be that of a program that waits for each record.
+        if one && load.batch_bytes() < SMALL_FULL_BATCH.end || five && SMALL_FULL_BATCH.contains(&load.batch_bytes()) {
+            return STRAINED_WINDOWS;
+        }
+        u32::from((one || five) && (is_slowed || load.bytes / load.requests >= FULL_REQUEST))
+    }
 }
 
 #[cfg(test)]
@@ -163,10 +200,65 @@ mod tests {
             let now = choices.uses_bucket(1, 1, || PRICES);
             found.extend((std::mem::replace(&mut before, now) != now).then_some(second));
             let ((requests, kib), waited) = if now { (in_bucket, 150) } else { (in_journal, 1) };
-            (0..requests).for_each(|_| choices.add(7, &[(1, kib << 10)], Duration::from_millis(waited)));
-            tokio::time::advance(WINDOW).await;
+            send(choices, (requests, kib), waited, WINDOW).await;
         }
         found
+    }
+
+    /// Spreads the responses evenly over `duration`.
+    async fn send(choices: &mut AutoChoices, (requests, kib): Load, waited_ms: u64, duration: Duration) {
+        let began = Instant::now();
+        for number in 1..=requests {
+            tokio::time::advance(began + duration * number / requests - Instant::now()).await;
+            choices.add(7, &[(1, kib << 10)], Duration::from_millis(waited_ms));
+        }
+    }
+
+    /// Five requests in flight, whose batches could still grow.
+    const STEADY: Load = (33, 515);
+
+    async fn settled_in_bucket() -> AutoChoices {
+        let mut choices = AutoChoices::new(Duration::from_secs(20));
+        assert_eq!(switches(&mut choices, 100, (200, 85), STEADY).await, [20]);
+        choices
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn producer_that_stops_or_starts_is_not_held_back() {
+        for kib in [32, 515] {
+            let mut choices = settled_in_bucket().await;
+            for _ in 0..STRAINED_WINDOWS {
+                assert!(choices.uses_bucket(1, 1, || PRICES));
+                send(&mut choices, (7, kib), 150, WINDOW / 5).await;
+                tokio::time::advance(WINDOW * 4 / 5).await;
+            }
+            assert_eq!(switches(&mut choices, 10, STEADY, STEADY).await, Vec::<u32>::new(), "{kib} KiB");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_slow_write_and_less_traffic_cause_no_return() {
+        let mut choices = settled_in_bucket().await;
+        for (load, waited_ms) in [((15, 515), 300), ((33, 800), 150)] {
+            assert!(choices.uses_bucket(1, 1, || PRICES));
+            send(&mut choices, load, waited_ms, WINDOW).await;
+        }
+        assert_eq!(switches(&mut choices, 60, STEADY, (33, 200)).await, Vec::<u32>::new());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn producer_that_is_held_back_later_causes_a_return() {
+        for (load, seconds) in [((33, 16), 1), ((6, 4), 1), ((33, 900), 3)] {
+            assert_eq!(switches(&mut settled_in_bucket().await, 10, load, load).await, [seconds], "{load:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stay_is_short_again_after_a_long_time_in_the_bucket() {
+        let (mut choices, full) = (AutoChoices::new(Duration::from_secs(20)), [(200, 100), (33, 100)]);
+        assert_eq!(switches(&mut choices, 100, full[0], full[1]).await, [20, 21, 61, 62]);
+        assert_eq!(switches(&mut choices, 400, (200, 85), STEADY).await, [42]);
+        assert_eq!(switches(&mut choices, 100, full[0], (6, 4)).await, [1, 41, 42]);
     }
 
     #[tokio::test(start_paused = true)]
