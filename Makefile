@@ -105,9 +105,10 @@ manual: $(MDBOOK_BIN) ## Build the manual as a site with navigation and search i
 	scripts/manual $(MDBOOK_BIN)
 
 .PHONY: lint-docs
-lint-docs: manual ## Check the manual's links, its figures against the benchmarks' data, and the list of suites
+lint-docs: manual ## Check the manual's links, its figures against the benchmarks' data, and the script of test-release
 	scripts/figures --check
 	scripts/test-release --check
+	$(PYTHON) tests/gate/test_gate.py --quiet
 
 .PHONY: version
 version: ## Print the version; VERSION=1.2.3 sets it in all files
