@@ -22,7 +22,7 @@ const WRITE_TIME: Duration = Duration::from_millis(50);
 const FULL_REQUEST: u64 = 768 << 10;
 /// Producers that always wait are held back if their shard gets less than this share of its average requests and bytes.
 const SLOWED: f64 = 0.75;
-/// One slow write and the backlog after it also slow a shard and fill requests, but for fewer windows than this.
+/// A switch or one slow write, and the backlog after it, also slow a shard and fill requests, but for fewer windows.
 const STRAINED_WINDOWS: u32 = 3;
 
 #[derive(Default)]
@@ -125,8 +125,7 @@ impl AutoChoices {
                 let waits = (prices.flush_interval + WRITE_TIME).div_duration_f64(elapsed);
                 let is_due = now >= choice.stay_ends && is_cheaper(bucket, journal);
                 choice.uses_bucket = is_due && !producers.any(|producer| would_be_limited(&producer.load, waits));
-                // Right after a switch, the switch is the likely cause.
-                choice.strain = STRAINED_WINDOWS - 1;
+                choice.strain = 0;
             } else if choice.is_held_back(producers.map(|producer| producer.strain(elapsed, is_slowed)).max()) {
                 // Each return pauses the shard's journal.
                 let last_stay = if now >= choice.stay_ends + STAY_RESET { self.averaged } else { choice.stay };
@@ -247,6 +246,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn pause_of_the_switch_causes_no_return() {
+        let mut choices = AutoChoices::new(Duration::from_secs(20));
+        assert_eq!(switches(&mut choices, 21, (200, 85), (33, 300)).await, [20]);
+        assert_eq!(switches(&mut choices, 1, (200, 85), (33, 800)).await, Vec::<u32>::new());
+        assert_eq!(switches(&mut choices, 60, (200, 85), STEADY).await, Vec::<u32>::new());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn producer_that_is_held_back_later_causes_a_return() {
         for (load, seconds) in [((33, 16), 1), ((6, 4), 1), ((33, 900), 3)] {
             assert_eq!(switches(&mut settled_in_bucket().await, 10, load, load).await, [seconds], "{load:?}");
@@ -256,8 +263,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stay_is_short_again_after_a_long_time_in_the_bucket() {
         let (mut choices, full) = (AutoChoices::new(Duration::from_secs(20)), [(200, 100), (33, 100)]);
-        assert_eq!(switches(&mut choices, 100, full[0], full[1]).await, [20, 21, 61, 62]);
-        assert_eq!(switches(&mut choices, 400, (200, 85), STEADY).await, [42]);
+        assert_eq!(switches(&mut choices, 100, full[0], full[1]).await, [20, 23, 63, 66]);
+        assert_eq!(switches(&mut choices, 400, (200, 85), STEADY).await, [46]);
         assert_eq!(switches(&mut choices, 100, full[0], (6, 4)).await, [1, 41, 42]);
     }
 
@@ -267,7 +274,7 @@ mod tests {
             ("batches that grow", (200, 85), (33, 515), vec![20]),
             ("little traffic", (200, 2), (33, 12), vec![]),
             ("full batches of the default size", (1_000, 16), (33, 16), vec![]),
-            ("full batches of 100 KiB", (200, 100), (33, 100), vec![20, 21, 61, 62, 142, 143]),
+            ("full batches of 100 KiB", (200, 100), (33, 100), vec![20, 23, 63, 66, 146, 149]),
             ("a program that waits for each record", (2_000, 4), (6, 4), vec![20, 21, 61, 62, 142, 143]),
         ] {
             assert_eq!(
