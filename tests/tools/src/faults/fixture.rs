@@ -173,10 +173,14 @@ impl FaultFixture {
         let calm = Instant::now();
         // A deletion that takes too much has to precede the last reads.
         let is_early = |fixture: &Self| {
-            let is_exercised = fixture.data_objects().deleted_objects > 0
-                && !mover.finished().is_empty()
-                && !fixture.switches().contains(&0);
-            calm.elapsed() < if is_exercised { FAULT_FREE_TIME } else { plan.recovery_timeout }
+            let has_recovered = fixture.data_objects().deleted_objects > 0 && !mover.finished().is_empty();
+            let wait = match (has_recovered, fixture.switches().contains(&0)) {
+                (false, _) => plan.recovery_timeout,
+                // `auto` needs a whole wave after the recovery, and starts again after each move.
+                (true, true) => 2 * plan.recovery_timeout,
+                (true, false) => FAULT_FREE_TIME,
+            };
+            calm.elapsed() < wait
         };
         while is_early(self) || self.restarts.values().any(Option::is_some) {
             self.restart_exited()?;
