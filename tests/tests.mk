@@ -88,7 +88,7 @@ test-console-proxy: $(TEST_CACHE)/browser.done requirements-nginx ## Test the co
 
 .PHONY: bench-console
 bench-console: ## Measure the console's pages with 10,000 topics
-	$(BUILD_RELEASE) --bin lockgate --bin terraform-provider-lockgate
+	$(BUILD_DIST) --package lockgate --bin lockgate
 	LOCKGATE_BIN=$(CURDIR)/target/release $(LONG_E2E) --run-ignored only -E 'test(/^console::pages_with_ten/)'
 
 # Serializers that use the schema registry.
