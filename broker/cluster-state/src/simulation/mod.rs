@@ -31,6 +31,8 @@ use mutation::Mutation;
 const FAULTS_MS: u64 = 60_000;
 /// Time after the last fault in which the cluster has to recover (ms).
 const RECOVERY_MS: u64 = 90_000;
+/// Longest move of a shard for balance, with its replay (ms).
+const MOVE_MS: u64 = 1_500;
 /// Number of trace lines that are printed for a failed run.
 const SHOWN: usize = 400;
 
@@ -76,12 +78,14 @@ fn run_with_faults(mut cluster: SimulatedCluster) -> Outcome {
     cluster.clear_schedule();
     cluster.schedule(0, ScenarioAction::Heal);
     let healed = cluster.time;
-    let healthy = cluster
-        .run(healed + RECOVERY_MS, |cluster| cluster.time > healed + 1_000 && cluster.health_problem().is_none());
+    // Shards return one at a time, so after a split network a large cluster has one in transit for minutes.
+    let limit_ms = RECOVERY_MS.max(u64::from(cluster.data_shards) * MOVE_MS);
+    let healthy =
+        cluster.run(healed + limit_ms, |cluster| cluster.time > healed + 1_000 && cluster.health_problem().is_none());
     let recovered_ms = cluster.time - healed;
     if !healthy && cluster.failure.is_none() {
         let what = cluster.health_problem();
-        cluster.check(Err(format!("not healthy {RECOVERY_MS} ms after the last fault: {what:?}")));
+        cluster.check(Err(format!("not healthy {limit_ms} ms after the last fault: {what:?}")));
     }
     // The newest acknowledged records may be in the memory of journal members only.
     cluster.conditions.produces = false;
