@@ -11,7 +11,7 @@ use super::{Suite, TestOutcome, process};
 use lockgate_harness::program::{installed, workspace};
 
 /// The version of Apache Kafka that selects the tests, and that clients assume.
-const KAFKA_VERSION: &str = "4.1.0";
+const KAFKA_VERSION: &str = "4.3.0";
 
 /// Longest time for one test.
 const LIMIT: Duration = Duration::from_secs(120);
