@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use flate2::read::GzDecoder;
@@ -28,8 +28,8 @@ use serde_json::{Value, json};
 
 /// For a new cluster without the upload of the program.
 const NEW_CLUSTER_TIMEOUT: Duration = Duration::from_secs(60);
-/// For a run that changes nothing.
-const UNCHANGED: Duration = Duration::from_secs(5);
+/// A run that changes nothing may take this many times as long as `fleet status`, which also logs in to each host.
+const UNCHANGED_RATIO: f64 = 3.0;
 
 /// Machines of a cluster, without Python.
 fn boot(machines: &[&'static str]) -> Result<Option<LabCluster>> {
@@ -98,7 +98,8 @@ fn plan_reports_problems_of_all_hosts() -> Result<()> {
     let fleet = FleetFile::with_text(folder.path(), &text)?;
     let (status, errors) = fleet.refused(&["plan", "--detailed-exitcode"])?;
     let (warnings, lines): (Vec<_>, Vec<_>) = errors.lines().partition(|line| line.contains("is a development build"));
-    ensure!(warnings.len() == usize::from(cfg!(debug_assertions)), "{errors}");
+    let version = stdout_of(Command::new(binary("lockgate")?).arg("--version"))?;
+    ensure!(warnings.len() == usize::from(version.contains("development build")), "{errors}");
     let [heading, here, lost] = lines[..] else { anyhow::bail!("not one line for each host: {errors}") };
     ensure!(status == Some(1) && heading.contains("Nothing was changed"), "{status:?} {errors}");
     ensure!(here.starts_with("lockgate: here: ") && here.contains("systemd"), "{errors}");
@@ -129,14 +130,17 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
 
     let starts = cluster.starts()?;
     // The fastest of some runs counts, because this machine may be busy.
-    let mut fastest = Duration::MAX;
+    let mut fastest = f64::MAX;
     for _ in 0..5 {
+        let began = Instant::now();
+        first.done(&["status"])?;
+        let floor = began.elapsed();
         let again = first.run(&["apply", "--yes"])?;
         ensure!(
             again.changes()?.as_object().is_some_and(|hosts| hosts.values().all(|host| host["changes"] == json!([])))
         );
-        fastest = fastest.min(again.duration);
-        if fastest < UNCHANGED {
+        fastest = fastest.min(again.duration.div_duration_f64(floor));
+        if fastest < UNCHANGED_RATIO {
             break;
         }
     }
@@ -195,7 +199,7 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     ensure!(content.contains("AWS_SECRET_ACCESS_KEY\nKEY\n"), "the names of the variables are missing");
     // Last, so that a busy machine does not hide other failures.
     ensure!(creation < NEW_CLUSTER_TIMEOUT, "{creation_steps}");
-    ensure!(fastest < UNCHANGED, "a run that changes nothing takes {fastest:.1?}");
+    ensure!(fastest < UNCHANGED_RATIO, "a run that changes nothing takes {fastest:.1} times as long as the status");
     Ok(())
 }
 
