@@ -121,9 +121,9 @@ pub(in crate::differential) fn pieces(peer: &mut Peer) -> Result<()> {
 pub(in crate::differential) fn locks(peer: &mut Peer) -> Result<()> {
     let queue = Queue::new(peer, "g", &[1, 1], &[("share.record.lock.duration.ms", "15000")])?;
     let (mut a, mut b) = (queue.worker(peer, "a")?, queue.worker(peer, "b")?);
-    for step in ["first", "second"] {
-        a.send_fetch(peer, step, a.fetch_request(&[]).with_max_records(1))?;
-    }
+    a.send_fetch(peer, "first", a.fetch_request(&[]).with_max_records(1))?;
+    // Apache Kafka may let one long fetch wait until the first lock has ended.
+    peer.note("second", a.poll()?.acquired_records);
     thread::sleep(Duration::from_secs(7));
     a.send_acknowledge(peer, "renewed", a.acknowledge_request(&[(0, 0, &[RENEW])]).with_is_renew_ack(true))?;
     peer.note("timed out", b.poll()?.acquired_records);
