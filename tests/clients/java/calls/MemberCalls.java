@@ -128,7 +128,10 @@ final class MemberCalls {
             run.get("members after " + way.getKey(), () -> GroupCalls.describe(run, group).members().size());
             run.get("offsets after " + way.getKey(), () -> run.root.listConsumerGroupOffsets(group));
         }
-        Consumer<String, String> back = run.consumer(protocol, run.name("static close"), "group.instance.id", "one");
+        // A fenced heartbeat makes a classic consumer forget its generation, and its commit would then fail without a request.
+        Consumer<String, String> back = protocol.equals("classic")
+                ? run.consumer(protocol, run.name("static close"), "group.instance.id", "one", "heartbeat.interval.ms", "40000")
+                : run.consumer(protocol, run.name("static close"), "group.instance.id", "one");
         back.subscribe(List.of(partition.topic()));
         run.get("a static member returns", () -> assigned(back, 1));
         Consumer<String, String> twin = run.consumer(protocol, run.name("static close"), "group.instance.id", "one");

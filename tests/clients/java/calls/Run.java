@@ -212,7 +212,7 @@ final class Run {
             settings.put("group.id", group);
         }
         if (protocol.equals("classic")) {
-            settings.put("heartbeat.interval.ms", "500");
+            settings.putIfAbsent("heartbeat.interval.ms", "500");
         }
         var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
         cleanup.add(() -> consumer.close(CloseOptions.timeout(Duration.ZERO)));
