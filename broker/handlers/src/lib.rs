@@ -166,7 +166,7 @@ pub use produce::{PendingProduce, ProduceProgress, produce};
 pub use producer_ids::ProducerIdAllocator;
 pub use refused_batches::RefusedBatches;
 pub use relay::RelayedRequest;
-pub use topics::{NewTopic, TopicError, create_topics};
+pub use topics::{FormerShards, NewTopic, TopicError, create_topics};
 pub use transaction_markers::{ClusterMarkerWriter, LocalMarkerWriter};
 
 /// What request handlers work with, by subject.
@@ -208,6 +208,7 @@ pub struct AdminServices {
     pub control: Arc<dyn ClusterControl>,
     /// Held by a single broker while it creates, grows or deletes topics, so that its partitions and its catalog stay consistent.
     pub topic_lock: tokio::sync::Mutex<()>,
+    pub former_shards: FormerShards,
     /// Changes that are finished even if their client disconnects, see [`lockgate_protocol::api::OnDisconnect`].
     pub running_changes: TaskTracker,
     /// The logs in the bucket; `None` for a single broker.

@@ -98,6 +98,7 @@ pub async fn services(
         admin: AdminServices {
             control: Arc::new(control),
             topic_lock: Default::default(),
+            former_shards: Default::default(),
             stored_logs: None,
             running_changes: TaskTracker::new(),
         },

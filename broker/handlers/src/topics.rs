@@ -7,6 +7,7 @@
 
 mod admission;
 mod deletion;
+mod former_shards;
 mod growth;
 mod placement;
 
@@ -33,6 +34,7 @@ use uuid::Uuid;
 
 pub(super) use self::admission::{TopicAdmission, partition_limit, partitions_by_holder};
 pub(super) use self::deletion::{delete_partitions, delete_topic};
+pub use self::former_shards::FormerShards;
 pub(super) use self::growth::{add_partitions, grow_topic};
 use super::{ControlError, Services, acknowledgement};
 
@@ -225,7 +227,9 @@ fn validate_topics(
         let topic = validate_topic(services, &image, &collision_keys, topic, origin).and_then(|mut topic| {
             topic.holder = Some(holder.into());
             admission.admit_topic(&topic)?;
-            topic.shards = assign_shards(services, &image, &[], topic.partitions)?;
+            let former = services.admin.former_shards.get(&topic.name, topic.partitions);
+            let others = assign_shards(services, &image, &former, topic.partitions - former.len() as i32)?;
+            topic.shards = [former, others].concat();
             Ok(Arc::new(topic))
         });
         if let Ok(topic) = &topic {

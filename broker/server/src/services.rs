@@ -114,6 +114,7 @@ pub(super) fn build(
         admin: AdminServices {
             control: cluster_control(config, clock, storage),
             topic_lock: Default::default(),
+            former_shards: Default::default(),
             running_changes: TaskTracker::new(),
             stored_logs: storage.bucket.clone().map(|bucket| LogReader::new(bucket, config.log.bucket)),
         },

@@ -41,7 +41,9 @@ pub(crate) async fn delete_topic(services: &Services, id: Uuid, session: &Sessio
         Ok((vec![record], topic.clone()))
     });
     let topic = changed.await?;
-    if !has_grace_period && services.cluster.membership.is_single_broker() {
+    if !services.cluster.membership.is_single_broker() {
+        services.admin.former_shards.add(&topic.name, &topic.shards);
+    } else if !has_grace_period {
         delete_partitions(&services.cluster, &topic, 0).await;
     }
     Ok(())

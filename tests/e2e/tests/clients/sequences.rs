@@ -182,7 +182,8 @@ fn producers_continue_in_a_recreated_topic_of_a_single_broker() -> Result<()> {
 #[test]
 fn producers_continue_in_a_recreated_topic_of_a_cluster() -> Result<()> {
     let moved: Event = ("moved", |cluster, _| move_and_wait(&mut cluster.connect(0)?, &(TOPIC.to_owned(), 0)));
-    produce_to_recreated_topic(start(3)?, &[("recreated", |_, _| Ok(())), moved])
+    // After the move, librdkafka would ignore another leader, whose epoch is lower.
+    produce_to_recreated_topic(start(3)?, &[("recreated", |_, _| Ok(())), moved, ("recreated again", |_, _| Ok(()))])
 }
 
 /// With clients that have seen no move: librdkafka ignores leaders whose epoch is below that of the deleted topic.
