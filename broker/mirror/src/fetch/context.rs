@@ -182,10 +182,13 @@ impl MirrorContext {
         self.log_config(topic).is_some_and(|config| config.cleanup.compact)
     }
 
-    /// Kafka Streams keeps its repartition topics for ever, and deletes the records that it has processed.
     pub(super) fn follows_log_start(&self, replica: &Replica) -> bool {
-        self.mirror.spec.follow_retention
-            || replica.key.topic.ends_with("-repartition")
-                && self.log_config(replica.topic.id).is_some_and(|config| config.retention_ms < 0)
+        self.mirror.spec.follow_retention || self.is_repartition_topic(replica)
+    }
+
+    /// Kafka Streams keeps its repartition topics for ever, and deletes the records that it has processed.
+    pub(super) fn is_repartition_topic(&self, replica: &Replica) -> bool {
+        replica.key.topic.ends_with("-repartition")
+            && self.log_config(replica.topic.id).is_some_and(|config| config.retention_ms < 0)
     }
 }

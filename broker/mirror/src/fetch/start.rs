@@ -121,7 +121,7 @@ async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog)
     };
     replica.last_record = Some((end, last_record));
     let has_begun = end > 0 || replica.status.lock().source_end.is_some();
-    if log_start > end && has_begun {
+    if log_start > end && has_begun && !mirror.is_repartition_topic(replica) {
         mirror.note_loss(replica, end, log_start).await?;
     }
     let mut begun_at = end;

@@ -75,6 +75,14 @@ fn standby_drops_what_the_source_has_finished_with_and_nothing_else() -> Result<
     )?;
     prompt.until(groups, r#"["kept","of-deleted"]"#)?;
     prompt.until("echo from $(dst consume app-x-repartition -b -e)", "from 4 5")?;
+    prompt.run("dst mirror pause m")?;
+    prompt.run(
+        "seq 6 8 | src produce app-x-repartition
+        src topic delete-records app-x-repartition -p 0 --before-offset 7 --yes
+        dst mirror resume m",
+    )?;
+    prompt.until("echo from $(dst consume app-x-repartition -b -e)", "from 8")?;
+    prompt.prints("echo $(dst mirror status m | grep -c 'has lost records') losses", "0 losses")?;
     prompt.prints("dst consume orders -b -e", "1 2 3 4 5")?;
     prompt.fails("dst mirror promote m --yes", "'deleted' was deleted at the source").map(drop)
 }
