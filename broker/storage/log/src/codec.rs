@@ -240,6 +240,17 @@ mod tests {
     }
 
     #[test]
+    fn snappy_block_is_refused_if_it_cannot_have_its_declared_length() {
+        let (zeros, mut out) = (vec![0; 1 << 20], Vec::new());
+        let densest = snap::raw::Encoder::new().compress_vec(&zeros).unwrap();
+        assert!(densest.len() * 21 < zeros.len());
+        decompress(Codec::Snappy, &densest, &mut out).unwrap();
+        assert!(out == zeros);
+        let error = decompress(Codec::Snappy, &densest[..100], &mut out).unwrap_err();
+        assert!(error.to_string().contains("too short for the length"), "{error}");
+    }
+
+    #[test]
     fn invalid_bytes_are_refused() {
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             assert!(!reads(codec, &[0x55; 40]), "{codec:?}");

@@ -10,6 +10,8 @@ const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// Magic, version and lowest compatible version.
 const HEADER_LEN: usize = 16;
 const VERSION: i32 = 1;
+/// The densest element of the format has 3 bytes, and stands for 64.
+const MAX_RATIO: usize = 22;
 
 pub(super) struct SnappyBlocks<'a> {
     rest: &'a [u8],
@@ -31,6 +33,9 @@ impl<'a> SnappyBlocks<'a> {
             let len = snap::raw::decompress_len(compressed).map_err(invalid_data)?;
             if len > limit {
                 return Err(invalid("the decompressed records exceed the size limit"));
+            }
+            if len / MAX_RATIO > compressed.len() {
+                return Err(invalid("a snappy block is too short for the length that it declares"));
             }
             self.block.resize(len, 0);
             let written = snap::raw::Decoder::new().decompress(compressed, &mut self.block).map_err(invalid_data)?;
