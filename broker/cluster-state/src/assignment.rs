@@ -21,7 +21,7 @@ const FAILURE_RESET_MS: u64 = 60_000;
 pub(super) enum AssignmentPhase {
     /// The controller is new, and no broker has claimed the shard yet.
     Unknown,
-    /// No broker has the shard. `clean`: the epoch in which the last owner confirmed that it stopped.
+    /// No broker has the shard. `clean`: the epoch in which the last owner confirmed that it stopped, if it had settled.
     Free {
         clean: Option<Epoch>,
         avoid: Option<Incarnation>,
@@ -60,6 +60,9 @@ pub(super) struct Assignment {
     leased: Option<(Incarnation, Epoch)>,
     /// Until then, no new owner is confirmed, because an earlier one may still have a lease.
     free_at: ActiveTime,
+    /// An epoch whose predecessors have no leases from their own proofs. An owner that stops before it has settled leaves
+    /// that wait to the next one.
+    settled: Option<Epoch>,
     /// Start of the last move for balance or because of a stalled store.
     pub(super) moved: Option<ActiveTime>,
     /// Number of consecutive owners that failed to open the shard or lost it.
@@ -80,6 +83,7 @@ impl Assignment {
             reading: None,
             leased: None,
             free_at,
+            settled: None,
             moved: None,
             failures: 0,
             tried: BTreeSet::new(),
@@ -115,6 +119,11 @@ impl Assignment {
             self.free_at = leases_end;
             self.phase = AssignmentPhase::Free { clean: None, avoid: None };
         }
+    }
+
+    /// Whether the shard can move without another wait for its next owner.
+    pub(super) fn has_settled(&self) -> bool {
+        matches!(self.phase, AssignmentPhase::Held { epoch, .. } if self.settled == Some(epoch))
     }
 
     /// Whether a broker may be ordered to open the shard.
@@ -210,10 +219,14 @@ impl Assignment {
                     .claims()
                     .iter()
                     .filter(|claim| claim.shard == shard)
-                    .map(move |claim| (claim.epoch, incarnation))
+                    .map(move |claim| (claim.epoch, incarnation, claim.active))
             },
         );
-        let Some((epoch, by)) = claims.max() else { return };
+        let Some((epoch, by, is_active)) = claims.max() else { return };
+        if is_active || matches!(self.phase, AssignmentPhase::Ordered { clean: Some(clean), .. } if clean + 1 == epoch)
+        {
+            self.settled = self.settled.max(Some(epoch));
+        }
         let accepted = match self.phase {
             AssignmentPhase::Unknown | AssignmentPhase::Free { .. } => epoch >= known,
             AssignmentPhase::Ordered { expected, .. } => epoch > expected,
@@ -244,7 +257,8 @@ impl Assignment {
             if matches!(self.phase, AssignmentPhase::Held { .. }) {
                 self.record_failure(at);
             }
-            self.phase = AssignmentPhase::Free { clean: Some(epoch), avoid: Some(by) };
+            self.phase =
+                AssignmentPhase::Free { clean: self.settled.filter(|settled| *settled == epoch), avoid: Some(by) };
         }
     }
 
@@ -256,7 +270,8 @@ impl Assignment {
         }
         match self.phase {
             AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. } if by == broker => {
-                self.phase = AssignmentPhase::Free { clean: Some(epoch), avoid: None };
+                self.phase =
+                    AssignmentPhase::Free { clean: self.settled.filter(|settled| *settled == epoch), avoid: None };
             }
             _ => {}
         }

@@ -127,7 +127,8 @@ impl ControllerState {
         if at.bucket_ms >= SLOW_BUCKET_MS {
             return None;
         }
-        let is_movable = |shard| shard != CATALOG_SHARD && !self.was_moved(at, shard);
+        let has_settled = |shard| self.assignments.get(&shard).is_some_and(|assignment| assignment.has_settled());
+        let is_movable = |shard| shard != CATALOG_SHARD && has_settled(shard) && !self.was_moved(at, shard);
         balance::choose_move_by_size(candidates, is_movable, &self.shard_sizes).map(|(shard, _)| shard)
     }
 

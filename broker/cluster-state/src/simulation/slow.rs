@@ -165,6 +165,12 @@ fn random_faults_with_changing_latency_cause_no_stale_read() {
     assert!(late_reads > 10 * count, "only {late_reads} reads waited for a lease");
 }
 
+/// A new controller moves a shard on while its owner settles, and the owner before still has a lease from its own proof.
+#[test]
+fn owner_that_stops_before_it_has_settled_leaves_the_wait_to_the_next() {
+    assert_eq!(run_with_changing_latency(2_522_530_532, false).map(drop), Ok(()));
+}
+
 #[test]
 fn checker_detects_reads_that_do_not_wait() {
     let is_stale = |seed| run_with_changing_latency(seed, true).is_err_and(|what| what.contains("after a late lease"));
