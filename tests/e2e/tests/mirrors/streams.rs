@@ -186,7 +186,15 @@ impl Migration {
             let common = same_at_common_offsets(&expected, &found)?;
             println!("{topic}: both sides hold {common} offsets");
             if topic == REPARTITION {
-                ensure!(common == expected.len(), "{topic} lacks records");
+                let starts = |side| offsets(side, topic, OffsetSpec::Earliest);
+                ensure!(
+                    common == expected.len(),
+                    "{topic} lacks {} records; it starts at {:?}, its source at {:?}, and the group has {:?}",
+                    expected.len() - common,
+                    starts(target),
+                    starts(source),
+                    committed(&source.operator, GROUP)
+                );
             } else {
                 ensure!(common > 0 && last_values(&expected) == last_values(&found), "{topic} has other last values");
             }
