@@ -74,7 +74,9 @@ fn no_record_is_lost_when_all_processes_are_killed_again_and_again() -> Result<(
     fs::rename(second, first)?;
     let kept = restart(&mut cluster)?;
     ensure!(kept >= sent, "{kept} of {sent} acknowledged records are left\n{}", cluster.log_tails());
-    ensure!(cluster.batches(TOPIC, 0)?.len() == kept + 1 && !is_logged(&cluster, "journal lost"));
+    // A move for balance may start as soon as the owner has settled.
+    let stored = until(TIMEOUT, "the partition can be read", || cluster.batches(TOPIC, 0).ok())?;
+    ensure!(stored.len() == kept + 1 && !is_logged(&cluster, "journal lost"), "{}", cluster.log_tails());
     Ok(())
 }
 
