@@ -11,7 +11,7 @@ use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::{Process, stdout_of};
 use lockgate_harness::kafka::{Kafka, KafkaNode, KafkaOptions};
-use lockgate_harness::kcat::Kcat;
+use lockgate_harness::kcat::{Kcat, KcatRecord};
 use lockgate_harness::mirrors::{TIMEOUT, plain_spec};
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::streams::{Streams, check_numbers, output_tail};
@@ -186,15 +186,7 @@ impl Migration {
             let common = same_at_common_offsets(&expected, &found)?;
             println!("{topic}: both sides hold {common} offsets");
             if topic == REPARTITION {
-                let starts = |side| offsets(side, topic, OffsetSpec::Earliest);
-                ensure!(
-                    common == expected.len(),
-                    "{topic} lacks {} records; it starts at {:?}, its source at {:?}, and the group has {:?}",
-                    expected.len() - common,
-                    starts(target),
-                    starts(source),
-                    committed(&source.operator, GROUP)
-                );
+                self.compare_repartition(&expected, common)?;
             } else {
                 ensure!(common > 0 && last_values(&expected) == last_values(&found), "{topic} has other last values");
             }
@@ -203,6 +195,22 @@ impl Migration {
         }
         let (expected, found) = (committed(&source.operator, GROUP)?, committed(&target.operator, GROUP)?);
         ensure!(!expected.is_empty() && expected == found, "the group has the offsets {found:?}, not {expected:?}");
+        Ok(())
+    }
+
+    /// Kafka checkpoints its log starts once a minute, so after a crash it has purged records again. The mirror may lack
+    /// those, but none that the application has yet to process. `common`: the number of offsets that both sides hold.
+    fn compare_repartition(&self, source: &[KcatRecord], common: usize) -> Result<()> {
+        let starts = offsets(&self.target, REPARTITION, OffsetSpec::Earliest)?;
+        let source_starts = offsets(&self.source, REPARTITION, OffsetSpec::Earliest)?;
+        println!("{REPARTITION} starts at {starts:?}, and its source at {source_starts:?}");
+        let group = committed(&self.source.operator, GROUP)?;
+        for (partition, start) in starts.iter().enumerate() {
+            let (next, _) = group.get(&format!("{REPARTITION}-{partition}")).context("no committed offset")?;
+            ensure!(start <= next, "{REPARTITION}-{partition} starts at {start}, but the application is at {next}");
+        }
+        let expected = source.iter().filter(|record| record.offset >= starts[record.partition as usize]).count();
+        ensure!(common == expected, "{REPARTITION} has {common} of the {expected} records from {starts:?} on");
         Ok(())
     }
 
