@@ -166,6 +166,9 @@ impl ShardScan {
             // With a lost seal or deletion, an id has two rows. The later one counts.
             partition.row.aside |= partition.is_served() && !served.insert(partition.row.id);
             partition.close_holes();
+            if self.lacks_headers {
+                partition.roll();
+            }
         }
         Ok(())
     }
@@ -245,5 +248,11 @@ impl StoredPartition {
             closed.push(first_own_segment(end));
         }
         self.segments = closed;
+    }
+
+    /// If the row of the open segment is lost, the last one may be compacted. Brokers would take its holes for damage.
+    fn roll(&mut self) {
+        let last = self.segments.last().filter(|last| last.start < last.row.end);
+        self.segments.extend(last.map(|last| BucketSegment::empty(last.row.end, last.row.prefix)));
     }
 }

@@ -91,7 +91,7 @@ fn consumers_get_the_whole_log_or_an_error_that_names_the_object() {
 
 #[test]
 fn seeds_that_have_found_faults_are_clean() {
-    process::run_seeds([45, 119, 190, 443, 1710], simulate);
+    process::run_seeds([45, 119, 190, 443, 1710, 3_275_841_523], simulate);
 }
 
 #[test]

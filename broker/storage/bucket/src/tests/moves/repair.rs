@@ -166,6 +166,42 @@ async fn repair_keeps_what_is_left_without_whole_folders() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn compacted_segment_is_readable_after_the_open_one_is_lost() {
+    let (mut cluster, id) = (Cluster::new(3, manual_settings()).await, new_id());
+    cluster.catalog.lock().insert(id, (1, PartitionPlacement::default()));
+    cluster.shard(1).create(id, &small_segments()).await.expect("created");
+    let handle = cluster.open(id).await;
+    fill(&handle, 0..3).await;
+    handle.roll().expect("rolled");
+    cluster.shard(1).flush_memory().await.expect("flushed");
+    let earlier = cluster.objects().await;
+    // These write all rows of the partition again, except that of its open segment.
+    handle.replace(0..3, Box::new([Ok(record(2))].into_iter())).await.expect("compacted");
+    handle.trim(1).await.expect("trimmed");
+    cluster.shard(1).flush_memory().await.expect("flushed");
+    cluster.close().await;
+
+    let objects = cluster.objects().await;
+    let earlier_in = |folder| earlier.keys().map(Path::as_ref).filter(move |path| path.contains(folder));
+    let mut lost_headers = 0;
+    for file in earlier_in("1/compacted/") {
+        cluster.replace_bucket(&without(&objects, &Vec::from_iter(earlier_in("1/wal/").chain([file])))).await;
+        let report = cluster.damaged().await.remove(0);
+        if !report.lacks_writes {
+            continue;
+        }
+        lost_headers += 1;
+        assert!(repair(&cluster.bucket, &report, true).await.expect(file).expect(file).is_complete);
+        cluster.take_over(1).await;
+        let handle = cluster.open(id).await;
+        fill(&handle, 3..4).await;
+        assert_records(&handle, 1, 2..4).await;
+        cluster.close().await;
+    }
+    assert_eq!(lost_headers, 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn repair_fences_the_owner_and_can_be_interrupted_at_each_write() {
     let (mut cluster, ids, objects) = filled().await;
     for writes in 1..=6 {
