@@ -198,7 +198,7 @@ impl Migration {
         Ok(())
     }
 
-    /// Kafka checkpoints its log starts once a minute, so after a crash it has purged records again. The mirror may lack
+    /// Kafka checkpoints its log starts once a minute, so a crash brings purged records back. The mirror may lack
     /// those, but none that the application has yet to process. `common`: the number of offsets that both sides hold.
     fn compare_repartition(&self, source: &[KcatRecord], common: usize) -> Result<()> {
         let starts = offsets(&self.target, REPARTITION, OffsetSpec::Earliest)?;
